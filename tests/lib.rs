@@ -1,7 +1,7 @@
-//! Nothing of its own: the tests are beside it, one binary an area, and what the guide of greenroom
-//! shows with an HTTP server is a doc test here.
+//! Cross-crate tests, with one test binary per area. This library only runs the HTTP service
+//! example of the greenroom guide as a doctest.
 
-/// The guide's HTTP service is compiled and run.
+/// Compiles and runs the guide's HTTP service.
 #[cfg(doctest)]
 #[doc = include_str!("../actor/docs/guide/http_service.md")]
 struct HttpService;

@@ -1,24 +1,25 @@
-//! What happens when messages come faster than they are handled.
+//! Backpressure and overflow policies for messages that arrive faster than they are handled.
 //!
-//! 1. A fast producer and a slow consumer with a mailbox of eight places. `tell` waits for room, so
-//!    the producer runs at the consumer's pace, and is never further ahead than the mailbox and
-//!    what the consumer took out of it at one visit. No memory grows and nothing is lost.
-//! 2. The four overflow policies beside each other: twenty messages for a consumer that is busy and
-//!    has eight places. `Wait` keeps all of them and slows the sender down; `Reject` tells the
-//!    sender at once; `DropNewest` keeps the first eight and `DropOldest` the last eight. What is
-//!    dropped is counted, and every message is accounted for.
+//! 1. A fast producer sends to a slow consumer with a mailbox capacity of 8. `tell` waits for a
+//!    free slot, so the producer runs at the consumer's rate. Its lead is bounded by the mailbox
+//!    capacity plus the batch that the consumer has dequeued. Memory use is constant, and no
+//!    message is lost.
+//! 2. Each of the four overflow policies handles 20 messages for a busy consumer. `Wait` delivers
+//!    all of them and slows the sender down. `Reject` returns an error to the sender immediately.
+//!    `DropNewest` keeps the first 8 messages, and `DropOldest` keeps the last 8. Dropped messages
+//!    are counted as dead letters, so every message is accounted for.
 //!
 //! ```sh
 //! cargo run --example backpressure
 //! ```
 //!
-//! It prints (times vary):
+//! Output (times vary):
 //!
 //! ```text
-//! a producer without a pause, a consumer that takes 1 ms, 8 places
-//!   200 of 200 messages handled; the producer needed 403ms
-//!   it was at most 16 messages ahead
-//! 20 messages for a busy consumer with 8 places
+//! unthrottled producer, consumer takes 1 ms per message, mailbox capacity 8
+//!   200 of 200 messages handled; sending took 403ms
+//!   the producer was at most 16 messages ahead
+//! 20 messages for a busy consumer with mailbox capacity 8
 //!   policy      queued  refused  dropped  handled
 //!   Wait            20        0        0  20 (1 to 20)
 //!   Reject           8       12        0  8 (1 to 8)
@@ -52,7 +53,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     overflow_policies().await
 }
 
-/// Takes a millisecond for each message.
+/// A consumer that takes 1 ms per message.
 struct SlowConsumer {
     handled: Arc<AtomicU64>,
 }
@@ -86,30 +87,32 @@ async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
         max_lead = max_lead.max(number - handled.load(Ordering::Relaxed));
     }
     let elapsed = start.elapsed();
-    // Stops the actor after what is queued, and waits for that.
+    // `stop` lets the actor handle its queued messages first.
     slow.stop();
     slow.terminated().await;
     let handled = handled.load(Ordering::Relaxed);
 
-    println!("a producer without a pause, a consumer that takes 1 ms, {MAILBOX_CAPACITY} places");
-    println!("  {handled} of {MESSAGES} messages handled; the producer needed {elapsed:.0?}");
-    println!("  it was at most {max_lead} messages ahead");
+    println!(
+        "unthrottled producer, consumer takes 1 ms per message, mailbox capacity {MAILBOX_CAPACITY}"
+    );
+    println!("  {handled} of {MESSAGES} messages handled; sending took {elapsed:.0?}");
+    println!("  the producer was at most {max_lead} messages ahead");
     assert_eq!(handled, MESSAGES);
     assert!(elapsed >= Duration::from_millis(MESSAGES - 2 * MAILBOX_CAPACITY as u64 - 1));
-    // In the mailbox, and taken out of it but not handled yet.
+    // The bound is a full mailbox plus a batch that has been dequeued but not yet handled.
     assert!(max_lead <= 2 * MAILBOX_CAPACITY as u64 + 1);
     system.shutdown().await?;
     Ok(())
 }
 
-/// Notes the numbers that it is sent, once its gate is open.
+/// A consumer that records the numbers it receives. It can be blocked on the `gate` semaphore.
 struct GatedConsumer {
     gate: Arc<Semaphore>,
     numbers: Arc<Mutex<Vec<u64>>>,
 }
 
 enum GatedConsumerMsg {
-    /// Answers that it is busy now, and is until the gate opens.
+    /// Replies, then blocks the actor until `gate` has a permit.
     WaitAtGate(Reply<()>),
     Number(u64),
 }
@@ -131,7 +134,7 @@ impl Actor for GatedConsumer {
 
 async fn overflow_policies() -> Result<(), Box<dyn Error>> {
     const MESSAGES: u64 = 20;
-    println!("{MESSAGES} messages for a busy consumer with {MAILBOX_CAPACITY} places");
+    println!("{MESSAGES} messages for a busy consumer with mailbox capacity {MAILBOX_CAPACITY}");
     println!("  policy      queued  refused  dropped  handled");
     let policies = [
         (Overflow::Wait, 20, 0, 0, 1..=20),
@@ -153,7 +156,8 @@ async fn overflow_policies() -> Result<(), Box<dyn Error>> {
             .await?;
         gated.ask(GatedConsumerMsg::WaitAtGate).await?;
 
-        // The gate opens once all are sent, or the sender waits for room.
+        // `join!` polls the sender first, so the gate opens only after the sender has sent every
+        // message or is waiting for a free slot.
         let sender = async {
             let mut results = Vec::new();
             for number in 1..=MESSAGES {

@@ -1,19 +1,19 @@
-//! An actor that counts: the smallest program there is, in both forms.
+//! A minimal counter actor, written first by hand and then with the `#[actor]` macro.
 //!
-//! An actor owns its state and handles one message after the other, so nothing here needs a lock. A
-//! *tell* hands a message over; an *ask* waits for the answer. A message that asks carries a
-//! `Reply`.
+//! An actor owns its state and handles one message at a time, so the state needs no lock. `tell`
+//! sends a message without waiting for a reply. `ask` sends a message that carries a `Reply` and
+//! waits for the response.
 //!
 //! ```sh
 //! cargo run --example counter
 //! ```
 //!
 //! ```text
-//! after 1, 2 and 3 the count is 6
+//! after adding 1, 2 and 3: the count is 6
 //! ten tasks added 1,000 each: the count is 10006
-//! a taken name is an error: the name `counter` is taken
-//! after the shutdown: the actor has stopped; the message came back
-//! written with the macro: 6
+//! spawning with a duplicate name fails: actor name `counter` is already in use by a sibling
+//! sending after shutdown fails and returns the message: the actor has stopped
+//! with the macro: the count is 6
 //! ```
 
 use greenroom::prelude::*;
@@ -24,7 +24,7 @@ struct Counter {
     count: u64,
 }
 
-/// What the counter can be sent.
+/// The messages that [`Counter`] accepts.
 enum CounterMsg {
     Add(u64),
     Get(Reply<u64>),
@@ -53,18 +53,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
     let system = System::new("counter");
-    // A factory and not a value: if the counter fails, its supervisor makes a new one.
+    // `spawn` takes a factory so that the supervisor can create a new instance after a failure.
     let counter = system.spawn("counter", Counter::default).await?;
 
     for n in [1, 2, 3] {
         counter.tell(CounterMsg::Add(n)).await?;
     }
-    // Messages of one sender arrive in order, so all three are counted by now.
+    // Messages from one sender are delivered in order, so all three additions precede this ask.
     let count = counter.ask(CounterMsg::Get).await?;
-    println!("after 1, 2 and 3 the count is {count}");
+    println!("after adding 1, 2 and 3: the count is {count}");
     assert_eq!(count, 6);
 
-    // References are cheap to clone and can be used from anywhere.
+    // Actor references are cheap to clone and can be used from any task.
     let tasks: Vec<_> = (0..10)
         .map(|_| {
             let counter = counter.clone();
@@ -85,35 +85,35 @@ async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(count, 10_006);
 
     let duplicate = system.spawn("counter", Counter::default).await;
-    let error = duplicate.expect_err("siblings have different names");
-    println!("a taken name is an error: {error}");
+    let error = duplicate.expect_err("sibling names must be unique");
+    println!("spawning with a duplicate name fails: {error}");
 
-    // Ends every actor, each after what it has queued.
+    // Stops every actor after it has handled its queued messages.
     system.shutdown().await?;
     let error = counter.tell(CounterMsg::Add(1)).await;
-    let error = error.expect_err("nobody handles messages any more");
-    println!("after the shutdown: {error}; the message came back");
+    let error = error.expect_err("the actor has stopped");
+    println!("sending after shutdown fails and returns the message: {error}");
     assert!(matches!(error, SendError::Stopped(CounterMsg::Add(1))));
 
     macro_counter().await
 }
 
-/// The same counter again. `#[actor]` writes the enum of messages (`TallyMsg`), the `impl Actor`,
-/// and a trait with the methods as calls.
+/// The same counter, written with `#[actor]`. The macro generates the message enum
+/// (`MacroCounterMsg`), the `Actor` implementation, and a trait with one method per message.
 #[derive(Default)]
-struct Tally {
+struct MacroCounter {
     count: u64,
 }
 
 #[actor]
-impl Tally {
-    /// Returns nothing, so calling it is a tell.
+impl MacroCounter {
+    /// Adds `n`. The method has no return value, so calling it is a tell.
     #[message]
     async fn add(&mut self, n: u64) {
         self.count += n;
     }
 
-    /// Returns something, so calling it is an ask.
+    /// Returns the count. The method has a return value, so calling it is an ask.
     #[message]
     async fn get(&mut self) -> u64 {
         self.count
@@ -121,13 +121,13 @@ impl Tally {
 }
 
 async fn macro_counter() -> Result<(), Box<dyn std::error::Error>> {
-    let system = System::new("tally");
-    let tally = system.spawn("tally", Tally::default).await?;
+    let system = System::new("macro-counter");
+    let counter = system.spawn("counter", MacroCounter::default).await?;
     for n in [1, 2, 3] {
-        tally.add(n).await?;
+        counter.add(n).await?;
     }
-    let count = tally.get().await?;
-    println!("written with the macro: {count}");
+    let count = counter.get().await?;
+    println!("with the macro: the count is {count}");
     assert_eq!(count, 6);
     system.shutdown().await?;
     Ok(())

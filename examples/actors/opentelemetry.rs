@@ -1,23 +1,24 @@
-//! Messages as spans of OpenTelemetry: which one has caused which, from actor to actor.
+//! Exports an OpenTelemetry span per message, linked to the span that sent the message.
 //!
 //! ```sh
 //! cargo run --example opentelemetry
 //! ```
 //!
-//! It sends them to a collector at `localhost:4318`, as Jaeger has one, or to where
-//! `OTEL_EXPORTER_OTLP_ENDPOINT` says. With `--headless` it is the collector itself, and prints
-//! what came:
+//! The spans are sent to `OTEL_EXPORTER_OTLP_ENDPOINT`, or by default to a collector such as Jaeger
+//! at `localhost:4318`. With `--headless`, the example runs its own collector and prints the spans
+//! that it receives:
 //!
 //! ```text
-//! /user/shop   Buy    from buyer
-//! /user/stock  Take   from Buy
-//! /user/till   Pay    from Buy
+//! /user/payments  Pay      from Buy
+//! /user/shop      Buy      from buyer
+//! /user/stock     Reserve  from Buy
 //! ```
 //!
-//! Each message has a span of its own, with a link to the one that it was sent in: one that lay
-//! inside of that would nest without end where actors answer each other for hours. The till is at
-//! another node, and its span knows its cause too: see `traced`. Metrics need no
-//! code: a collector reads what a service shows to Prometheus, as `cluster` does at `/metrics`.
+//! A message's span has a link to the sender's span instead of being its child, because child spans
+//! would nest without bound when actors exchange messages for hours. The payments actor runs on
+//! another node, and `traced_node` propagates the trace context to it. Metrics need no extra code:
+//! a collector can scrape the service's Prometheus endpoint, such as `/metrics` in the `cluster`
+//! example.
 
 use std::collections::{BTreeMap, HashMap};
 use std::env;
@@ -48,7 +49,7 @@ struct Stock(u32);
 impl Stock {
     #[message]
     fn reserve(&mut self, quantity: u32) -> Result<(), String> {
-        self.0 = self.0.checked_sub(quantity).ok_or("there is not so much")?;
+        self.0 = self.0.checked_sub(quantity).ok_or("insufficient stock")?;
         Ok(())
     }
 }
@@ -56,7 +57,7 @@ impl Stock {
 #[derive(Default)]
 struct Payments(u32);
 
-#[actor(remote = "shop/till@1")]
+#[actor(remote = "shop/payments@1")]
 impl Payments {
     #[message]
     fn pay(&mut self, cents: u32) {
@@ -102,16 +103,16 @@ async fn main() -> Result<(), BoxError> {
     let stock = system.spawn("stock", || Stock(10)).trace_messages().await?;
     let bank = System::new("bank");
     let payments = bank
-        .spawn("till", Payments::default)
+        .spawn("payments", Payments::default)
         .trace_messages()
         .await?;
     let bank_node = traced_node("bank").start(&bank).await?;
-    bank_node.publish("till", &payments);
+    bank_node.publish("payments", &payments);
     let shop_node = traced_node("shop").start(&system).await?;
     let payments: ActorRef<PaymentsMsg> = shop_node
         .connect(bank_node.address())
         .await?
-        .lookup("till")
+        .lookup("payments")
         .await?;
     let shop = move || Shop {
         stock: stock.clone(),
@@ -121,17 +122,17 @@ async fn main() -> Result<(), BoxError> {
     shop.buy(3).instrument(info_span!("buyer")).await??;
     system.shutdown().await?;
     bank.shutdown().await?;
-    // Sends what is left, and waits for the collector.
+    // Flushes the remaining spans and blocks until the collector has received them.
     spawn_blocking(move || provider.shutdown()).await??;
 
     if let Some(received) = received {
         return check(received);
     }
-    println!("a collector has the spans of one purchase");
+    println!("exported the spans of one purchase to the collector");
     Ok(())
 }
 
-/// A node that tells others in which span a message is sent, and hears that from them.
+/// Returns a builder for a node that sends and receives W3C trace context with remote messages.
 fn traced_node(name: &str) -> NodeBuilder {
     const PARENT: &str = "traceparent";
     let inject = |span: &Span| {
@@ -147,13 +148,13 @@ fn traced_node(name: &str) -> NodeBuilder {
     Node::builder(name, "127.0.0.1:0").trace_propagation(inject, extract)
 }
 
-/// Takes spans as a collector does; says where.
+/// Starts a minimal OTLP/HTTP collector. Returns its URL and a channel of the batches it receives.
 async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxError> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = format!("http://{}/v1/traces", listener.local_addr()?);
     let (sender, received) = mpsc::unbounded_channel();
     let handler = async move |Json(spans)| {
-        // Nobody may wait for them any more.
+        // The receiver may have been dropped.
         let _ = sender.send(spans);
         Json(Value::Object(Default::default()))
     };
@@ -162,7 +163,7 @@ async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxErro
     Ok((address, received))
 }
 
-/// Prints each message, and what has caused it.
+/// Prints each message span with the span that sent it, and checks that there are three.
 fn check(mut received: mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> {
     let mut spans = BTreeMap::new();
     while let Ok(batch) = received.try_recv() {
@@ -182,12 +183,12 @@ fn check(mut received: mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> {
             continue;
         };
         let cause = spans.get(&span["links"][0]["spanId"].to_string());
-        let cause = cause.ok_or("a message has no cause")?;
+        let cause = cause.ok_or("a message span has no link to its sender")?;
         let cause =
             attribute(cause, "variant").or_else(|| Some(cause["name"].as_str()?.to_owned()));
         let (variant, cause) = (attribute(span, "variant"), cause.unwrap_or_default());
         lines.push(format!(
-            "{actor:11}  {:5}  from {cause}",
+            "{actor:14}  {:7}  from {cause}",
             variant.unwrap_or_default()
         ));
     }
@@ -195,6 +196,6 @@ fn check(mut received: mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> {
     println!("{}", lines.join("\n"));
     match lines.len() {
         3 => Ok(()),
-        other => Err(format!("there were three messages, and {other} came").into()),
+        other => Err(format!("expected 3 message spans, got {other}").into()),
     }
 }

@@ -1,31 +1,31 @@
-//! Several like workers behind one handle.
+//! A pool of identical workers behind one reference.
 //!
-//! 1. Who gets which message: forty jobs, one every millisecond, for four workers. Every fourth job
-//!    takes 20 ms. *Round robin* hands all of the long ones to the same worker, *least loaded* does
-//!    not, and *by key* keeps the jobs of one customer with one worker, in order.
-//! 2. The pool is resized while it works: new workers take part at once, those that go first handle
-//!    what they have.
-//! 3. A worker that fails costs its job alone: the asker is told, the others go on, the worker is
-//!    restarted and the pool keeps its size.
+//! 1. Routing: four workers receive 40 jobs, one per millisecond, and every fourth job takes 20 ms.
+//!    *Round robin* sends all slow jobs to the same worker, and *least loaded* spreads them. *By
+//!    key* sends all jobs of a customer to one worker, which preserves their order.
+//! 2. Resizing under load: new workers receive jobs immediately, and removed workers finish their
+//!    queued jobs before they stop.
+//! 3. Worker failures: only the current job is lost. Its caller gets an error, the other workers
+//!    continue, and the failed worker is restarted, so the pool keeps its size.
 //!
 //! ```sh
 //! cargo run --example pool
 //! ```
 //!
-//! It prints (times vary):
+//! Output (times vary):
 //!
 //! ```text
-//! 1. forty jobs for four workers, one a millisecond
+//! 1. routing: 40 jobs for 4 workers, one per millisecond
 //!   round-robin: 217ms; {"worker-0": 10, "worker-1": 10, "worker-2": 10, "worker-3": 10}
 //!   least-loaded: 89ms; {"worker-0": 5, "worker-1": 10, "worker-2": 10, "worker-3": 15}
 //!   by-key: 121ms; {"worker-0": 12, "worker-2": 16, "worker-3": 12}
 //!   each customer's jobs went to one worker: true
-//! 2. resized while it works
-//!   two workers, then 6: 40 jobs in 69ms
-//!   six workers, then 1: 40 jobs in 276ms
-//! 3. workers that fail
+//! 2. resizing under load
+//!   from 2 workers to 6: 40 jobs in 69ms
+//!   from 6 workers to 1: 40 jobs in 276ms
+//! 3. worker failures
 //!   27 jobs done, 3 failed; the pool has 3 workers
-//!   an asker is told: its handler failed: this job can't be done
+//!   the caller's error: the handler failed: simulated job failure
 //! ```
 
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ struct Job {
     customer: u64,
     duration: Duration,
     fails: bool,
-    /// Is told the name of the worker.
+    /// Receives the name of the worker that ran the job.
     reply: Reply<String>,
 }
 
@@ -53,14 +53,15 @@ impl Actor for Worker {
     async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) -> ActorResult {
         sleep(job.duration).await;
         if job.fails {
-            return Err(Failure::message("this job can't be done"));
+            return Err(Failure::message("simulated job failure"));
         }
         job.reply.send(ctx.path().name().to_owned());
         Ok(())
     }
 }
 
-/// One job for one of seven customers; every fourth takes long. Answers the name of the worker.
+/// Submits a job for one of seven customers and returns the name of the worker that ran it. Every
+/// fourth job is slow.
 async fn submit_job(pool: &Pool<Job>, number: u64, fails: bool) -> Result<String, AskError> {
     let duration = Duration::from_millis(if number.is_multiple_of(4) { 20 } else { 1 });
     let customer = number % 7;
@@ -73,7 +74,7 @@ async fn submit_job(pool: &Pool<Job>, number: u64, fails: bool) -> Result<String
     .await
 }
 
-/// Asks for a job every millisecond and waits for all answers.
+/// Submits one job per millisecond. Returns the worker of each job and the total elapsed time.
 async fn run_jobs(pool: &Pool<Job>, jobs: u64) -> Result<(Vec<String>, Duration), AskError> {
     let start = Instant::now();
     let requests = (0..jobs).map(|number| async move {
@@ -103,7 +104,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
 }
 
 async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
-    println!("1. forty jobs for four workers, one a millisecond");
+    println!("1. routing: 40 jobs for 4 workers, one per millisecond");
     let mut times = Vec::new();
     for (name, routing) in [
         ("round-robin", Routing::round_robin()),
@@ -126,23 +127,23 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
         pool.stop();
         pool.terminated().await;
     }
-    // Ten long jobs in a row are 200 ms.
+    // Round robin runs all ten 20 ms jobs sequentially on one worker.
     assert!(times[0] >= Duration::from_millis(200));
     assert!(times[1] < times[0]);
     Ok(())
 }
 
 async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
-    println!("2. resized while it works");
+    println!("2. resizing under load");
     let pool = system
-        .pool("elastic", 2, || Worker)
+        .pool("resizable", 2, || Worker)
         .routing(Routing::least_loaded())
         .await?;
     let (first, grown) = tokio::join!(run_jobs(&pool, 40), pool.resize(6));
     grown?;
     let (workers, elapsed) = first?;
     println!(
-        "  two workers, then {}: {} jobs in {elapsed:.0?}",
+        "  from 2 workers to {}: {} jobs in {elapsed:.0?}",
         pool.size(),
         workers.len()
     );
@@ -151,7 +152,7 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
     shrunk?;
     let (workers, elapsed) = second?;
     println!(
-        "  six workers, then {}: {} jobs in {elapsed:.0?}",
+        "  from 6 workers to {}: {} jobs in {elapsed:.0?}",
         pool.size(),
         workers.len()
     );
@@ -160,8 +161,8 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
 }
 
 async fn failing(system: &System) -> Result<(), Box<dyn Error>> {
-    println!("3. workers that fail");
-    let pool = system.pool("brave", 3, || Worker).await?;
+    println!("3. worker failures");
+    let pool = system.pool("flaky", 3, || Worker).await?;
     let results = join_all((0..30).map(|number| submit_job(&pool, number, number % 10 == 9))).await;
     let failed = results
         .iter()
@@ -173,7 +174,7 @@ async fn failing(system: &System) -> Result<(), Box<dyn Error>> {
         pool.size()
     );
     if let Some(Err(error)) = results.into_iter().find(Result::is_err) {
-        println!("  an asker is told: {error}");
+        println!("  the caller's error: {error}");
     }
     assert_eq!((done, failed, pool.size()), (27, 3, 3));
     Ok(())

@@ -1,26 +1,27 @@
-//! An actor that is not ready at once: a gateway that has to connect before it can work.
+//! Stashing, timers and background tasks in a gateway actor that must connect before it can serve.
 //!
-//! - While it connects it *stashes* requests, at most four; a fifth is answered `Busy` at once.
-//!   Once it is connected they are handled first, in their order.
-//! - The connection is made in a task beside the messages (`pipe_to_self`), so the gateway answers
-//!   meanwhile. A *timer* gives up on an attempt that hangs, and a new one is made.
-//! - A periodic timer sends *heartbeats* once the connection stands; a connection that is lost is
-//!   made again in the same way. Timers and tasks belong to the actor and end with it.
+//! - While connecting, the gateway *stashes* up to four requests and rejects further ones with
+//!   `Busy`. Once connected, it handles the stashed requests first, in their original order.
+//! - The connection is opened in a background task (`pipe_to_self`), so the gateway stays
+//!   responsive. A *timer* aborts an attempt that hangs and starts a new one.
+//! - A periodic timer sends *heartbeats* while connected. After a disconnect, the gateway
+//!   reconnects in the same way. Timers and tasks belong to the actor and are canceled when it
+//!   stops.
 //!
 //! ```sh
 //! cargo run --example stash_and_timers
 //! ```
 //!
 //! ```text
-//! while it connects: Status { attempts: 1, stashed: 4, heartbeats: 0, is_connected: false }
+//! while connecting: Status { attempts: 1, stashed: 4, heartbeats: 0, is_connected: false }
 //!   request 1 through connection 2
 //!   request 2 through connection 2
 //!   request 3 through connection 2
 //!   request 4 through connection 2
-//!   request 5: busy: too many requests wait for the connection
-//!   request 6: busy: too many requests wait for the connection
-//! connected at attempt 2, and its heart beats
-//! the connection broke, and the next request waited for a new one:
+//!   request 5: busy: too many requests are waiting for the connection
+//!   request 6: busy: too many requests are waiting for the connection
+//! connected on attempt 2; sending heartbeats
+//! after a disconnect, the next request waits for a new connection:
 //!   request 7 through connection 3
 //! ```
 
@@ -39,23 +40,23 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(10);
 const STASH_CAPACITY: usize = 4;
 
-/// Why a request was not served.
+/// The error for a request that arrives while the stash is full.
 #[derive(Debug, PartialEq)]
 struct Busy;
 
 impl fmt::Display for Busy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("busy: too many requests wait for the connection")
+        f.write_str("busy: too many requests are waiting for the connection")
     }
 }
 
-/// Stands for a socket.
+/// A simulated socket.
 struct Connection {
     id: u32,
 }
 
 impl Connection {
-    /// The first attempt hangs, the others take 20 ms.
+    /// Opens a connection. The first attempt hangs, and later ones take 20 ms.
     async fn open(id: u32) -> Self {
         let delay_ms = if id == 1 { 60_000 } else { 20 };
         sleep(Duration::from_millis(delay_ms)).await;
@@ -65,19 +66,19 @@ impl Connection {
 
 struct Gateway {
     connection: Option<Connection>,
-    /// The task that makes a connection.
+    /// The task of the current connection attempt.
     attempt: Option<AbortHandle>,
     attempts: u32,
     heartbeats: u32,
 }
 
 enum GatewayMsg {
-    /// Answered with its own text and the number of the connection that it went through.
+    /// Replies with a text that contains the request number and the connection id.
     Request(u32, Reply<Result<String, Busy>>),
     Status(Reply<Status>),
-    /// The connection breaks.
+    /// Simulates the loss of the connection.
     Disconnect,
-    // What the gateway tells itself:
+    // Messages that the gateway sends to itself:
     Connected(Result<Connection, Failure>),
     ConnectTimedOut,
     Heartbeat,
@@ -101,7 +102,7 @@ impl Gateway {
         }
     }
 
-    /// Starts an attempt, and the timer that gives up on it.
+    /// Starts a connection attempt and its timeout timer.
     fn connect(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.connection = None;
         self.attempts += 1;
@@ -112,14 +113,14 @@ impl Gateway {
     }
 
     fn on_connected(&mut self, connection: Connection, ctx: &mut Context<Self>) -> ActorResult {
-        // The result of an attempt that was given up may have been on its way already.
+        // An aborted attempt may have queued its result before the abort.
         if connection.id != self.attempts {
             return Ok(());
         }
         ctx.cancel_timer("connect");
         ctx.set_interval("heartbeat", HEARTBEAT_INTERVAL, || GatewayMsg::Heartbeat)?;
         self.connection = Some(connection);
-        // Handled next, before what came into the mailbox later.
+        // Stashed messages are handled before any message in the mailbox.
         ctx.unstash_all();
         Ok(())
     }
@@ -143,7 +144,7 @@ impl Actor for Gateway {
                 }
                 None => {
                     let stashed = ctx.stash(GatewayMsg::Request(number, reply));
-                    // A full stash gives the message back, and with it the reply.
+                    // A full stash returns the message, so its `Reply` can still be used.
                     if let Err(StashFull(GatewayMsg::Request(_, reply))) = stashed {
                         reply.send(Err(Busy));
                     }
@@ -159,7 +160,7 @@ impl Actor for Gateway {
                 ctx.cancel_timer("heartbeat");
                 self.connect(ctx)?;
             }
-            // The task panicked: a failure of this actor, too.
+            // `connection` is an error if the task panicked; `?` then fails the actor too.
             GatewayMsg::Connected(connection) => self.on_connected(connection?, ctx)?,
             GatewayMsg::ConnectTimedOut => {
                 if let Some(attempt) = self.attempt.take() {
@@ -186,12 +187,12 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let system = System::new("gateway");
     let gateway = system.spawn("gateway", Gateway::new).await?;
 
-    // Nothing is connected yet, and the first attempt will hang.
+    // The gateway is not connected yet, and its first attempt will hang.
     let requests =
         join_all((1..=6).map(|n| gateway.ask(move |reply| GatewayMsg::Request(n, reply))));
     let (responses, status) = tokio::join!(requests, gateway.ask(GatewayMsg::Status));
     let status = status?;
-    println!("while it connects: {status:?}");
+    println!("while connecting: {status:?}");
     assert_eq!(
         (status.stashed, status.is_connected),
         (STASH_CAPACITY, false)
@@ -205,7 +206,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
 
     let status = wait_for(&gateway, |status| status.heartbeats >= 3).await?;
     println!(
-        "connected at attempt {}, and its heart beats",
+        "connected on attempt {}; sending heartbeats",
         status.attempts
     );
     assert_eq!((status.attempts, status.stashed), (2, 0));
@@ -213,13 +214,13 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     gateway.tell(GatewayMsg::Disconnect).await?;
     let response = gateway.ask(|reply| GatewayMsg::Request(7, reply)).await?;
     let text = response.map_err(|busy| busy.to_string())?;
-    println!("the connection broke, and the next request waited for a new one:\n  {text}");
+    println!("after a disconnect, the next request waits for a new connection:\n  {text}");
     assert_eq!(text, "request 7 through connection 3");
     system.shutdown().await?;
     Ok(())
 }
 
-/// Asks again and again until the status is as wanted; five seconds are far more than it takes.
+/// Polls the gateway until its status satisfies `predicate`, with a generous timeout of 5 s.
 async fn wait_for(
     gateway: &ActorRef<GatewayMsg>,
     predicate: impl Fn(&Status) -> bool,

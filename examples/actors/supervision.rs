@@ -1,12 +1,12 @@
-//! Actors that fail, and supervisors that decide what follows.
+//! Supervision: restart with backoff, the rest-for-one strategy and escalation.
 //!
-//! 1. A flaky worker is restarted, each time after a longer pause. Its reference and its mailbox
-//!    survive: what was queued is handled by the new instance, only the message in hand is lost.
-//! 2. A chain in which each part builds on the ones before is supervised *rest for one*: when the
-//!    decoder fails, decoder and writer start again, while the connection keeps its state.
-//! 3. A child that fails more often than tolerated is not restarted for ever: the failure
-//!    *escalates*. Its parent fails in its place and starts again, with fresh children. What
-//!    escalates to the top stops the system, with the reason.
+//! 1. A flaky worker is restarted with exponential backoff. Its reference and mailbox survive, so
+//!    the new instance handles the queued messages. Only the message that failed is lost.
+//! 2. A pipeline whose stages depend on the earlier ones is supervised *rest for one*. When the
+//!    decoder fails, the decoder and the writer restart, and the connection keeps its state.
+//! 3. A child that exceeds the restart intensity is not restarted again, and the failure
+//!    *escalates*: the parent fails and restarts with new children. A failure that escalates to the
+//!    root stops the system, which reports the reason.
 //!
 //! ```sh
 //! cargo run --example supervision
@@ -18,14 +18,14 @@
 //!   /user/fetcher starts
 //!   /user/fetcher starts
 //!   /user/fetcher starts
-//!   the fourth instance, with a state of its own, has handled 1
-//!   it came after 140 ms of backoff: true
-//! 2. a chain, rest for one
+//!   messages handled by the fourth instance, which has fresh state: 1
+//!   the reply took at least 140 ms of backoff: true
+//! 2. a pipeline, supervised rest for one
 //!   /user/pipeline starts
 //!   /user/pipeline/connection starts
 //!   /user/pipeline/decoder starts
 //!   /user/pipeline/writer starts
-//!   the decoder is told to fail
+//!   failing the decoder
 //!   /user/pipeline/decoder starts
 //!   /user/pipeline/writer starts
 //!   handled by connection, decoder and writer: [2, 1, 1]
@@ -34,20 +34,20 @@
 //!   /user/tenant/connection starts
 //!   /user/tenant/decoder starts
 //!   /user/tenant/writer starts
-//!   round 1: the decoder is told to fail three times
+//!   round 1: failing the decoder three times
 //!   /user/tenant/decoder starts
 //!   /user/tenant/decoder starts
-//!   that decoder has failed: decoder broke
+//!   decoder terminated: failed: decoder crashed
 //!   /user/tenant starts
 //!   /user/tenant/connection starts
 //!   /user/tenant/decoder starts
 //!   /user/tenant/writer starts
-//!   round 2: the decoder is told to fail three times
+//!   round 2: failing the decoder three times
 //!   /user/tenant/decoder starts
 //!   /user/tenant/decoder starts
-//!   that decoder has failed: decoder broke
-//!   the system has failed: decoder broke
-//!   shutdown: the system had stopped: decoder broke
+//!   decoder terminated: failed: decoder crashed
+//!   system terminated: failed: decoder crashed
+//!   shutdown returns an error: the system stopped after a fatal error: decoder crashed
 //! ```
 
 use std::error::Error;
@@ -59,10 +59,10 @@ use greenroom_support::script::ScenarioRunner;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// Where actors report that they start, so that this program can check the order.
+/// A channel on which actors report each start, so that the example can check the order.
 type StartSender = mpsc::UnboundedSender<String>;
 
-/// Counts what it has handled, and fails when it is told to.
+/// An actor that counts the requests it has handled and fails on demand.
 struct Worker {
     starts: StartSender,
     handled: u64,
@@ -74,7 +74,7 @@ enum WorkerMsg {
 }
 
 impl Worker {
-    /// What makes a worker, at first and at each restart.
+    /// Returns the factory that creates the worker on spawn and on each restart.
     fn factory(starts: &StartSender) -> impl FnMut() -> Self + Send + 'static {
         let starts = starts.clone();
         move || Self {
@@ -99,13 +99,13 @@ impl Actor for Worker {
                 reply.send(self.handled);
                 Ok(())
             }
-            // A panic comes to the same.
-            WorkerMsg::Fail => Err(Failure::message(format!("{} broke", ctx.path().name()))),
+            // A panic would have the same effect.
+            WorkerMsg::Fail => Err(Failure::message(format!("{} crashed", ctx.path().name()))),
         }
     }
 }
 
-/// Has three workers as children, under a strategy of the caller's choice.
+/// An actor that supervises three workers with the given strategy.
 struct Supervisor {
     starts: StartSender,
     strategy: Strategy,
@@ -130,7 +130,7 @@ impl Supervisor {
 impl Actor for Supervisor {
     type Msg = SupervisorMsg;
 
-    /// Children belong to an instance, so each instance starts its own.
+    /// Spawns the workers. Children belong to one instance, so this is repeated after a restart.
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.starts.send(ctx.path().to_string())?;
         ctx.supervise(self.strategy.clone());
@@ -148,7 +148,7 @@ impl Actor for Supervisor {
     }
 }
 
-/// Waits for the starts that are expected, and prints them.
+/// Asserts that the actors in `expected` start in that order, and prints their paths.
 async fn expect_starts(
     starts: &mut mpsc::UnboundedReceiver<String>,
     expected: &[&str],
@@ -193,15 +193,15 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
     for _ in 0..3 {
         fetcher.tell(WorkerMsg::Fail).await?;
     }
-    // Queued behind the failures: it waits in the mailbox until an instance comes to it.
+    // This request is queued behind the failures and stays in the mailbox across the restarts.
     let handled = fetcher.ask(WorkerMsg::Work).await?;
     let elapsed = start.elapsed();
     expect_starts(&mut started, &["/user/fetcher"; 4]).await?;
-    println!("  the fourth instance, with a state of its own, has handled {handled}");
+    println!("  messages handled by the fourth instance, which has fresh state: {handled}");
     assert_eq!(handled, 1);
-    // 20, 40 and 80 ms.
+    // The backoff delays are 20, 40 and 80 ms.
     println!(
-        "  it came after 140 ms of backoff: {}",
+        "  the reply took at least 140 ms of backoff: {}",
         elapsed.as_millis() >= 140
     );
     assert!(elapsed >= Duration::from_millis(140));
@@ -210,7 +210,7 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
 }
 
 async fn rest_for_one() -> Result<(), Box<dyn Error>> {
-    println!("2. a chain, rest for one");
+    println!("2. a pipeline, supervised rest for one");
     let system = System::new("chain");
     let (starts, mut started) = mpsc::unbounded_channel();
     let factory = Supervisor::factory(Strategy::rest_for_one(), &starts);
@@ -226,7 +226,7 @@ async fn rest_for_one() -> Result<(), Box<dyn Error>> {
     for child in &children {
         assert_eq!(child.ask(WorkerMsg::Work).await?, 1);
     }
-    println!("  the decoder is told to fail");
+    println!("  failing the decoder");
     children[1].tell(WorkerMsg::Fail).await?;
     expect_starts(&mut started, &paths[2..]).await?;
     let mut handled = Vec::new();
@@ -241,7 +241,7 @@ async fn rest_for_one() -> Result<(), Box<dyn Error>> {
 
 async fn escalation() -> Result<(), Box<dyn Error>> {
     println!("3. escalation");
-    // The top tolerates one restart of the tenant, the tenant two restarts of a child.
+    // The root allows one restart of the tenant, and the tenant allows two restarts of a child.
     let window = Duration::from_secs(10);
     let root_strategy = Strategy::one_for_one().intensity(1, window);
     let system = System::builder("escalation")
@@ -259,23 +259,23 @@ async fn escalation() -> Result<(), Box<dyn Error>> {
     for round in 1..=2 {
         expect_starts(&mut started, &paths).await?;
         let children = tenant.ask(SupervisorMsg::Children).await?;
-        println!("  round {round}: the decoder is told to fail three times");
+        println!("  round {round}: failing the decoder three times");
         for _ in 0..3 {
             children[1].tell(WorkerMsg::Fail).await?;
         }
         expect_starts(&mut started, &["/user/tenant/decoder"; 2]).await?;
         let reason = children[1].terminated().await;
-        println!("  that decoder has {reason}");
-        // Its siblings end with it: they belong to the instance of the tenant that failed.
+        println!("  decoder terminated: {reason}");
+        // The decoder's siblings stop too, because they belong to the failed tenant instance.
         children[0].terminated().await;
     }
     let reason = system.terminated().await;
-    println!("  the system has {reason}");
+    println!("  system terminated: {reason}");
     assert!(reason.failure().is_some());
     let error = system
         .shutdown()
         .await
-        .expect_err("it had stopped by itself");
-    println!("  shutdown: {error}");
+        .expect_err("the system has already failed");
+    println!("  shutdown returns an error: {error}");
     Ok(())
 }

@@ -1,24 +1,25 @@
-//! How actors are tested: hours that take no time, expectations, faults, and runs that repeat.
+//! Testing actors with virtual time, probes, fault injection and seeded randomness.
 //!
-//! 1. *Virtual time*: the clock jumps to the next timer whenever nothing else is to be done. A
-//!    session that reminds after ten minutes and ends after an hour is tested in milliseconds, to
-//!    the second. A *probe* stands in for whom the actor talks to.
-//! 2. *Injected faults*: the third message is made to fail. The supervisor restarts the actor, and
-//!    the *letter box* shows what became of the message.
-//! 3. *Seeds*: everything random comes from the seed, so the same seed gives the same run. A test
-//!    that failed can be run again as it was.
+//! 1. *Virtual time*: whenever all tasks are idle, the clock advances to the next timer. A session
+//!    that sends a reminder after ten minutes and expires after an hour is tested in milliseconds,
+//!    with exact timing. A *probe* replaces the actor that the session sends to.
+//! 2. *Fault injection*: the third message is made to fail. The supervisor restarts the actor, and
+//!    a *dead-letter probe* shows what happened to the message.
+//! 3. *Seeds*: all randomness derives from the seed, so the same seed gives the same run, and a
+//!    failed test can be reproduced exactly.
 //!
-//! These would be `#[test]` functions; here they are a program that says what it does. The test kit
-//! is the feature `testkit` of `greenroom`, for `[dev-dependencies]`.
+//! These functions would normally be `#[test]`s; here they run as a program and print their
+//! results. To use the test kit, enable the `testkit` feature of `greenroom` in
+//! `[dev-dependencies]`.
 //!
 //! ```sh
 //! cargo run --example test_kit
 //! ```
 //!
 //! ```text
-//! the session ended after 69 minutes of virtual time
-//! the third click: its handler failed: a fault was injected
-//! the instance that came after: Ended { clicks: 2 }
+//! the session expired after 69 minutes of virtual time
+//! dead letter for the third click: its handler failed: a fault was injected
+//! from the restarted instance: Expired { clicks: 2 }
 //! seed 3: worker-2 worker-2 worker-3 worker-0 worker-4 worker-4 worker-4 worker-1
 //! seed 3: worker-2 worker-2 worker-3 worker-0 worker-4 worker-4 worker-4 worker-1
 //! seed 4: worker-1 worker-4 worker-1 worker-3 worker-2 worker-2 worker-1 worker-0
@@ -42,14 +43,14 @@ fn main() {
     }
 }
 
-/// What a session tells its user.
+/// A message from a session to its user.
 #[derive(Debug, PartialEq)]
 enum Notification {
     IdleReminder,
     Expired { clicks: u32 },
 }
 
-/// Ends an hour after the last click, and asks ten minutes after it.
+/// A session that sends a reminder 10 minutes after the last click and expires 60 minutes after it.
 struct Session {
     user: ActorRef<Notification>,
     clicks: u32,
@@ -64,7 +65,7 @@ enum SessionMsg {
 impl Session {
     fn reset_timers(ctx: &mut Context<Self>) -> ActorResult {
         ctx.set_timer("remind", 10 * MINUTE, SessionMsg::Remind)?;
-        ctx.set_timer("end", 60 * MINUTE, SessionMsg::Expire)?;
+        ctx.set_timer("expire", 60 * MINUTE, SessionMsg::Expire)?;
         Ok(())
     }
 }
@@ -102,7 +103,7 @@ async fn spawn_session(system: &System, user: &Probe<Notification>) -> ActorRef<
     system
         .spawn("session", factory)
         .await
-        .expect("the name is free")
+        .expect("the name is unused")
 }
 
 fn idle_session_reminds_then_expires() {
@@ -112,8 +113,8 @@ fn idle_session_reminds_then_expires() {
         let session = spawn_session(&system, &user).await;
 
         user.expect_nothing(9 * MINUTE).await;
-        session.tell(SessionMsg::Click).await.expect("it runs");
-        // The click has set both timers again.
+        session.tell(SessionMsg::Click).await.expect("send a click");
+        // The click has reset both timers.
         user.expect_nothing(9 * MINUTE).await;
         assert_eq!(
             user.expect_within(2 * MINUTE).await,
@@ -125,7 +126,7 @@ fn idle_session_reminds_then_expires() {
         );
         session.terminated().await;
         let minutes = start.elapsed().as_secs() / 60;
-        println!("the session ended after {minutes} minutes of virtual time");
+        println!("the session expired after {minutes} minutes of virtual time");
         assert_eq!(minutes, 69);
     });
 }
@@ -138,21 +139,21 @@ fn injected_fault_restarts_actor() {
         let (faulty, faults) = Faults::wrap(&session);
         faults.fail(3);
         for _ in 0..5 {
-            faulty.tell(SessionMsg::Click).await.expect("it runs");
+            faulty.tell(SessionMsg::Click).await.expect("send a click");
         }
         let dead_letter = dead_letters.expect().await;
-        println!("the third click: {}", dead_letter.reason);
-        // The two clicks before the failure were the first instance's; two are the second's.
+        println!("dead letter for the third click: {}", dead_letter.reason);
+        // The restart resets the count, so only the two clicks after the failure are reported.
         let notification = user.expect_within(11 * MINUTE).await;
         assert_eq!(notification, Notification::IdleReminder);
         let notification = user.expect_within(60 * MINUTE).await;
-        println!("the instance that came after: {notification:?}");
+        println!("from the restarted instance: {notification:?}");
         assert_eq!(notification, Notification::Expired { clicks: 2 });
         dead_letters.expect_none(MINUTE).await;
     });
 }
 
-/// Answers with its own name.
+/// An actor that replies with its own name.
 struct Worker;
 
 impl Actor for Worker {
@@ -168,10 +169,10 @@ fn same_seed_gives_same_run() {
     let run = |seed| {
         testkit::run(seed, async |system| {
             let pool = system.pool("pool", 5, || Worker).routing(Routing::random());
-            let pool = pool.await.expect("workers start");
+            let pool = pool.await.expect("start the pool");
             let mut chosen = Vec::new();
             for _ in 0..8 {
-                chosen.push(pool.ask(|reply| reply).await.expect("an answer"));
+                chosen.push(pool.ask(|reply| reply).await.expect("a reply"));
             }
             chosen.join(" ")
         })

@@ -44,14 +44,7 @@ pub const UPGRADED: &str = "upgraded";
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let name = node_args.name();
-    let pem = |extension: &str| fs::read(format!("{name}.{extension}"));
-    let identity = TlsIdentity::from_pem(pem("certificate")?, pem("key")?, pem("authority")?)?;
-    // Disable the link-level timeout: gossip membership decides when a peer is down.
-    let node = node_args
-        .node_builder()
-        .tls(identity)
-        .down_after(Duration::MAX);
-    let mut runtime = RunningNode::start_with(node_args, node).await?;
+    let runtime = start_node(node_args).await?;
     let (system, node) = (runtime.system.clone(), runtime.node.clone());
     let membership = Membership::builder(&node).advertise_address(&name);
     let membership = membership
@@ -59,10 +52,6 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         .start(&system)
         .await?;
 
-    // The nodes may share as few as two cores. Longer timeouts keep scheduling delays from
-    // triggering elections.
-    runtime.raft_config.election_timeout_min = Duration::from_secs(1);
-    runtime.raft_config.election_timeout_max = Duration::from_secs(2);
     let shard_log = runtime.open_log(node_args.node_names(), "shards").await?;
     let event_log = runtime.open_log(node_args.node_names(), "events").await?;
     let sharding = Sharding::builder(&node, "shop")
@@ -122,6 +111,24 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     reporter.run().await?;
     // A graceful shutdown hands off this node's shards and leaves the cluster.
     Ok(system.shutdown().await?)
+}
+
+/// Starts the node with TLS and sets its Raft election timeouts.
+async fn start_node(node_args: &NodeSpec) -> Result<RunningNode, Box<dyn Error>> {
+    let name = node_args.name();
+    let pem = |extension: &str| fs::read(format!("{name}.{extension}"));
+    let identity = TlsIdentity::from_pem(pem("certificate")?, pem("key")?, pem("authority")?)?;
+    // Disable the link-level timeout: gossip membership decides when a peer is down.
+    let node = node_args
+        .node_builder()
+        .tls(identity)
+        .down_after(Duration::MAX);
+    let mut runtime = RunningNode::start_with(node_args, node).await?;
+    // The nodes may share as few as two cores. Longer timeouts keep scheduling delays from
+    // triggering elections.
+    runtime.raft_config.election_timeout_min = Duration::from_secs(1);
+    runtime.raft_config.election_timeout_max = Duration::from_secs(2);
+    Ok(runtime)
 }
 
 async fn spawn_inventories(

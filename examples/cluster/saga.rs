@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use greenroom::Entities;
 use greenroom::remote::PeerRef;
 use greenroom_protocols::saga::{
-    InvalidDefinition, SagaConfig, SagaDefinition, StepContext, StepError,
+    SagaConfig, SagaDefinition, StepContext, StepError, StepGraphError,
 };
 use greenroom_resilience::pipeline::PipelineError;
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
@@ -96,7 +96,7 @@ pub fn order_saga(
     customers: &Inventories,
     bank: &PeerRef<BankMsg>,
     pipeline: &Pipeline,
-) -> Result<SagaDefinition<Order>, InvalidDefinition> {
+) -> Result<SagaDefinition<Order>, StepGraphError> {
     let funds_dependency = is_upgraded.then_some("stock");
     // A short backoff lets orders resume soon after the bank recovers.
     let config = SagaConfig {

@@ -1,20 +1,20 @@
-//! A chat room over any number of processes: who comes first has the room, the others enter it.
+//! A chat room across any number of processes. The first process hosts the room, and others join.
 //!
-//! The same command for everybody, with another name, in a terminal of its own:
+//! Run the example once per participant, each in its own terminal and with a different name:
 //!
 //! ```sh
 //! cargo run --example remote_chat -- ada
 //! cargo run --example remote_chat -- bob
 //! ```
 //!
-//! What one writes all others read. Who ends the program has left, also by a kill: the room watches
-//! the screens of its guests. It prints to ada:
+//! Every line typed is broadcast to all participants. The room watches each participant's screen
+//! actor, so it notices when a process exits or is killed. Ada's terminal shows:
 //!
 //! ```text
 //! the room is open at 127.0.0.1:7411
-//! * ada has come
-//! * bob has come
-//! bob: is anybody here?
+//! * ada has joined
+//! * bob has joined
+//! bob: hello
 //! * bob has left
 //! ```
 
@@ -31,18 +31,18 @@ use tokio::sync::mpsc;
 
 #[derive(Parser)]
 struct Args {
-    /// What the others call you: a to z, digits and hyphens.
+    /// Your name in the room: lower-case letters, digits and hyphens.
     #[arg(default_value = "ada")]
     name: String,
-    /// Where the room is, or is to be.
+    /// Address of the room to join or open.
     #[arg(long, default_value = "127.0.0.1:7411")]
     room: String,
-    /// Opens a room, lets a guest come from another process, and ends when it has left.
+    /// Open a room, run a guest in a child process, and exit when the guest has left.
     #[arg(long)]
     headless: bool,
 }
 
-/// Shows what is said.
+/// An actor that prints chat lines to stdout.
 struct Screen;
 
 #[actor(remote = "chat/screen@1")]
@@ -53,7 +53,7 @@ impl Screen {
     }
 }
 
-/// Knows its guests by their screens, wherever these are.
+/// The chat room: a map from each guest's name to its screen, which may be local or remote.
 #[derive(Default)]
 struct Room(BTreeMap<String, ActorRef<ScreenMsg>>);
 
@@ -67,11 +67,11 @@ impl Room {
         ctx: &mut Context<Self>,
     ) -> Result<(), String> {
         if self.0.contains_key(&name) {
-            return Err(format!("there is a {name} here already"));
+            return Err(format!("the name {name} is already in use"));
         }
         ctx.watch_with(&screen, RoomMsg::GuestLeft(name.clone()));
         self.0.insert(name.clone(), screen);
-        self.broadcast(&format!("* {name} has come"));
+        self.broadcast(&format!("* {name} has joined"));
         Ok(())
     }
 
@@ -95,7 +95,7 @@ impl Room {
 impl Room {
     fn broadcast(&self, line: &str) {
         for screen in self.0.values() {
-            // Who reads too slowly misses a line, and holds up nobody.
+            // A slow guest misses the line instead of blocking the room.
             let _ = screen.try_tell(ScreenMsg::Show(line.to_owned()));
         }
     }
@@ -125,7 +125,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(system.shutdown().await?)
 }
 
-/// The room at that address; opened, if nobody else has done so.
+/// Opens a room at `args.room`, or connects to the existing room if the address is in use. Returns
+/// the room and its address.
 async fn open_or_find_room(
     system: &System,
     args: &Args,
@@ -148,7 +149,8 @@ async fn open_or_find_room(
     }
 }
 
-/// What is typed, until that ends. It is read by a thread of its own, since nothing interrupts it.
+/// Returns a channel of the lines of stdin. A dedicated thread reads them, because a blocking read
+/// cannot be canceled.
 fn stdin_lines() -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -161,18 +163,18 @@ fn stdin_lines() -> mpsc::Receiver<String> {
     lines
 }
 
-/// Has a guest come from another process, say something and leave.
+/// Runs a child process that joins `room`, sends one line and exits.
 fn run_guest_process(room: &str) -> Result<(), Box<dyn Error>> {
     let mut guest = Command::new(std::env::current_exe()?)
         .args(["bob", "--room", room])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()?;
-    let mut guest_stdin = guest.stdin.take().ok_or("it can't be typed to")?;
-    writeln!(guest_stdin, "is anybody here?")?;
+    let mut guest_stdin = guest.stdin.take().ok_or("stdin is not piped")?;
+    writeln!(guest_stdin, "hello")?;
     drop(guest_stdin);
     match guest.wait()?.success() {
         true => Ok(()),
-        false => Err("the guest failed".into()),
+        false => Err("the guest process exited with an error".into()),
     }
 }

@@ -1,18 +1,18 @@
-//! The account of the README, used from its own process and from another one, by the same code.
+//! Location transparency: the same code calls an account actor locally and from another process.
 //!
-//! The first process starts the second, which has the account. Both pay in; then the second is
-//! killed, and the first notices.
+//! The parent process starts a child that hosts the account, and both make a deposit. The parent
+//! then kills the child and observes that the account has terminated.
 //!
 //! ```sh
 //! cargo run --example remote_pair
 //! ```
 //!
-//! It prints:
+//! Output:
 //!
 //! ```text
-//! bank-2 pays into its own account: 100
-//! bank-1 pays into that of bank-2: 200
-//! bank-2 was killed: the account is gone, as its node was lost
+//! bank-2 deposits into its local account: 100
+//! bank-1 deposits into the remote account: 200
+//! bank-2 was killed, and the account terminated: its node was lost
 //! ```
 
 use std::io::{BufRead, BufReader};
@@ -27,7 +27,7 @@ type BoxError = Box<dyn std::error::Error>;
 #[derive(Default)]
 struct Account(u64);
 
-/// All that is said of other nodes is how they call the messages.
+/// Remoting needs only one addition: the name and version that identify the message type.
 #[actor(remote = "bank/account@1")]
 impl Account {
     #[message]
@@ -41,7 +41,7 @@ impl Account {
     }
 }
 
-/// Knows nothing of nodes.
+/// Deposits 100 and returns the balance. This works for local and remote references alike.
 async fn deposit_and_get_balance(account: &ActorRef<AccountMsg>) -> Result<u64, BoxError> {
     account.deposit(100).await?;
     Ok(account.balance().await?)
@@ -50,16 +50,16 @@ async fn deposit_and_get_balance(account: &ActorRef<AccountMsg>) -> Result<u64, 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     match std::env::args().nth(1).as_deref() {
-        Some("--second") => run_child().await,
+        Some("--child") => run_child().await,
         _ => run_parent().await,
     }
 }
 
 async fn run_child() -> Result<(), BoxError> {
-    let system = System::new("second");
+    let system = System::new("child");
     let account = system.spawn("account-7", Account::default).await?;
     println!(
-        "bank-2 pays into its own account: {}",
+        "bank-2 deposits into its local account: {}",
         deposit_and_get_balance(&account).await?
     );
     let node = Node::builder("bank-2", "127.0.0.1:0")
@@ -67,22 +67,22 @@ async fn run_child() -> Result<(), BoxError> {
         .await?;
     node.publish("account-7", &account);
     println!("{}", node.address());
-    // Until the first one is gone, should it fail before it has killed this one.
+    // Exit on EOF, in case the parent fails before it kills this process.
     tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     Ok(())
 }
 
 async fn run_parent() -> Result<(), BoxError> {
     let mut child = Command::new(std::env::current_exe()?)
-        .arg("--second")
+        .arg("--child")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let mut lines = BufReader::new(child.stdout.take().ok_or("it has no output")?).lines();
-    println!("{}", lines.next().ok_or("it says nothing")??);
-    let address = lines.next().ok_or("it listens nowhere")??;
+    let mut lines = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?).lines();
+    println!("{}", lines.next().ok_or("the child printed nothing")??);
+    let address = lines.next().ok_or("the child printed no address")??;
 
-    let system = System::new("first");
+    let system = System::new("parent");
     let node = Node::builder("bank-1", "127.0.0.1:0")
         .down_after(Duration::from_secs(1))
         .start(&system)
@@ -90,14 +90,14 @@ async fn run_parent() -> Result<(), BoxError> {
     let peer = node.connect(address).await?;
     let account = peer.lookup("account-7").await?;
     println!(
-        "bank-1 pays into that of bank-2: {}",
+        "bank-1 deposits into the remote account: {}",
         deposit_and_get_balance(&account).await?
     );
 
     child.kill()?;
     child.wait()?;
     let reason = account.terminated().await;
-    println!("bank-2 was killed: the account is gone, as {reason}");
+    println!("bank-2 was killed, and the account terminated: {reason}");
     system.shutdown().await?;
     Ok(())
 }

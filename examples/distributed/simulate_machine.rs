@@ -1,21 +1,23 @@
-//! A protocol of one's own in the simulator, which finds what is wrong with it and what it takes.
+//! Deterministic simulation of a custom protocol: the simulator finds a bug and minimizes the
+//! faults that trigger it.
 //!
-//! A lender lends a lock for a second at a time. Whoever has it counts that second from when it
-//! *asked*, the lender from when it was asked, which is later: so the lender never lends it to
-//! somebody else too early, however long messages take. That is right, and still two can have the
-//! lock at once: a lender that crashes forgets that it has lent it.
+//! A server grants a lock as a one-second lease. The client measures the lease from the time it
+//! *sent* the request, and the server from the later time at which it received it. The lease
+//! therefore expires on the client first, regardless of message delays. Mutual exclusion can still
+//! be violated, because a server that crashes forgets the lease it has granted.
 //!
-//! The simulator runs the lock with a thousand seeds, each with faults of its own, and looks after
-//! each step whether two have it. It finds such a run, takes away the faults that don't matter, and
-//! prints what is left. The lender that lends nothing in its first second passes the same seeds.
+//! The simulator runs the protocol with 1,000 seeds, each with its own fault schedule, and checks
+//! mutual exclusion after every step. It finds a violation, removes the irrelevant faults and
+//! prints the rest. The fixed server, which grants no lease in the first second after it starts,
+//! passes the same seeds.
 //!
 //! ```sh
 //! cargo run --example simulate_machine
 //! ```
 //!
 //! ```text
-//! at 8.438301375s node 1 and node 2 have the lock
-//! it failed with seed 0, and does with 1 of its 4 faults:
+//! at 8.438301375s node 1 and node 2 both hold the lock
+//! scenario failed with seed 0; schedule shrunk to 1 of 4 faults:
 //!   at 7.897s for 314ms: node 0 is down
 //! ```
 
@@ -29,23 +31,23 @@ use greenroom_sim::{
 };
 use greenroom_support::script::ScenarioRunner;
 
-/// For how long the lock is lent.
+/// How long a grant of the lock is valid.
 const LEASE_DURATION: Duration = Duration::from_secs(1);
 
-/// How often somebody asks who does not have it.
+/// The interval between requests from a client that does not hold the lock.
 const RETRY_INTERVAL: Duration = Duration::from_millis(150);
 
-/// The first node of each world.
+/// The server is the first node added to each world.
 const SERVER: NodeId = NodeId(0);
 
-/// Both carry the time at which the borrower asked, by its own clock.
+/// A protocol message. Both variants carry the time of the request on the client's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Hash)]
 enum Message {
     Acquire(Duration),
     Granted(Duration),
 }
 
-/// A party to the protocol. All it wants done is to send one message at a time.
+/// The state machine of a server or client. Its only output is one message at a time.
 struct LockNode {
     role: Role,
     outgoing: Option<(NodeId, Message)>,
@@ -63,7 +65,7 @@ enum Role {
 }
 
 impl LockNode {
-    /// The lender lends nothing before this time.
+    /// Creates a server that grants no lease before `available_at`.
     fn server(available_at: Duration) -> Self {
         let (holder, expires_at) = (SERVER, available_at);
         Self::new(Role::Server { holder, expires_at })
@@ -97,26 +99,22 @@ impl Machine for LockNode {
             return;
         };
         match (&mut self.role, message) {
-            (
-                Role::Server {
-                    holder,
-                    expires_at: until,
-                },
-                Message::Acquire(requested_at),
-            ) if now >= *until || *holder == from => {
-                (*holder, *until) = (from, now + LEASE_DURATION);
+            (Role::Server { holder, expires_at }, Message::Acquire(requested_at))
+                if now >= *expires_at || *holder == from =>
+            {
+                (*holder, *expires_at) = (from, now + LEASE_DURATION);
                 self.outgoing = Some((from, Message::Granted(requested_at)));
             }
             (
                 Role::Client {
-                    expires_at: until,
-                    next_request_at: asks_at,
+                    expires_at,
+                    next_request_at,
                 },
                 Message::Granted(requested_at),
             ) => {
-                *until = requested_at + LEASE_DURATION;
-                // Others want it too.
-                *asks_at = *until + 3 * RETRY_INTERVAL;
+                *expires_at = requested_at + LEASE_DURATION;
+                // Give the other clients time to acquire the lock.
+                *next_request_at = *expires_at + 3 * RETRY_INTERVAL;
             }
             _ => {}
         }
@@ -124,12 +122,11 @@ impl Machine for LockNode {
 
     fn handle_timeout(&mut self, now: Duration) {
         if let Role::Client {
-            next_request_at: asks_at,
-            ..
+            next_request_at, ..
         } = &mut self.role
-            && now >= *asks_at
+            && now >= *next_request_at
         {
-            *asks_at = now + RETRY_INTERVAL;
+            *next_request_at = now + RETRY_INTERVAL;
             self.outgoing = Some((SERVER, Message::Acquire(now)));
         }
     }
@@ -141,9 +138,8 @@ impl Machine for LockNode {
     fn poll_timeout(&self) -> Option<Duration> {
         match self.role {
             Role::Client {
-                next_request_at: asks_at,
-                ..
-            } => Some(asks_at),
+                next_request_at, ..
+            } => Some(next_request_at),
             Role::Server { .. } => None,
         }
     }
@@ -163,7 +159,7 @@ impl Node for LockNode {
     }
 }
 
-/// One run: three borrowers, ten seconds of faults, and ten without.
+/// Simulates one server and three clients for 10 s with faults and then 10 s without.
 fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> Coverage {
     let delay = Duration::from_millis(1)..Duration::from_millis(100);
     let mut world = World::new(seed, Link::datagram(delay).loss(0.05).duplicates(0.05));
@@ -182,15 +178,15 @@ fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> C
                 .filter(|(_, lock_node)| lock_node.has_lock(now));
             let first = holders.next().map(|(node, _)| node);
             if let (Some(first), Some((second, _))) = (first, holders.next()) {
-                panic!("at {now:?} {first} and {second} have the lock");
+                panic!("at {now:?} {first} and {second} both hold the lock");
             }
             grants += u64::from(first.is_some() && first != holder);
             holder = first;
         });
-        assert!(grants > before, "nobody gets the lock any more");
+        assert!(grants > before, "expected at least one grant in 10 s");
     }
     let mut coverage = world.coverage();
-    coverage.add("lock lent", grants);
+    coverage.add("lock granted", grants);
     coverage
 }
 
@@ -209,14 +205,14 @@ fn main() {
                 run(seed, faults, buggy_server)
             })
         });
-        assert!(result.is_err(), "the lender that forgets gets away with it");
+        assert!(result.is_err(), "expected the simulator to find the bug");
 
-        // Whatever was lent in an earlier life is back after that time.
+        // Any lease granted before a crash expires within `LEASE_DURATION` of the restart.
         let fixed_server = |boot: &Boot<()>| LockNode::server(boot.now + LEASE_DURATION);
         let coverage = for_schedules(0..1_000, &mix(), |seed, faults| {
             run(seed, faults, fixed_server)
         });
-        coverage.require([("crash", 1_000), ("pause", 1_000), ("lock lent", 10_000)]);
-        println!("the careful lender passes 1000 seeds:\n{coverage}");
+        coverage.require([("crash", 1_000), ("pause", 1_000), ("lock granted", 10_000)]);
+        println!("the fixed server passes 1000 seeds:\n{coverage}");
     }
 }

@@ -1,24 +1,25 @@
-//! A pipeline as a tower layer, on both sides of HTTP: inside an axum server and around a client.
+//! A resilience pipeline as a tower layer, in an axum server and in an HTTP client.
 //!
-//! A shop asks a warehouse, which serves three at once and may burn. The server has a *bulkhead*
-//! and a *circuit breaker* in front of it; rejections become responses with `Retry-After`.
+//! A warehouse service handles three requests at a time and can be made to fail. The server
+//! protects it with a *bulkhead* and a *circuit breaker*, and converts rejections into responses
+//! with `Retry-After`.
 //!
-//! 1. Eight clients come at once, each with a connection of its own. One limit holds over all
-//!    connections, though axum clones its services for each.
-//! 2. The warehouse burns. Three failures open the breaker: callers are told at once when to come
-//!    again, and the warehouse is left alone.
-//! 3. The fire is out. A client with a pipeline of its own takes the server at its word: it waits
-//!    as long as it was asked to, repeats what was refused, and finds the breaker about to close.
+//! 1. Eight clients send requests concurrently, each on its own connection. The limit applies
+//!    across all connections, even though axum clones its services for each one.
+//! 2. The warehouse fails. Three failures open the breaker, which then rejects requests immediately
+//!    without calling the warehouse.
+//! 3. The warehouse recovers. A client with its own pipeline honors `Retry-After` and retries the
+//!    rejected request, which succeeds, and the breaker closes.
 //!
 //! ```sh
 //! cargo run --example axum_tower
 //! ```
 //!
 //! ```text
-//! eight clients at once, three places: 3 are served, 5 are told 503, come again in 1 s
-//! the warehouse burns: 500 500 500, and then: 503, come again in 1 s
-//! it was called 3 times while it burned
-//! a client that waits and repeats: 200; the breaker is closed again: 200 200
+//! 8 concurrent clients, limit 3: 3 served, 5 rejected with 503, retry after 1 s
+//! the warehouse fails: 500 500 500, then the breaker opens: 503, retry after 1 s
+//! the failing warehouse received 3 calls
+//! a client that retries: 200; the breaker is closed again: 200 200
 //! ```
 
 use std::error::Error;
@@ -56,11 +57,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// What the shop depends on.
+/// The backend behind the server's route.
 struct Warehouse {
     is_failing: AtomicBool,
     calls: AtomicU32,
-    /// Nobody is served before they are open.
+    /// Requests block until this is `true`.
     ready: watch::Sender<bool>,
 }
 
@@ -78,7 +79,7 @@ async fn stock(State(warehouse): State<Arc<Warehouse>>) -> Result<&'static str, 
     Ok("7 of sku-1")
 }
 
-/// A server with a pipeline around its route.
+/// Starts a server whose route is wrapped in a pipeline, and returns its address.
 async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> {
     let pipeline = Pipeline::builder("stock")
         .bulkhead(BulkheadConfig::max_concurrent_calls(3))
@@ -86,7 +87,8 @@ async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> 
             CircuitBreakerConfig::consecutive_failures(3).open_duration(Duration::from_millis(500)),
         )
         .build()?;
-    // A handler's request is not cloned; its service never fails, so rejections are responses.
+    // `once` because axum requests cannot be cloned. axum services are infallible, so rejections
+    // must be converted into responses.
     let layer = pipeline
         .layer()
         .once()
@@ -100,22 +102,22 @@ async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> 
     Ok(address)
 }
 
-/// A client with connections of its own.
+/// Creates a client with its own connection pool.
 fn client() -> Client {
     legacy::Client::builder(TokioExecutor::new()).build_http()
 }
 
 fn request(server: SocketAddr) -> Request<Body> {
     let request = Request::get(format!("http://{server}/stock"));
-    request.body(Body::default()).expect("a request")
+    request.body(Body::default()).expect("the request is valid")
 }
 
-/// The status, and when to come again.
+/// Formats the status code and, if present, the `Retry-After` header.
 fn describe<B>(response: &Response<B>) -> String {
     let status = response.status().as_u16();
     match response.headers().get(header::RETRY_AFTER) {
         Some(retry_after) => format!(
-            "{status}, come again in {} s",
+            "{status}, retry after {} s",
             retry_after.to_str().unwrap_or("?")
         ),
         None => status.to_string(),
@@ -146,7 +148,7 @@ async fn bulkhead_rejects_excess(
     let mut clients: JoinSet<_> = (0..8).map(|_| get_stock(server)).collect();
     let mut rejected = Vec::new();
     while clients.len() > 3 {
-        rejected.push(clients.join_next().await.ok_or("they are eight")???);
+        rejected.push(clients.join_next().await.ok_or("expected 8 clients")???);
     }
     warehouse.ready.send_replace(true);
     let mut served = Vec::new();
@@ -154,7 +156,7 @@ async fn bulkhead_rejects_excess(
         served.push(status??);
     }
     println!(
-        "eight clients at once, three places: {} are served, {} are told {}",
+        "8 concurrent clients, limit 3: {} served, {} rejected with {}",
         served.len(),
         rejected.len(),
         rejected[0],
@@ -162,7 +164,7 @@ async fn bulkhead_rejects_excess(
     assert!(served.iter().all(|status| status == "200"), "{served:?}");
     let all_unavailable = rejected
         .iter()
-        .all(|status| status == "503, come again in 1 s");
+        .all(|status| status == "503, retry after 1 s");
     assert!(all_unavailable, "{rejected:?}");
     Ok(())
 }
@@ -177,11 +179,11 @@ async fn breaker_opens(server: SocketAddr, warehouse: &Warehouse) -> Result<(), 
     ]
     .join(" ");
     let rejection = get_stock(server).await?;
-    println!("the warehouse burns: {failures}, and then: {rejection}");
+    println!("the warehouse fails: {failures}, then the breaker opens: {rejection}");
     assert_eq!(failures, "500 500 500");
-    assert_eq!(rejection, "503, come again in 1 s");
+    assert_eq!(rejection, "503, retry after 1 s");
     let calls = warehouse.calls.load(Ordering::Relaxed);
-    println!("it was called {calls} times while it burned");
+    println!("the failing warehouse received {calls} calls");
     assert_eq!(calls, 3);
     Ok(())
 }
@@ -193,16 +195,14 @@ async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(),
         .timeout(Duration::from_secs(10))
         .retry(RetryConfig::exponential(backoff).max_attempts(4))
         .build()?;
-    // A request of no or a whole body can be cloned, so it can be repeated.
+    // A request with an empty or fully buffered body can be cloned, and therefore retried.
     let layer = pipeline
         .layer()
         .classify(StatusClassifier.refused_if(legacy::Error::is_connect));
     let client = ServiceBuilder::new().layer(layer).service(client());
     let status = describe(&client.oneshot(request(server)).await?);
     let later_statuses = [get_stock(server).await?, get_stock(server).await?].join(" ");
-    println!(
-        "a client that waits and repeats: {status}; the breaker is closed again: {later_statuses}"
-    );
+    println!("a client that retries: {status}; the breaker is closed again: {later_statuses}");
     assert_eq!(
         (status.as_str(), later_statuses.as_str()),
         ("200", "200 200")

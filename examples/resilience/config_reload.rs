@@ -1,15 +1,14 @@
-//! A configuration file that is edited while calls run: what changes, what stays, what is refused.
+//! Reloading a pipeline's configuration file at run time: which settings change, which state is
+//! preserved and which edits are rejected.
 //!
-//! 1. A pipeline is read from a file: a time-out, and a circuit breaker that opens after three
-//!    failures in a row.
+//! 1. A pipeline is loaded from a file. It has a timeout and a circuit breaker that opens after
+//!    three consecutive failures.
 //! 2. The service goes down, and the breaker opens for 30 seconds.
-//! 3. Somebody edits the file. The registry tells what is different now, and the breaker is as open
-//!    as it was: nobody has forgotten that the service is down.
-//! 4. Somebody makes mistakes. All are told at once, with their lines, and nothing changes.
-//! 5. The service is well again, and so are the calls: under the new settings, through the same
-//!    handle as at first.
+//! 3. The file is edited. The registry reports the changed settings, and the breaker stays open.
+//! 4. An invalid edit is rejected as a whole. All errors are reported together, with line numbers.
+//! 5. The service recovers. Calls through the original handle succeed and use the new settings.
 //!
-//! It runs in virtual time, so that its half a minute takes none.
+//! The example uses virtual time, so it does not actually wait for 30 seconds.
 //!
 //! ```sh
 //! cargo run --example config_reload
@@ -18,22 +17,22 @@
 //! ```text
 //! loaded:
 //!   + inventory
-//! three calls failed, the fourth was rejected: its circuit breaker is open; 30s to go
+//! three calls failed, the fourth was rejected: circuit breaker is open; retry after 30s
 //! edited:
 //!   inventory: bulkhead: unset -> on
 //!   inventory: bulkhead.max_concurrent_calls: unset -> 2
 //!   inventory: circuit_breaker.open_duration: "30s" -> "10s"
 //!   inventory: timeout: "2s" -> "300ms"
-//! the breaker that was open still is; 25s to go
-//! refused, and nothing changed:
+//! the breaker is still open; retry after 25s
+//! invalid edit rejected, configuration unchanged:
 //!   line 2: instances.inventory.timeout
-//!     expected a time such as "250ms" or false, found 300
+//!     expected a duration such as "250ms" or false, found 300
 //!   line 3: instances.inventory.circuit_breaker.consecutive_failures
-//!     a breaker needs at least 1 failure in a row to open, found 0
+//!     circuit breaker `consecutive_failures` must be at least 1, found 0
 //!   line 4: instances.inventory.bulkhead.max_concurent_calls
-//!     unknown; there are max_concurrent_calls, max_queued, max_wait, order
-//! 30s after it opened the service works again: 7 in stock
-//! a slow call ended by the new time-out: the call took longer than 300ms
+//!     unknown key; expected one of: max_concurrent_calls, max_queued, max_wait, order
+//! 30s after the breaker opened, calls succeed again: 7 in stock
+//! a slow call hits the new timeout: call timed out after 300ms
 //! ```
 
 use std::error::Error;
@@ -82,8 +81,8 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let registry = Registry::new();
     let loaded = registry.load(&path)?;
     println!("loaded:\n{}", indented(&loaded));
-    // Fetched once. It follows whatever is done to the file.
-    let inventory = registry.get("inventory").ok_or("the file has it")?;
+    // The handle is fetched once and picks up every later reload.
+    let inventory = registry.get("inventory").ok_or("no `inventory` pipeline")?;
 
     for _ in 0..3 {
         let down = call_service(&inventory, Err("down"), Duration::ZERO).await;
@@ -92,12 +91,12 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let rejected = expect_rejection(&inventory).await;
     let reason = rejected.reason;
     println!(
-        "three calls failed, the fourth was rejected: {reason}; {} to go",
+        "three calls failed, the fourth was rejected: {reason}; retry after {}",
         format_retry_after(&rejected)
     );
     assert_eq!(format_retry_after(&rejected), "30s");
 
-    // A service would do this in a task of its own, for as long as it runs.
+    // A real service would run the watcher in a background task for its whole lifetime.
     let mut watcher = registry.watch(&path);
     sleep(Duration::from_secs(2)).await;
     write_atomically(&path, EDITED_CONFIG)?;
@@ -107,15 +106,15 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     sleep(Duration::from_secs(2)).await;
     let rejected = expect_rejection(&inventory).await;
     println!(
-        "the breaker that was open still is; {} to go",
+        "the breaker is still open; retry after {}",
         format_retry_after(&rejected)
     );
 
     write_atomically(&path, INVALID_CONFIG)?;
     let Err(ConfigError::Invalid(diagnostics)) = watcher.changed().await else {
-        return Err("it was loaded with its mistakes".into());
+        return Err("expected the invalid configuration to be rejected".into());
     };
-    println!("refused, and nothing changed:");
+    println!("invalid edit rejected, configuration unchanged:");
     for diagnostic in &diagnostics.list {
         println!("  line {}: {}", diagnostic.line, diagnostic.path);
         match &diagnostic.found {
@@ -124,7 +123,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
         }
     }
     assert_eq!(diagnostics.list.len(), 3);
-    // As somebody would put it right again.
+    // Restoring the last valid configuration changes no setting, so no change is reported.
     write_atomically(&path, EDITED_CONFIG)?;
     assert!(
         timeout(Duration::from_secs(5), watcher.changed())
@@ -133,18 +132,18 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     );
 
     let retry_after = expect_rejection(&inventory).await.retry_after;
-    sleep(retry_after.ok_or("it is open for a time")?).await;
+    sleep(retry_after.ok_or("expected the rejection to include `retry_after`")?).await;
     let stock = call_service(&inventory, Ok(7), Duration::ZERO).await?;
-    println!("30s after it opened the service works again: {stock} in stock");
+    println!("30s after the breaker opened, calls succeed again: {stock} in stock");
     let slow = call_service(&inventory, Ok(7), Duration::from_millis(500)).await;
     let Err(CallError::Rejected(rejected)) = slow else {
-        return Err("it had all the time it wanted".into());
+        return Err("expected the slow call to time out".into());
     };
-    println!("a slow call ended by the new time-out: {}", rejected.reason);
+    println!("a slow call hits the new timeout: {}", rejected.reason);
     Ok(())
 }
 
-/// Asks a service that answers this, after this time.
+/// Calls a simulated service that returns `result` after `latency`.
 async fn call_service(
     inventory: &Pipeline,
     result: Result<u32, &'static str>,
@@ -157,28 +156,28 @@ async fn call_service(
     inventory.call(attempt).await
 }
 
-/// What the breaker says to a call that would succeed.
+/// Makes a call that would succeed, and returns the open breaker's rejection of it.
 async fn expect_rejection(inventory: &Pipeline) -> Rejected {
     match call_service(inventory, Ok(7), Duration::ZERO).await {
         Err(CallError::Rejected(rejected)) => rejected,
-        other => panic!("the breaker is open, and yet: {other:?}"),
+        other => panic!("expected the open breaker to reject the call, got {other:?}"),
     }
 }
 
-/// How long it stays open, in seconds.
+/// Formats the time for which the breaker stays open, in whole seconds.
 fn format_retry_after(rejected: &Rejected) -> String {
     let remaining = rejected.retry_after.unwrap_or_default();
     format!("{:.0}s", remaining.as_secs_f64())
 }
 
-/// Writes beside it and renames, so that nobody reads half a file.
+/// Writes a temporary file and renames it to `path`, so that readers never see a partial file.
 fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
     let temp_path = path.with_extension("new");
     fs::write(&temp_path, text)?;
     fs::rename(temp_path, path)
 }
 
-/// Two columns to the right.
+/// Formats `changes` one per line, indented by two spaces.
 fn indented(changes: &ConfigChanges) -> String {
     let lines: Vec<_> = changes
         .as_slice()

@@ -1,35 +1,35 @@
-//! A pipeline around an HTTP client, while the server turns slow, fails and recovers.
+//! An HTTP client with a resilience pipeline, whose server slows down, fails and recovers.
 //!
-//! Eight callers ask a server for its stock, again and again. The pipeline around their client has
-//! time-outs, a retry, a circuit breaker and a bulkhead; below what happens, three lines show what
-//! the breaker is, how many calls are on their way, and how long they take.
+//! Eight callers send requests in a loop through a pipeline with timeouts, retries, a circuit
+//! breaker and a bulkhead. Below the event log, three live lines show the breaker state, the number
+//! of calls in flight and the latency.
 //!
-//! 1. The server is well, and every call is answered.
-//! 2. It turns slow. Attempts time out until the breaker opens: from then on callers are told at
-//!    once instead of waiting, and the server is left alone.
-//! 3. It fails. The breaker tries with three calls, and opens again.
-//! 4. It is well again. The breaker finds out by itself, and closes.
+//! 1. The server is healthy, and every call succeeds.
+//! 2. The server slows down. Attempts time out until the breaker opens. Calls then fail fast
+//!    without reaching the server.
+//! 3. The server returns errors. The half-open breaker allows three trial calls and opens again.
+//! 4. The server recovers. The next trial calls succeed, and the breaker closes.
 //!
 //! ```sh
 //! cargo run --example resilient_client
 //! ```
 //!
 //! ```text
-//! the server is well: every call is answered
-//! the server turns slow
+//! the server is healthy: all calls succeed
+//! the server slows down
 //!   stock: circuit_breaker opened for 1s
-//!   callers are told at once: its circuit breaker is open
-//! the server fails
-//!   stock: circuit_breaker tries whether the service works
+//!   calls fail fast: circuit breaker is open
+//! the server returns errors
+//!   stock: circuit_breaker is half-open
 //!   stock: circuit_breaker opened for 1s
-//!   of 1176 calls meanwhile 2 came to the server
-//! the server is well again
-//!   stock: circuit_breaker tries whether the service works
+//!   2 of 1176 calls reached the server
+//! the server recovers
+//!   stock: circuit_breaker is half-open
 //!   stock: circuit_breaker closed
-//!   every call is answered
-//! breaker  closed, 0 % of 20 calls failed
-//! running  ██████████░░░░░░ 5 of 8
-//! latency  ▁▁▁▁▁▁▁▁▁▁████▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0 ms
+//!   all calls succeed
+//! Breaker state  closed, 0% of 20 calls failed
+//! In flight      ██████████░░░░░░ 5 of 8
+//! Latency        ▁▁▁▁▁▁▁▁▁▁████▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0 ms
 //! ```
 
 use std::collections::VecDeque;
@@ -100,7 +100,7 @@ enum ServerMode {
     Failing,
 }
 
-/// What is behind the client.
+/// The state of the simulated server.
 struct Server {
     mode: watch::Sender<ServerMode>,
     calls: AtomicU64,
@@ -125,23 +125,23 @@ async fn serve(server: Arc<Server>) -> Result<SocketAddr, BoxError> {
     Ok(address)
 }
 
-/// The client with its pipeline, and what the view shows of its calls.
+/// An HTTP client with its pipeline and the statistics for the status view.
 struct StockClient {
     pipeline: Pipeline,
     client: Client,
     server: SocketAddr,
     calls: AtomicU64,
-    /// How long the last call took, in milliseconds.
+    /// The latency of the most recent call, in milliseconds.
     latency_ms: AtomicU64,
 }
 
 impl StockClient {
-    /// The call itself: any closure that makes a future can stand here.
+    /// Sends one request through the pipeline, which accepts any closure that returns a future.
     async fn get_stock(&self) -> Result<StatusCode, CallError<legacy::Error>> {
         let request = || {
             let request = Request::get(format!("http://{}/stock", self.server));
             self.client
-                .request(request.body(Full::default()).expect("a request"))
+                .request(request.body(Full::default()).expect("the request is valid"))
         };
         let response = self
             .pipeline
@@ -184,8 +184,8 @@ async fn scenario(interactive: bool) -> Result<(), BoxError> {
         latency_ms: AtomicU64::new(0),
     });
     let view = Arc::new(StatusView::new(interactive)?);
-    // All of them end with it. The story itself is the last of the callers, so that there is a
-    // place for each.
+    // Dropping the `JoinSet` aborts its tasks. `run_phases` is the last of the `CALLERS` callers,
+    // so the bulkhead has a permit for each.
     let mut tasks = JoinSet::new();
     for _ in 1..CALLERS {
         let client = Arc::clone(&client);
@@ -203,21 +203,21 @@ async fn run_phases(
 ) -> Result<(), BoxError> {
     let mut events = client.pipeline.subscribe();
     client.assert_healthy().await?;
-    view.print("the server is well: every call is answered");
+    view.print("the server is healthy: all calls succeed");
     view.pause().await;
 
-    view.print("the server turns slow");
+    view.print("the server slows down");
     server.mode.send_replace(ServerMode::Slow);
     view.wait_for_event(&mut events, |kind| {
         matches!(kind, EventKind::BreakerOpened { .. })
     })
     .await?;
     let Err(CallError::Rejected(rejected)) = client.get_stock().await else {
-        return Err("the breaker let a call through".into());
+        return Err("expected the open breaker to reject the call".into());
     };
-    view.print(format!("  callers are told at once: {}", rejected.reason));
+    view.print(format!("  calls fail fast: {}", rejected.reason));
 
-    view.print("the server fails");
+    view.print("the server returns errors");
     server.mode.send_replace(ServerMode::Failing);
     let before = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
     view.wait_for_event(&mut events, |kind| {
@@ -227,23 +227,23 @@ async fn run_phases(
     let after = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
     let (attempted, received) = (after[0] - before[0], after[1] - before[1]);
     view.print(format!(
-        "  of {attempted} calls meanwhile {received} came to the server"
+        "  {received} of {attempted} calls reached the server"
     ));
-    // It tries with three; as many as there are callers may have been on their way.
+    // The breaker allows three trial calls, and each caller may have had one call in flight.
     assert!(received <= 3 + CALLERS as u64 && received < attempted);
 
     view.pause().await;
-    view.print("the server is well again");
+    view.print("the server recovers");
     server.mode.send_replace(ServerMode::Healthy);
     view.wait_for_event(&mut events, |kind| matches!(kind, EventKind::BreakerClosed))
         .await?;
     client.assert_healthy().await?;
-    view.print("  every call is answered");
+    view.print("  all calls succeed");
     view.pause().await;
     Ok(())
 }
 
-/// Three lines that are drawn again and again, below what is said.
+/// Three status lines that are redrawn below the event log.
 struct StatusView {
     screen: MultiProgress,
     breaker: ProgressBar,
@@ -255,7 +255,7 @@ struct StatusView {
 impl StatusView {
     fn new(interactive: bool) -> Result<Self, BoxError> {
         let target = match interactive {
-            // Not drawn either where this is no terminal.
+            // indicatif draws nothing if stderr is not a terminal.
             true => ProgressDrawTarget::stderr(),
             false => ProgressDrawTarget::hidden(),
         };
@@ -266,9 +266,9 @@ impl StatusView {
             Ok::<_, BoxError>(screen.add(line))
         };
         Ok(Self {
-            breaker: line("breaker  {msg}")?,
-            in_flight: line("running  {bar:16} {pos} of {len}")?,
-            latency: line("latency  {msg}")?,
+            breaker: line("Breaker state  {msg}")?,
+            in_flight: line("In flight      {bar:16} {pos} of {len}")?,
+            latency: line("Latency        {msg}")?,
             screen,
             interactive,
         })
@@ -278,21 +278,21 @@ impl StatusView {
         self.screen.suspend(|| println!("{text}"));
     }
 
-    /// Gives who looks on the time to.
+    /// Waits 2 s in interactive mode, so that the user can read the screen.
     async fn pause(&self) {
         if self.interactive {
             sleep(ms(2_000)).await;
         }
     }
 
-    /// Says what becomes of the breaker, until that has happened.
+    /// Prints breaker state transitions until an event matches `predicate`.
     async fn wait_for_event(
         &self,
         events: &mut Events,
         predicate: impl Fn(EventKind) -> bool,
     ) -> Result<(), BoxError> {
         loop {
-            let event = events.recv().await.ok_or("the pipeline is gone")?;
+            let event = events.recv().await.ok_or("the pipeline was dropped")?;
             if let EventKind::BreakerOpened { .. }
             | EventKind::BreakerHalfOpened
             | EventKind::BreakerClosed = event.kind
@@ -325,7 +325,7 @@ impl StatusView {
         if let Some(breaker) = &snapshot.breaker {
             let (state, calls) = (breaker.state, breaker.window.calls);
             let percent = breaker.window.failure_rate() * 100.0;
-            let text = format!("{state}, {percent:.0} % of {calls} calls failed");
+            let text = format!("{state}, {percent:.0}% of {calls} calls failed");
             self.breaker.set_message(text);
         }
         if let Some(bulkhead) = &snapshot.bulkhead {

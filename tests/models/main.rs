@@ -1,4 +1,4 @@
-//! Protocol machines in every state that they can come to, at small sizes.
+//! Exhaustive model checking of the protocol state machines with stateright, at small sizes.
 
 mod paxos;
 mod raft;

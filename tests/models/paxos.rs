@@ -1,5 +1,5 @@
-//! Three nodes that agree on a value, whose messages come in any order, twice or never, and which
-//! crash.
+//! Model of single-decree Paxos with three nodes. Messages can be reordered, duplicated or lost,
+//! and nodes can crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,13 +16,14 @@ use stateright::{Checker, Model, Property};
 
 #[derive(Clone, PartialEq, Hash, Debug)]
 struct State {
-    /// Each with what is on its disk.
+    /// The state machine and the persisted state of each node.
     nodes: Vec<(Paxos<usize, char>, AcceptorState<usize, char>)>,
-    /// All that was ever said, from whom and to whom, by fingerprints: it may come at any time.
+    /// Every message ever sent, as (sender, receiver, message), keyed by hash. Any of them can be
+    /// delivered at any time.
     sent: BTreeMap<u64, (usize, usize, Message<usize, char>)>,
-    /// All that was ever said to be chosen.
+    /// Every value that any node has reported as chosen.
     chosen: BTreeSet<char>,
-    /// How often it may still happen.
+    /// The faults that may still occur.
     remaining: Budget,
 }
 
@@ -34,25 +35,27 @@ struct Budget {
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Action {
-    /// This message comes.
+    /// Delivers the message with this hash.
     Deliver(u64),
-    /// It comes, and the node crashes before what it makes of that is durable.
+    /// Delivers the message, and crashes the receiver before its resulting write is durable.
     DeliverAndCrash(u64),
-    /// What a node waits for does not come.
+    /// Fires the next timeout of this node.
     Timeout(usize),
 }
 
 fn open(id: usize, persisted: AcceptorState<usize, char>) -> Paxos<usize, char> {
-    let members = Quorum::majority(0..3).expect("there are some");
+    let members = Quorum::majority(0..3).expect("the member list is not empty");
     Paxos::open(id, members, persisted, ChaCha8Rng::seed_from_u64(0))
 }
 
 impl State {
-    /// Does what a node wants done. What it writes is durable at once, or it crashes before.
+    /// Handles all outputs of a node. Writes are durable at once if `is_durable`, and lost
+    /// otherwise.
     fn drain_outputs(&mut self, index: usize, is_durable: bool) {
         while let Some(output) = self.nodes[index].0.poll_output() {
             match output {
-                // Nothing rests on these: they spare who is told some questions.
+                // Safety does not depend on these messages: they only save the receiver some round
+                // trips.
                 Output::Send(
                     _,
                     Message::Immediate(ImmediateMessage::Chosen(_) | ImmediateMessage::Nack(_)),
@@ -98,7 +101,7 @@ impl Model for Budget {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        // Who knows what is chosen makes nothing of them.
+        // A node that knows the chosen value ignores further messages.
         let is_undecided = |to: usize| state.nodes[to].0.chosen().is_none();
         let deliverable = state
             .sent
@@ -134,7 +137,7 @@ impl Model for Budget {
                 paxos.handle_timeout(now);
                 state.drain_outputs(index, true);
                 if state.sent == previous.sent {
-                    // It has asked the same again.
+                    // The timeout only retransmitted earlier messages.
                     return None;
                 }
             }
@@ -144,13 +147,13 @@ impl Model for Budget {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("one value is chosen", |_, state: &State| {
+            Property::always("at most one value is chosen", |_, state: &State| {
                 state.chosen.len() < 2
             }),
-            Property::sometimes("it is the first", |_, state: &State| {
+            Property::sometimes("value a is chosen", |_, state: &State| {
                 state.chosen.contains(&'a')
             }),
-            Property::sometimes("it is the second", |_, state: &State| {
+            Property::sometimes("value b is chosen", |_, state: &State| {
                 state.chosen.contains(&'b')
             }),
         ]

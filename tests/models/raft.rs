@@ -1,4 +1,5 @@
-//! Three replicas of a log, whose messages come in any order, twice or never, and which crash.
+//! Model of Raft with three replicas. Messages can be reordered, duplicated or lost, and replicas
+//! can crash.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,45 +15,45 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-/// How often things may happen in one run.
+/// The maximum number of times that each kind of event may occur in one run.
 #[derive(Debug, Clone, Copy, PartialEq, Hash, Default)]
 struct Budget {
-    /// Nobody is heard to lead for so long that somebody else wants to.
+    /// Election timeouts, each of which makes a replica campaign.
     election_timeouts: u8,
     crashes: u8,
-    /// Messages that come again.
+    /// Duplicate message deliveries.
     duplicates: u8,
     proposals: u8,
 }
 
 struct RaftModel {
     budget: Budget,
-    /// Whether the first one leads already, and entries get to the others. Else only votes do:
-    /// then there are far fewer states.
+    /// Whether replica 0 starts as the leader and entries are replicated. Otherwise only votes are
+    /// delivered, which gives far fewer states.
     replicates_entries: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Hash)]
 struct State {
     nodes: Vec<Arc<Node>>,
-    /// By their fingerprints, so that it does not matter when each was sent.
+    /// Messages in flight, keyed by hash so that the order of sending does not affect the state.
     network: BTreeMap<u64, Arc<Message<u8>>>,
-    /// Who was elected in which term.
+    /// The leader elected in each term.
     leaders: BTreeMap<u64, usize>,
-    /// What was given out, by index.
+    /// The entries that any replica has applied, in index order.
     committed: Vec<Arc<Entry<u8>>>,
-    /// What can't be, and is.
+    /// The safety violation that has occurred, if any.
     violation: Option<&'static str>,
     remaining: Budget,
     replicates_entries: bool,
-    /// The one that can crash. What the others write is durable at once.
+    /// The only replica that can crash. Writes of the others are durable at once.
     crashable_node: usize,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 struct Node {
     raft: Raft<u8>,
-    /// What is on its disk, and what will be.
+    /// The state on disk, which excludes `pending_writes`.
     persisted: PersistentState<u8>,
     pending_writes: Vec<StorageWrite<u8>>,
     now: Duration,
@@ -62,9 +63,9 @@ struct Node {
 enum Action {
     Deliver(u64),
     Duplicate(u64),
-    /// The next write is durable.
+    /// Makes the next pending write durable.
     Persist,
-    /// All have waited for a leader in vain, and this one for the longest time.
+    /// Expires the leader lease on all followers, and fires the election timeout of this replica.
     ElectionTimeout(usize),
     Crash,
     Propose(usize),
@@ -72,30 +73,31 @@ enum Action {
 
 fn replica_id(node: usize) -> ReplicaId {
     ReplicaId {
-        node: format!("n{node}").parse().expect("a name"),
+        node: format!("n{node}").parse().expect("valid name"),
         journal_id: 0,
     }
 }
 
 impl Hash for Node {
-    /// Its timers tell what is due after how long, so the time does not matter.
+    /// Omits `now`, because the timers are hashed as relative durations.
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.raft, &self.persisted, &self.pending_writes).hash(state);
     }
 }
 
 impl Node {
-    /// One that has waited long enough to vote.
+    /// Starts a replica and advances its clock until it may vote.
     fn start(now: Duration, persisted: PersistentState<u8>) -> Self {
         let config = RaftConfig {
-            // Who may vote again does not want to lead soon: that is another step.
+            // Keeps the election timeout far beyond the lease expiry, so that campaigning is a
+            // separate action.
             election_timeout_max: Duration::from_secs(1 << 16),
             ..RaftConfig::default()
         };
         let rng = ChaCha8Rng::seed_from_u64(0);
         let raft = Raft::open(now, GroupId(1), persisted.clone(), config, rng);
         let mut node = Self {
-            raft: raft.expect("it is this log's"),
+            raft: raft.expect("the state belongs to this group"),
             persisted,
             pending_writes: Vec::new(),
             now,
@@ -105,11 +107,11 @@ impl Node {
     }
 
     fn fire_timeout(&mut self) {
-        self.now = self.raft.poll_timeout().expect("it waits");
+        self.now = self.raft.poll_timeout().expect("a timer is pending");
         self.raft.handle_timeout(self.now);
     }
 
-    /// It has heard no leader for so long that it may vote.
+    /// Advances the clock past the leader lease, so that the replica may vote.
     fn expire_leader_lease(&mut self) {
         let lease_expiry = self.now + RaftConfig::default().election_timeout_min;
         if !self.raft.is_leader()
@@ -134,7 +136,7 @@ impl State {
         self.drain_outputs(index);
     }
 
-    /// Does what a node wants done.
+    /// Handles all outputs of a replica.
     fn drain_outputs(&mut self, index: usize) {
         while let Some(output) = self.node_mut(index).raft.poll_output() {
             match output {
@@ -146,14 +148,14 @@ impl State {
                 Output::Event(Event::BecameLeader(epoch)) => {
                     let leader = *self.leaders.entry(epoch.number()).or_insert(index);
                     if leader != index {
-                        self.violation = Some("two lead in one term");
+                        self.violation = Some("two leaders in one term");
                     }
                 }
-                Output::Event(Event::Halted(_)) => self.violation = Some("a replica stops"),
+                Output::Event(Event::Halted(_)) => self.violation = Some("a replica halted"),
                 Output::Apply(committed) => committed.entries.into_iter().for_each(|entry| {
                     match self.committed.get(entry.id.index as usize - 1) {
                         Some(existing) if *existing == entry => {}
-                        Some(_) => self.violation = Some("two are committed in one place"),
+                        Some(_) => self.violation = Some("two entries committed at one index"),
                         None => self.committed.push(entry),
                     }
                 }),
@@ -164,13 +166,13 @@ impl State {
 
     fn send(&mut self, message: Message<u8>) {
         match message.body {
-            // Nothing rests on these, so it does not matter when they come.
+            // Safety does not depend on pre-votes, so they are delivered at once.
             Body::Immediate(
                 ImmediateMessage::PreVote { .. } | ImmediateMessage::PreVoteGranted(_),
             ) => {
                 return self.deliver(&message);
             }
-            // They tell nothing that entries don't.
+            // Heartbeats carry no information that `AppendEntries` does not.
             Body::Immediate(
                 ImmediateMessage::Heartbeat(_) | ImmediateMessage::HeartbeatResponse { .. },
             ) => return,
@@ -187,7 +189,7 @@ impl State {
 
     fn deliver(&mut self, message: &Message<u8>) {
         let to = (0..3).find(|node| replica_id(*node) == message.to);
-        let to = to.expect("it is one of them");
+        let to = to.expect("the receiver is a member");
         self.handle_input(to, Input::Received(message.clone()));
     }
 
@@ -195,7 +197,7 @@ impl State {
         let persisted = &mut self.node_mut(index).persisted;
         persisted
             .apply(write.clone())
-            .expect("writes follow each other");
+            .expect("writes are contiguous");
         self.handle_input(index, Input::Persisted(write.seq));
     }
 
@@ -212,7 +214,7 @@ impl Model for RaftModel {
 
     fn init_states(&self) -> Vec<State> {
         let members = (0..3).map(|node| (replica_id(node), MemberKind::Voter));
-        let members = Configuration::new(members).expect("there are some");
+        let members = Configuration::new(members).expect("the members are valid");
         let nodes = (0..3).map(|node| {
             let persisted =
                 PersistentState::bootstrap(GroupId(1), replica_id(node), members.clone());
@@ -236,7 +238,7 @@ impl Model for RaftModel {
             state.network.clear();
         }
         state.remaining = self.budget;
-        // A leader and a follower; before there is a leader, all are alike.
+        // Crashes either the leader or a follower. Without a leader, all replicas are symmetric.
         let crashable_node = 0..1 + usize::from(self.replicates_entries);
         let states = crashable_node.map(|crashable_node| State {
             crashable_node,
@@ -304,7 +306,7 @@ impl Model for RaftModel {
                 );
             }
         }
-        // A message that changes nothing is as good as lost.
+        // A delivery that changes nothing is equivalent to a lost message.
         let mut messages = state.network.keys();
         let has_new_messages = messages.any(|key| !previous.network.contains_key(key));
         (has_new_messages || state.nodes != previous.nodes).then_some(state)
@@ -312,10 +314,10 @@ impl Model for RaftModel {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always("nothing is contradicted", |_, state: &State| {
+            Property::always("no safety violation", |_, state: &State| {
                 state.violation.is_none()
             }),
-            Property::sometimes("two lead one after the other", |_, state: &State| {
+            Property::sometimes("leaders in two terms", |_, state: &State| {
                 state.leaders.len() > 1
             }),
         ];
@@ -330,7 +332,8 @@ impl Model for RaftModel {
     }
 }
 
-/// Goes through all states, and fails if one is wrong, or none is what it should come to.
+/// Explores all states. Panics if an `always` property is violated or a `sometimes` property is
+/// never reached.
 fn explore(replicates_entries: bool, budget: Budget) {
     let model = RaftModel {
         budget,

@@ -1,5 +1,5 @@
-//! A saga whose steps are done, refused or never answered for, in any order, and whose executor
-//! crashes.
+//! Model of a saga whose steps succeed, are refused or lose their replies, in any order, and whose
+//! orchestrator can crash.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +13,16 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 struct SagaModel {
     definition: Arc<StepGraph>,
     crashes: u8,
-    /// Answers that are lost.
+    /// Maximum number of lost replies.
     lost_replies: u8,
 }
 
-/// What has become of a step at its receiver.
+/// The state of a step at its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Effect {
     None,
     Applied,
-    /// Not done, and never again.
+    /// Not applied, or compensated. The receiver rejects any later attempt.
     Refused,
 }
 
@@ -32,7 +32,7 @@ struct State {
     now: Duration,
     persisted: Vec<SagaLogRecord<()>>,
     pending_write: Option<(u64, Vec<SagaLogRecord<()>>)>,
-    /// What receivers are asked for, and have not done.
+    /// Requests that were sent to receivers and are not yet executed.
     pending_requests: Vec<Output<()>>,
     effects: Vec<Effect>,
     outcome: Option<SagaOutcome>,
@@ -42,13 +42,13 @@ struct State {
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Action {
-    /// A receiver does what it is asked for, unless it refuses.
+    /// Executes this pending request and replies. The receiver refuses if the flag is set.
     Reply(usize, bool),
-    /// It does it, and its answer is lost.
+    /// Executes this pending request and loses the reply.
     LoseReply(usize),
     Persist,
     Crash,
-    /// What was to be tried later is tried.
+    /// Fires the next retry timer.
     Timeout,
 }
 
@@ -64,7 +64,7 @@ impl State {
         }
     }
 
-    /// What comes of something that a receiver is asked for.
+    /// Applies `request` at its receiver, and returns the reply as an input for the saga.
     fn execute(&mut self, request: &Output<()>, refuses: bool) -> Option<Input<()>> {
         let (Output::Execute(step) | Output::ResolveOrReject(step) | Output::Compensate(step)) =
             *request
@@ -82,7 +82,7 @@ impl State {
         };
         Some(match (request, *effect) {
             (Output::Compensate(_), _) => Input::CompensationFinished(step, true),
-            (_, Effect::Applied) => Input::StepFinished(step, StepOutcome::Done(())),
+            (_, Effect::Applied) => Input::StepFinished(step, StepOutcome::Completed(())),
             _ => Input::StepFinished(step, StepOutcome::Refused),
         })
     }
@@ -122,7 +122,7 @@ impl Model for SagaModel {
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (index, request) in state.pending_requests.iter().enumerate() {
             actions.push(Action::Reply(index, false));
-            // What succeeds in the end may be refused now; that is as if its answer was lost.
+            // A temporary refusal of a retriable step is equivalent to a lost reply.
             if let Output::Execute(step) = request
                 && self.definition.kind_of(*step) != Some(StepKind::Retriable)
             {
@@ -170,7 +170,7 @@ impl Model for SagaModel {
             }
             Action::Crash => {
                 state.crashes -= 1;
-                // What was asked for may still be done, and nobody hears of it.
+                // Pending steps may still be executed, but their replies are lost.
                 for request in std::mem::take(&mut state.pending_requests) {
                     if matches!(request, Output::Execute(_)) {
                         state.execute(&request, false);
@@ -190,7 +190,7 @@ impl Model for SagaModel {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("an end is that of all steps", |_, state: &State| {
+            Property::always("outcome matches all steps", |_, state: &State| {
                 let mut effects = state.effects.iter();
                 match state.outcome {
                     None => true,
@@ -203,7 +203,7 @@ impl Model for SagaModel {
                 }
             }),
             Property::always(
-                "nothing stands still before the end",
+                "no deadlock before the saga finishes",
                 |model, state: &State| {
                     let mut actions = Vec::new();
                     model.actions(state, &mut actions);
@@ -211,10 +211,10 @@ impl Model for SagaModel {
                     state.outcome.is_some() || !actions.is_empty()
                 },
             ),
-            Property::sometimes("it is completed", |_, state: &State| {
+            Property::sometimes("the saga completes", |_, state: &State| {
                 state.outcome == Some(SagaOutcome::Completed)
             }),
-            Property::sometimes("it is undone", |_, state: &State| {
+            Property::sometimes("the saga is compensated", |_, state: &State| {
                 state.outcome == Some(SagaOutcome::Compensated)
             }),
         ]
@@ -229,7 +229,7 @@ fn saga_completes_or_compensates_all_steps_in_every_state() {
         .step("payment", StepKind::Pivot, ["hotel", "flight"])
         .step("tickets", StepKind::Retriable, ["payment"]);
     let model = SagaModel {
-        definition: Arc::new(definition.build().expect("it can be")),
+        definition: Arc::new(definition.build().expect("the definition is valid")),
         crashes: 2,
         lost_replies: 2,
     };

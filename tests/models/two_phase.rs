@@ -1,5 +1,5 @@
-//! A transaction of two participants, whose messages come in any order, twice or never, and which
-//! crash, as does who decides.
+//! Model of two-phase commit with two participants. Messages can be reordered, duplicated or lost,
+//! and any node can crash, including the coordinator.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,13 +13,13 @@ use greenroom_protocols_core::two_phase::{
 };
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-/// Who decides; the participants are those after it.
+/// Node index of the coordinator. The participants have the following indices.
 const COORDINATOR: usize = 0;
 
 #[derive(Debug, Clone, Copy)]
 struct TwoPhaseModel {
     presumption: Presumption,
-    /// Whether the second participant can't do its part.
+    /// Whether the second participant votes no.
     second_votes_no: bool,
     timeouts: u8,
     crashes: u8,
@@ -31,9 +31,10 @@ struct State {
     coordinator_log: CoordinatorLog<usize>,
     epoch: u64,
     participants: Vec<ParticipantNode>,
-    /// All that was ever said, from whom and to whom, by fingerprints: it may come at any time.
+    /// Every message ever sent, as (sender, receiver, message), keyed by hash. Any of them can be
+    /// delivered at any time.
     sent: BTreeMap<u64, (usize, usize, Message<usize, Vote>)>,
-    /// What the client was told.
+    /// The result reported to the client: `true` for a commit.
     client_result: Option<bool>,
     violation: Option<&'static str>,
     timeouts: u8,
@@ -51,10 +52,10 @@ struct ParticipantNode {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Action {
     Deliver(u64),
-    /// It comes, and the node crashes before what it makes of that is durable.
+    /// Delivers the message, and crashes the receiver before its resulting write is durable.
     DeliverAndCrash(u64),
     Crash(usize),
-    /// What a node waits for does not come.
+    /// Fires the next timeout of this node.
     Timeout(usize),
 }
 
@@ -62,7 +63,7 @@ impl TwoPhaseModel {
     fn config(self) -> TwoPhaseConfig {
         TwoPhaseConfig {
             presumption: self.presumption,
-            // Who waits once has waited long enough.
+            // A single timeout is enough to abort the prepare phase.
             prepare_timeout: TwoPhaseConfig::default().resend_interval,
             ..TwoPhaseConfig::default()
         }
@@ -91,7 +92,7 @@ impl State {
         self.sent.insert(hasher.finish(), packet);
     }
 
-    /// Does what a node wants done, up to the first write, if that is lost.
+    /// Handles the outputs of a node. Unless `is_durable`, stops at the first write, which is lost.
     fn drain_outputs(&mut self, index: usize, is_durable: bool) {
         if index != COORDINATOR {
             return self.drain_participant_outputs(index, is_durable);
@@ -123,7 +124,7 @@ impl State {
                     continue;
                 }
                 ParticipantOutput::PreparedStateLost(_) => {
-                    self.violation = Some("a participant has forgotten what it has voted");
+                    self.violation = Some("a participant lost its prepared state");
                     continue;
                 }
                 ParticipantOutput::Prepare(..) | ParticipantOutput::Finish { .. }
@@ -148,7 +149,7 @@ impl State {
                             .replace(*decision)
                             .is_some_and(|earlier| earlier != *decision)
                     {
-                        self.violation = Some("a participant has taken an end back");
+                        self.violation = Some("a participant reversed its decision");
                     }
                     ParticipantInput::Finished(entry.id().clone())
                 }
@@ -261,10 +262,10 @@ impl Model for TwoPhaseModel {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
-            Property::always("nothing is contradicted", |_, state: &State| {
+            Property::always("no safety violation", |_, state: &State| {
                 state.violation.is_none()
             }),
-            Property::always("all end alike", |_, state: &State| {
+            Property::always("all decisions agree", |_, state: &State| {
                 let client_decision = state.client_result.map(|is_committed| match is_committed {
                     true => Decision::Commit,
                     false => Decision::Abort,
@@ -276,7 +277,7 @@ impl Model for TwoPhaseModel {
                     .collect();
                 decisions.windows(2).all(|pair| pair[0] == pair[1])
             }),
-            Property::sometimes("it is aborted", |_, state: &State| {
+            Property::sometimes("the transaction aborts", |_, state: &State| {
                 state.participants[0].decision == Some(Decision::Abort)
             }),
         ];
@@ -285,7 +286,7 @@ impl Model for TwoPhaseModel {
                 let mut participants = state.participants.iter();
                 participants.all(|participant| participant.decision == Some(Decision::Commit))
             };
-            properties.push(Property::sometimes("it is committed", is_committed));
+            properties.push(Property::sometimes("the transaction commits", is_committed));
         }
         properties
     }

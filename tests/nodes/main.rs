@@ -1,7 +1,7 @@
-//! Nodes in processes of their own, over TLS, that are stopped and killed under load.
+//! Nodes in separate processes, connected over TLS, that are paused and killed under load.
 
-#[allow(dead_code, reason = "the actor is in the other program")]
-mod notes;
+#[allow(dead_code, reason = "the actors run in the `node` binary")]
+mod recorder;
 
 use std::fs::{read_to_string, write};
 use std::io::{BufRead as _, BufReader};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, Peer, PeerState};
 use greenroom::testkit::TestCa;
-use notes::{NotesCalls, NotesMsg, SlowCalls, SlowMsg};
+use recorder::{RecorderCalls, RecorderMsg, SlowCalls, SlowMsg};
 use tempfile::TempDir;
 
 struct NodeProcess {
@@ -22,28 +22,28 @@ struct NodeProcess {
 
 impl NodeProcess {
     fn start(ca: &TestCa, name: &str) -> Self {
-        let dir = TempDir::new().expect("a folder");
-        let issued = ca.issue(name).expect("a certificate");
+        let dir = TempDir::new().expect("a temp dir is created");
+        let issued = ca.issue(name).expect("the CA issues a certificate");
         for (file, text) in [
             ("certificate", issued.certificate),
             ("key", issued.key),
             ("authority", issued.ca_certificate),
         ] {
-            write(dir.path().join(file), text).expect("there is room");
+            write(dir.path().join(file), text).expect("the PEM file is written");
         }
         let mut child = Command::new(env!("CARGO_BIN_EXE_node"))
             .arg(name)
             .arg(dir.path())
-            // With a heap for each thread, what a full mailbox occupies goes up and down by
-            // megabytes as one thread or the other fills it.
+            // With one malloc arena per thread, the memory used by a full mailbox varies by
+            // megabytes depending on which thread fills it.
             .env("MALLOC_ARENA_MAX", "1")
             .stdout(Stdio::piped())
             .spawn()
-            .expect("it starts");
+            .expect("the node process starts");
         let mut address = String::new();
-        let stdout = child.stdout.take().expect("it is piped");
+        let stdout = child.stdout.take().expect("stdout is piped");
         let read = BufReader::new(stdout).read_line(&mut address);
-        read.expect("it says where it listens");
+        read.expect("the node prints its address");
         Self {
             child,
             dir,
@@ -57,12 +57,12 @@ impl NodeProcess {
         assert!(kill.expect("kill runs").success());
     }
 
-    /// What its actor was told, in that order.
-    fn notes(&self) -> Vec<u64> {
-        let notes = read_to_string(self.dir.path().join("notes"));
-        // The last line may be written in part.
-        let notes = notes.expect("it writes");
-        let (complete_lines, _) = notes.rsplit_once('\n').unwrap_or_default();
+    /// Returns the numbers that the process's `Recorder` actor has recorded, in order.
+    fn recorded(&self) -> Vec<u64> {
+        let text = read_to_string(self.dir.path().join("recorded"));
+        // The last line may be incomplete.
+        let text = text.expect("the output file is readable");
+        let (complete_lines, _) = text.rsplit_once('\n').unwrap_or_default();
         complete_lines
             .lines()
             .filter_map(|line| line.parse().ok())
@@ -72,7 +72,7 @@ impl NodeProcess {
 
 impl Drop for NodeProcess {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -80,172 +80,180 @@ impl Drop for NodeProcess {
 
 async fn connect(ca: &TestCa, process: &NodeProcess) -> (System, Node, Peer) {
     let system = System::new("here");
-    let identity = ca.issue("here").expect("a certificate").identity();
+    let identity = ca.issue("here").expect("certificate is issued").identity();
     let node = Node::builder("here", "127.0.0.1:0")
         .tls(identity)
         .down_after(Duration::from_secs(1));
-    let node = node.start(&system).await.expect("it starts");
+    let node = node.start(&system).await.expect("the node starts");
     let peer = node.connect(process.address.clone()).await;
-    (system, node, peer.expect("it is there"))
+    (system, node, peer.expect("connect succeeds"))
 }
 
-/// Checks that each of so many messages was noted once, or reported to its sender; says how many
-/// were both.
+/// Asserts that each of the `sent` messages was either recorded exactly once or reported as a dead
+/// letter. Returns the number of messages that were both.
 fn assert_all_accounted_for(system: &System, process: &NodeProcess, sent: u64) -> u64 {
-    let noted = process.notes();
+    let recorded = process.recorded();
     assert_eq!(
-        noted,
-        Vec::from_iter(1..=noted.len() as u64),
-        "once, in order"
+        recorded,
+        Vec::from_iter(1..=recorded.len() as u64),
+        "messages should be handled once and in order"
     );
     let dead_letters = system.dead_letter_counts();
-    let noted = noted.len() as u64;
-    // Those that are lost with their node may have been noted, others not.
+    let recorded = recorded.len() as u64;
+    // A `node_lost` message may have been handled, but an `unreachable` one cannot have been.
     assert!(
-        noted + dead_letters.unreachable <= sent,
-        "{noted} of {sent}"
+        recorded + dead_letters.unreachable <= sent,
+        "{recorded} of {sent} messages were handled, including some reported as unreachable"
     );
-    // What it had taken and not come to has gone with it.
-    let accounted = noted + dead_letters.unreachable + dead_letters.node_lost;
-    assert!(accounted >= sent, "{accounted} of {sent}");
+    // Messages that the node had received but not yet handled are lost with it.
+    let accounted = recorded + dead_letters.unreachable + dead_letters.node_lost;
+    assert!(
+        accounted >= sent,
+        "only {accounted} of {sent} are accounted for"
+    );
     accounted - sent
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
-    let ca = TestCa::new().expect("there is randomness");
+    let ca = TestCa::new().expect("the CA is created");
     let mut process = NodeProcess::start(&ca, "there");
     let (system, _node, mut peer) = connect(&ca, &process).await;
-    let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
     let mut sent = 0;
-    while notes.note(sent + 1).await.is_ok() {
+    while recorder.record(sent + 1).await.is_ok() {
         sent += 1;
         if sent == 20_000 {
-            process.child.kill().expect("it runs");
+            process.child.kill().expect("the process is running");
         }
     }
     while peer.state() != PeerState::Lost {
         peer.changed().await;
     }
-    assert!(matches!(notes.terminated().await, StopReason::NodeLost));
+    assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
     let double_counted = assert_all_accounted_for(&system, &process, sent);
-    // Of the last ones it had handled nobody has said so.
+    // The last messages that the node handled were never acknowledged.
     assert!(double_counted < 4_096, "{double_counted}");
 
-    // The next one of that name is another node.
+    // A new process with the same name is a new generation of the node.
     process = NodeProcess::start(&ca, "there");
     let peer = _node
         .connect(process.address.clone())
         .await
-        .expect("it is there");
-    let new_notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
-    assert_eq!(new_notes.last().await.expect("an answer"), 0);
-    assert!(notes.is_stopped());
+        .expect("connect succeeds");
+    let new_recorder: ActorRef<RecorderMsg> =
+        peer.lookup("recorder").await.expect("lookup succeeds");
+    assert_eq!(new_recorder.last().await.expect("the actor replies"), 0);
+    assert!(recorder.is_stopped());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn briefly_paused_node_receives_every_message() {
-    let ca = TestCa::new().expect("there is randomness");
+    let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
     let (system, _node, peer) = connect(&ca, &process).await;
-    let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
     let mut sent = 0;
     for _ in 0..3 {
         for _ in 0..10_000 {
             sent += 1;
-            notes.note(sent).await.expect("it is there");
+            recorder.record(sent).await.expect("the send succeeds");
         }
         process.signal("-STOP");
-        // Until there is no place left for another one.
-        let next = |sent| notes.note(sent + 1).timeout(Duration::from_millis(50));
+        // Sends until the flow-control window is exhausted.
+        let next = |sent| recorder.record(sent + 1).timeout(Duration::from_millis(50));
         while next(sent).await.is_ok() {
             sent += 1;
         }
         process.signal("-CONT");
     }
-    assert_eq!(notes.last().await.expect("an answer"), sent);
-    assert_eq!(process.notes(), Vec::from_iter(1..=sent));
+    assert_eq!(recorder.last().await.expect("the actor replies"), sent);
+    assert_eq!(process.recorded(), Vec::from_iter(1..=sent));
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
-    let ca = TestCa::new().expect("there is randomness");
+    let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
     let (system, _node, mut peer) = connect(&ca, &process).await;
-    let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    let recorder: ActorRef<RecorderMsg> = peer.lookup("recorder").await.expect("lookup succeeds");
     let mut sent = 0;
-    while notes.note(sent + 1).await.is_ok() {
+    while recorder.record(sent + 1).await.is_ok() {
         sent += 1;
         if sent == 20_000 {
             process.signal("-STOP");
         }
     }
-    assert!(matches!(notes.terminated().await, StopReason::NodeLost));
+    assert!(matches!(recorder.terminated().await, StopReason::NodeLost));
     process.signal("-CONT");
     while peer.state() != PeerState::Connected {
         peer.changed().await;
     }
-    let new_notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
-    new_notes.last().await.expect("it is done with what it had");
+    let new_recorder: ActorRef<RecorderMsg> =
+        peer.lookup("recorder").await.expect("lookup succeeds");
+    new_recorder.last().await.expect("the backlog is handled");
     assert_all_accounted_for(&system, &process, sent);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
-    let ca = TestCa::new().expect("there is randomness");
+    let ca = TestCa::new().expect("the CA is created");
     let names = ["n1", "n2", "n3", "n4", "n5"];
     let mut processes = names.map(|name| NodeProcess::start(&ca, name));
     let (_system, node, first) = connect(&ca, &processes[0]).await;
     let mut peers = vec![first];
     for process in &processes[1..] {
         let peer = node.connect(process.address.clone()).await;
-        peers.push(peer.expect("it is there"));
+        peers.push(peer.expect("connect succeeds"));
     }
-    let mut notes: Vec<ActorRef<NotesMsg>> = Vec::new();
+    let mut recorders: Vec<ActorRef<RecorderMsg>> = Vec::new();
     for peer in &peers {
-        notes.push(peer.lookup("notes").await.expect("it is published"));
+        recorders.push(peer.lookup("recorder").await.expect("lookup succeeds"));
     }
-    // Each to the next: they know each other by these references alone.
-    for (index, from) in notes.iter().enumerate() {
-        let to = notes[(index + 1) % notes.len()].clone();
-        from.send_numbers(to, 500).await.expect("it is there");
+    // Each actor sends to the next. The nodes learn of each other only through these references.
+    for (index, from) in recorders.iter().enumerate() {
+        let to = recorders[(index + 1) % recorders.len()].clone();
+        from.send_numbers(to, 500).await.expect("the send succeeds");
     }
-    for (actor, process) in notes.iter().zip(&processes) {
-        while actor.last().await.expect("an answer") < 500 {
+    for (actor, process) in recorders.iter().zip(&processes) {
+        while actor.last().await.expect("the actor replies") < 500 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(process.notes(), Vec::from_iter(1..=500));
+        assert_eq!(process.recorded(), Vec::from_iter(1..=500));
     }
-    processes[2].child.kill().expect("it runs");
-    assert!(matches!(notes[2].terminated().await, StopReason::NodeLost));
-    notes[1]
-        .send_numbers(notes[3].clone(), 7)
+    processes[2].child.kill().expect("the process is running");
+    assert!(matches!(
+        recorders[2].terminated().await,
+        StopReason::NodeLost
+    ));
+    recorders[1]
+        .send_numbers(recorders[3].clone(), 7)
         .await
-        .expect("it is there");
-    while notes[3].last().await.expect("an answer") != 7 {
+        .expect("the send succeeds");
+    while recorders[3].last().await.expect("the actor replies") != 7 {
         tokio::task::yield_now().await;
     }
 }
 
-/// The memory that a process occupies, in kB.
+/// Returns the resident set size of the process `pid`, in kB.
 fn resident_memory_kb(pid: u32) -> u64 {
-    let status = read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+    let status = read_to_string(format!("/proc/{pid}/status")).expect("the process is running");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    kilobytes.expect("the kernel tells it")
+    kilobytes.expect("the status file contains VmRSS")
 }
 
-/// For 2 s, or as many as `GREENROOM_SOAK_SECONDS` says.
+/// Runs for `GREENROOM_SOAK_SECONDS` seconds. Default: 2.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_stays_bounded_with_a_slow_receiver() {
     let seconds = std::env::var("GREENROOM_SOAK_SECONDS");
-    let seconds: u64 = seconds.map_or(2, |value| value.parse().expect("a number"));
-    let ca = TestCa::new().expect("there is randomness");
+    let seconds: u64 = seconds.map_or(2, |value| value.parse().expect("whole seconds"));
+    let ca = TestCa::new().expect("the CA is created");
     let process = NodeProcess::start(&ca, "there");
     let (_system, _node, peer) = connect(&ca, &process).await;
-    let slow: ActorRef<SlowMsg> = peer.lookup("slow").await.expect("it is published");
+    let slow: ActorRef<SlowMsg> = peer.lookup("slow").await.expect("lookup succeeds");
     let memory = || [std::process::id(), process.child.id()].map(resident_memory_kb);
     let text = "x".repeat(10_000);
     let start = tokio::time::Instant::now();
@@ -257,18 +265,18 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
     while start.elapsed() < duration {
         slow.read(text.clone())
             .await
-            .expect("there is room in time");
+            .expect("the send does not time out");
         sent += 1;
-        // All places are taken by then.
+        // By now the mailbox and the flow-control window are full.
         if baseline.is_none() && sent >= 1_200 && start.elapsed() >= warmup {
             baseline = Some(memory());
         }
     }
-    let baseline = baseline.expect("it is quick enough");
+    let baseline = baseline.expect("the warmup finishes within the run");
     for (before, after) in baseline.into_iter().zip(memory()) {
         assert!(
             after < before + 4_000,
-            "{before} kB, then {after} kB, after {sent}"
+            "memory grew from {before} kB to {after} kB over {sent} messages"
         );
     }
     eprintln!(

@@ -1,9 +1,9 @@
-//! A node as a process of its own: writes down each number that its actor is told.
+//! A node in a separate process, which appends each number that its actor receives to a file.
 //!
-//! `node NAME SRC_DIR`: the folder has the certificate, the key and the authority as PEM. It prints
-//! its address.
+//! Usage: `node NAME DIR`. `DIR` contains the PEM files `certificate`, `key` and `authority`. The
+//! node prints its listen address to stdout.
 
-mod notes;
+mod recorder;
 
 use std::fs::{File, read};
 use std::io::Write as _;
@@ -11,25 +11,25 @@ use std::path::{Path, PathBuf};
 
 use greenroom::prelude::*;
 use greenroom::remote::{Node, TlsIdentity};
-use notes::{Notes, Slow};
+use recorder::{Recorder, Slow};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
-    let name = arguments.next().ok_or("which node?")?;
-    let dir = PathBuf::from(arguments.next().ok_or("which folder?")?);
+    let name = arguments.next().ok_or("missing argument NAME")?;
+    let dir = PathBuf::from(arguments.next().ok_or("missing argument DIR")?);
     let pem = |file: &str| read(Path::new(&dir).join(file));
     let identity = TlsIdentity::from_pem(pem("certificate")?, pem("key")?, pem("authority")?)?;
-    let file = File::create(dir.join("notes"))?;
+    let file = File::create(dir.join("recorded"))?;
     let system = System::new(name.clone());
-    let notes = move || Notes {
-        file: file.try_clone().expect("a file"),
+    let recorder = move || Recorder {
+        file: file.try_clone().expect("the file handle can be cloned"),
         last: 0,
     };
-    let notes = system.spawn("notes", notes).await?;
+    let recorder = system.spawn("recorder", recorder).await?;
     let node = Node::builder(name, "127.0.0.1:0").tls(identity);
     let node = node.start(&system).await?;
-    node.publish("notes", &notes);
+    node.publish("recorder", &recorder);
     node.publish("slow", &system.spawn("slow", || Slow).await?);
     writeln!(std::io::stdout(), "{}", node.address())?;
     Ok(system.shutdown_on_signal().await?)

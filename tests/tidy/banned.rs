@@ -37,8 +37,8 @@ fn is_published(source: &Source) -> bool {
         .any(|dir| source.path.starts_with(dir))
 }
 
-/// Without `biased`, `select!` takes its turns from tokio's own random numbers, which no seed gives
-/// again.
+/// Reports `select!` without `biased`, which polls its branches in an order drawn from tokio's
+/// internal RNG. No test seed can reproduce that order.
 fn check_biased_select(source: &Source) -> Vec<String> {
     let lines: Vec<_> = source.all_code().collect();
     let mut violations = Vec::new();
@@ -49,7 +49,7 @@ fn check_biased_select(source: &Source) -> Vec<String> {
         let rest = &code[start + "select! {".len()..];
         let next = lines.get(index + 1).map_or("", |(_, code)| code.trim());
         if !rest.trim().starts_with("biased;") && !next.starts_with("biased;") {
-            violations.push(format!("{}:{line}: begin it with `biased;`", source.path));
+            violations.push(format!("{}:{line}: `select!` lacks `biased;`", source.path));
         }
     }
     violations

@@ -1,27 +1,27 @@
-//! What crates may import of the workspace, and where versions stand.
+//! Rules for dependencies between workspace crates and for where versions are declared.
 
 use std::fs;
 
 use super::source::workspace_root;
 
-/// A manifest of the workspace.
+/// The `Cargo.toml` of a workspace member.
 #[derive(Debug)]
 pub(crate) struct Manifest {
-    /// The package, or its folder where it has no name.
+    /// The package name, or an empty string if there is none.
     package: String,
     text: String,
 }
 
-/// What each member may import of the workspace. Nobody imports the last ones.
+/// The workspace crates that each member may depend on. No crate may depend on the last entries.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    // The second for its tests.
+    // `greenroom-sim` is used only by tests.
     (
         "greenroom-protocols-core",
         &["greenroom-machine", "greenroom-sim"],
     ),
     (
         "greenroom-protocols",
-        // The last two for its tests.
+        // The last two are used only by tests.
         &[
             "greenroom",
             "greenroom-machine",
@@ -41,7 +41,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-machine",
             "greenroom-resilience",
             "greenroom-macros",
-            // For its tests, and for those that its test kit runs.
+            // Used by this crate's tests and by its test kit.
             "greenroom-sim",
         ],
     ),
@@ -63,10 +63,10 @@ const LIBRARIES: &[&str] = &[
     "greenroom-support",
 ];
 
-/// Protocols as values: nothing in them waits, reads a clock or draws a number by itself.
+/// The sans-I/O crates, which must not wait, read a clock or generate randomness themselves.
 const SANS_IO_CRATES: [&str; 2] = ["greenroom-machine", "greenroom-protocols-core"];
 
-/// What waits, reads a clock or draws a number.
+/// Crates that wait, read a clock or generate randomness.
 const NONDETERMINISTIC_CRATES: [&str; 6] = [
     "async-std",
     "fastrand",
@@ -76,10 +76,11 @@ const NONDETERMINISTIC_CRATES: [&str; 6] = [
     "tokio",
 ];
 
-/// May pin exact versions of its own: what it compares with, which nothing else uses.
+/// The only crate that may pin exact versions, for the libraries that it benchmarks against. No
+/// other crate uses them.
 const BENCH_CRATE: &str = "greenroom-benches";
 
-/// The manifests of all members.
+/// Reads the manifests of all workspace members.
 pub(crate) fn manifests() -> Vec<Manifest> {
     let read = |dir: &str| {
         let path = workspace_root().join(dir).join("Cargo.toml");
@@ -103,7 +104,7 @@ impl Manifest {
         }
     }
 
-    /// The lines of all tables of dependencies: name, and what it is set to.
+    /// Returns the key and value of each entry in all dependency tables.
     fn dependencies(&self) -> Vec<(&str, &str)> {
         let mut in_dependencies = false;
         let mut dependencies = Vec::new();
@@ -124,15 +125,16 @@ impl Manifest {
 fn members(root: &str) -> Vec<String> {
     let (_, rest) = root
         .split_once("\nmembers = [")
-        .expect("the root has members");
-    let (list, _) = rest.split_once(']').expect("the list of members ends");
+        .expect("the root manifest has a `members` list");
+    let (list, _) = rest.split_once(']').expect("the `members` list is closed");
     list.split(',')
         .map(|member| member.trim().trim_matches('"').to_owned())
         .filter(|member| !member.is_empty())
         .collect()
 }
 
-/// Imports within the workspace that are not in the table.
+/// Reports workspace dependencies that `ALLOWED_DEPENDENCIES` does not list, and nondeterministic
+/// dependencies of sans-I/O crates.
 pub(crate) fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
     let mut violations = Vec::new();
     for manifest in manifests {
@@ -141,33 +143,33 @@ pub(crate) fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
             .iter()
             .find(|(name, _)| name == package)
         else {
-            violations.push(format!("`{package}`: say in IMPORTS what it may import"));
+            violations.push(format!("add `{package}` to `ALLOWED_DEPENDENCIES`"));
             continue;
         };
         for (dependency, _) in manifest.dependencies() {
             let name = dependency.split('.').next().unwrap_or(dependency);
             if SANS_IO_CRATES.contains(&package.as_str()) && NONDETERMINISTIC_CRATES.contains(&name)
             {
-                violations.push(format!("`{package}` is pure, and can't use `{name}`"));
+                violations.push(format!("sans-I/O crate `{package}` may not use `{name}`"));
             }
-            // Its own name gives its tests more features.
+            // A crate may depend on itself to enable features for its tests.
             let is_allowed = allowed.contains(&name) || name == package;
             if name.starts_with("greenroom") && !is_allowed {
-                violations.push(format!("`{package}` may not import `{name}`"));
+                violations.push(format!("`{package}` may not depend on `{name}`"));
             }
         }
     }
     violations
 }
 
-/// Dependencies with a version outside the root's table.
+/// Reports dependencies whose version is not inherited from `[workspace.dependencies]`.
 pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
     let mut violations = Vec::new();
     for manifest in manifests {
         let package = &manifest.package;
         if manifest.text.contains("dependencies.") {
             violations.push(format!(
-                "`{package}`: write dependencies on one line each, so that this test sees them"
+                "`{package}`: write each dependency on one line, so that this check can parse it"
             ));
         }
         for (name, value) in manifest.dependencies() {
@@ -176,7 +178,7 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
             let pinned = package == BENCH_CRATE && value.contains("\"=");
             if !is_inherited && !pinned && name != package {
                 violations.push(format!(
-                    "`{package}`: `{name}` has a version of its own; the root's table has them all"
+                    "`{package}`: `{name}` must inherit its version from `[workspace.dependencies]`"
                 ));
             }
         }
@@ -207,7 +209,7 @@ mod tests {
         let invalid = manifest("greenroom-resilience", tables);
         assert_eq!(
             check_dependencies(&invalid),
-            ["`greenroom-resilience` may not import `greenroom`"]
+            ["`greenroom-resilience` may not depend on `greenroom`"]
         );
         assert!(check_dependencies(&manifest("greenroom-examples", tables)).is_empty());
         let tables = "[target.'cfg(unix)'.dev-dependencies]\n\

@@ -1,9 +1,9 @@
-//! What files are called, and what stands at their head.
+//! Rules for file names and module docs.
 
 use super::source::Source;
 
-/// The first line says what the file is for. Snippets of the compile-fail suite need not: what they
-/// show is in the compiler's answer.
+/// Reports a file whose first line is not a module doc. Compile-fail snippets are exempt, because
+/// the expected compiler output documents them.
 pub(crate) fn check_module_doc(source: &Source) -> Vec<String> {
     let first = source.text.lines().next().unwrap_or_default();
     let has_doc = first
@@ -13,12 +13,12 @@ pub(crate) fn check_module_doc(source: &Source) -> Vec<String> {
         return Vec::new();
     }
     vec![format!(
-        "{}:1: begin the file with `//! What it is for`",
+        "{}:1: missing module doc; start the file with a `//!` line",
         source.path
     )]
 }
 
-/// Names under which anything could be put, so that everything ends up there.
+/// Names so generic that the module would attract unrelated code.
 const VAGUE_NAMES: [&str; 6] = ["utils", "util", "common", "helpers", "helper", "misc"];
 
 pub(crate) fn check_file_name(source: &Source) -> Vec<String> {
@@ -29,7 +29,7 @@ pub(crate) fn check_file_name(source: &Source) -> Vec<String> {
         .filter(|part| VAGUE_NAMES.contains(part))
         .map(|part| {
             format!(
-                "{}: `{part}` says nothing; name it after what it holds",
+                "{}: the name `{part}` is too vague; name the module after its contents",
                 source.path
             )
         })

@@ -1,14 +1,14 @@
-//! The layers of the runtime: what stands in `actor/src`, lowest first, and who may know whom.
+//! Layering rules: each module in `actor/src` may import only from lower layers.
 
 use std::collections::BTreeSet;
 
 use super::source::Source;
 
-/// A module may know those that come before it, and none that come after. The root (`lib.rs`) is
-/// above all.
+/// The top-level modules, lowest first. A module may import only from those listed before it. The
+/// crate root (`lib.rs`) is above all of them.
 pub(crate) const LAYERS: &[&str] = &[
     "sync",
-    "watch",
+    "watch_channel",
     "process",
     "id",
     "key",
@@ -16,7 +16,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "signal",
     "time",
     "dead_letters",
-    "registry",
+    "service_registry",
     "shutdown",
     "environment",
     "mailbox",
@@ -55,7 +55,7 @@ const REMOTE_LAYERS: &[&str] = &[
 const SRC_DIR: &str = "actor/src/";
 const REMOTE_DIR: &str = "actor/src/remote/";
 
-/// Paths of a file that lead to a module above its own.
+/// Reports the paths in a file that lead to a higher layer.
 pub(crate) fn check_imports(source: &Source) -> Vec<String> {
     let Some(file) = checked_path(source) else {
         return Vec::new();
@@ -99,14 +99,14 @@ fn check_order(
             (Some(from_rank), Some(to_rank)) if to_rank < from_rank => {}
             (Some(_), Some(_)) => {
                 violations.push(format!(
-                    "{location}: `{from}` is below `{to}` and may not know it"
+                    "{location}: `{from}` is below `{to}` and may not import it"
                 ));
             }
             (_, None) => violations.push(format!(
-                "{location}: name the module of `{to}`, not the root's"
+                "{location}: import `{to}` from its module, not from the root"
             )),
             (None, _) => violations.push(format!(
-                "{location}: `{from}` has no layer; give it one here"
+                "{location}: `{from}` has no layer; add it to the layer list"
             )),
         }
     }
@@ -114,7 +114,7 @@ fn check_order(
     violations
 }
 
-/// Paths out of the module by `super`, which the rule would not see.
+/// Reports `super` paths that leave the top-level module, which would bypass the layer check.
 fn check_super_paths(source: &Source, file: &str) -> Vec<String> {
     let is_mod_rs = file.ends_with("/mod.rs");
     let supers = file.matches('/').count() + usize::from(!is_mod_rs);
@@ -125,14 +125,14 @@ fn check_super_paths(source: &Source, file: &str) -> Vec<String> {
         .filter(|(_, code)| code.starts_with(&escaping_prefix))
         .map(|(line, _)| {
             format!(
-                "{}:{line}: write `crate::` for what is not of this module",
+                "{}:{line}: use a `crate::` path for items outside this top-level module",
                 source.path
             )
         })
         .collect()
 }
 
-/// Modules that have no layer, and layers that have no module.
+/// Reports the modules that have no layer, and the layers that have no module.
 pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
     let modules = sources
         .iter()
@@ -152,7 +152,7 @@ fn compare_with_layers(dir: &str, modules: &BTreeSet<&str>, layers: &[&str]) -> 
     let unlisted = modules.iter().filter(|module| !layers.contains(module));
     let stale = layers.iter().filter(|layer| !modules.contains(*layer));
     unlisted
-        .map(|module| format!("{dir}{module} has no layer; give it one"))
+        .map(|module| format!("{dir}{module} has no layer; add it to the layer list"))
         .chain(stale.map(|layer| format!("the layer `{layer}` has no module; remove it")))
         .collect()
 }
@@ -163,7 +163,8 @@ fn remote_module(source: &Source) -> Option<&str> {
     (file != "mod.rs" && !source.is_test()).then(|| top_level_module(file))
 }
 
-/// The path below `actor/src`; tests may know all, and the root exports all.
+/// Returns the path relative to `actor/src`, or `None` for exempt files: tests may import anything,
+/// and the crate root exports everything.
 fn checked_path(source: &Source) -> Option<&str> {
     let file = source.path.strip_prefix(SRC_DIR)?;
     (file != "lib.rs" && !source.is_test()).then_some(file)
@@ -194,7 +195,7 @@ fn imports(source: &Source, file: &str, prefixes: &[&str]) -> Vec<(usize, Vec<St
         .flat_map(|prefix| text.match_indices(prefix))
     {
         let before = &text[..offset];
-        // `$crate::` in a macro is the root as users see it.
+        // Skips `$crate::` in macros, which refers to the public crate root.
         let is_path_start =
             !before.ends_with(['$', '_', ':']) && !before.ends_with(char::is_alphanumeric);
         if is_path_start && !before.ends_with("pub(in ") {
@@ -275,7 +276,7 @@ mod tests {
     #[test]
     fn upward_import_is_reported_with_both_layers() {
         let expected =
-            ["actor/src/mailbox/post.rs:2: `mailbox` is below `runtime` and may not know it"];
+            ["actor/src/mailbox/post.rs:2: `mailbox` is below `runtime` and may not import it"];
         let text = "//! A.\nuse crate::runtime::Cell;\n";
         assert_eq!(violations("mailbox/post.rs", text), expected);
         let text = "//! A.\nfn a() { crate::runtime::b(); }\n";
@@ -313,7 +314,7 @@ mod tests {
     fn import_through_the_crate_root_is_reported() {
         let text = "//! A.\nuse crate::ActorRef;\n";
         let expected =
-            ["actor/src/pool/handle.rs:2: name the module of `ActorRef`, not the root's"];
+            ["actor/src/pool/handle.rs:2: import `ActorRef` from its module, not from the root"];
         assert_eq!(violations("pool/handle.rs", text), expected);
     }
 
@@ -357,7 +358,7 @@ mod tests {
             ),
         ] {
             let expected =
-                format!("{REMOTE_DIR}{file}:1: `link` is below `node` and may not know it");
+                format!("{REMOTE_DIR}{file}:1: `link` is below `node` and may not import it");
             assert_eq!(remote_violations(file, text), [expected], "{text}");
         }
     }

@@ -1,7 +1,7 @@
-//! Tidy: the rules of the code that neither the compiler nor clippy checks.
+//! Code style rules that neither the compiler nor clippy checks.
 //!
-//! A rule is a function from a file (or a manifest) to what is wrong with it, and has its own test
-//! against text that breaks it. The tests in this file run all rules over the whole workspace.
+//! Each rule is a function from a source file or manifest to a list of violations, and has a unit
+//! test with input that violates it. The tests in this file run all rules over the whole workspace.
 
 mod banned;
 mod crates;
@@ -12,14 +12,17 @@ mod width;
 
 use source::{Source, workspace_sources};
 
-/// Fails with everything that is wrong at once, so that one run shows it all.
+/// Fails with all violations at once, so that one run shows every problem.
 fn assert_no_violations(violations: &[String]) {
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
 fn check(rule: impl Fn(&Source) -> Vec<String>) {
     let sources = workspace_sources();
-    assert!(sources.len() > 50, "the walk has lost the workspace");
+    assert!(
+        sources.len() > 50,
+        "too few source files found in the workspace"
+    );
     assert_no_violations(&sources.iter().flat_map(rule).collect::<Vec<_>>());
 }
 

@@ -1,12 +1,12 @@
-//! The Rust files of the workspace, and which part of each is product and which is test.
+//! Finds the workspace's Rust files and separates their production code from their test code.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// One file.
+/// A Rust source file.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// From the workspace's root, with `/` between names.
+    /// The path relative to the workspace root, with `/` as the separator.
     pub(crate) path: String,
     pub(crate) text: String,
 }
@@ -19,13 +19,15 @@ impl Source {
         }
     }
 
-    /// A file of mistakes, or of code that a user could have written, for the compile-fail suite.
+    /// Returns whether this file is a snippet of valid or invalid user code in the compile-fail
+    /// suite.
     pub(crate) fn is_snippet(&self) -> bool {
         self.path.starts_with("tests/compile_fail/")
             && !self.path.ends_with("/compile_fail/main.rs")
     }
 
-    /// A file that holds only tests: in a folder of tests, or a `tests.rs` beside its subject.
+    /// Returns whether this file contains only tests: it is in a `tests` directory, or is named
+    /// `tests.rs` or `*_tests.rs`.
     pub(crate) fn is_test(&self) -> bool {
         let name = self.path.rsplit('/').next().unwrap_or_default();
         self.path.starts_with("tests/")
@@ -34,9 +36,10 @@ impl Source {
             || name.ends_with("_tests.rs")
     }
 
-    /// How many lines come before a trailing `mod tests { .. }`; all lines, if there is none.
+    /// Returns the number of lines before a trailing `mod tests { .. }`, or of all lines if there
+    /// is none.
     ///
-    /// Such a block must be the last item, under a `#[cfg(..test..)]` of its own.
+    /// The test module must be the last item and have its own `#[cfg(..test..)]` attribute.
     pub(crate) fn non_test_line_count(&self) -> usize {
         let lines: Vec<&str> = self.text.lines().collect();
         let last = lines.iter().rposition(|line| *line == "mod tests {");
@@ -46,9 +49,10 @@ impl Source {
         }
     }
 
-    /// The lines of the product, numbered from 1, without comments; none where all is test.
+    /// Returns the non-test lines, numbered from 1 and without comments. Empty for a test file.
     ///
-    /// A `//` inside a string ends its line too: good enough, for what comes after it is no code.
+    /// A `//` inside a string also truncates its line. This is acceptable, because the text that
+    /// follows it is not code.
     pub(crate) fn non_test_code(&self) -> Vec<(usize, &str)> {
         let line_count = if self.is_test() {
             0
@@ -58,7 +62,7 @@ impl Source {
         self.all_code().take(line_count).collect()
     }
 
-    /// All lines, tests among them, numbered from 1, without comments.
+    /// Returns all lines, including tests, numbered from 1 and without comments.
     pub(crate) fn all_code(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().map(|(index, line)| {
             let code = line.find("//").map_or(line, |offset| &line[..offset]);
@@ -71,16 +75,16 @@ fn is_test_cfg(line: &str) -> bool {
     line.starts_with("#[cfg(") && line.contains("test")
 }
 
-/// The root of the workspace.
+/// Returns the root directory of the workspace.
 pub(crate) fn workspace_root() -> PathBuf {
     let member = Path::new(env!("CARGO_MANIFEST_DIR"));
     member
         .parent()
-        .expect("this member has a folder of its own")
+        .expect("this crate is in a subdirectory of the workspace")
         .to_owned()
 }
 
-/// All Rust files below the root; build output and hidden folders are not looked at.
+/// Reads all Rust files in the workspace, skipping `target` and hidden directories.
 pub(crate) fn workspace_sources() -> Vec<Source> {
     let mut sources = Vec::new();
     walk(&workspace_root(), "", &mut sources);
@@ -100,7 +104,7 @@ fn walk(dir: &Path, prefix: &str, sources: &mut Vec<Source>) {
         if entry.path().is_dir() {
             walk(&entry.path(), &format!("{path}/"), sources);
         } else if name.ends_with(".rs") {
-            let text = fs::read_to_string(entry.path()).expect("sources are text");
+            let text = fs::read_to_string(entry.path()).expect("source files are UTF-8");
             sources.push(Source { path, text });
         }
     }

@@ -1,4 +1,4 @@
-//! One account: an actor that is alone with its balance.
+//! The actor that owns the balance of one account.
 
 use std::sync::Arc;
 
@@ -6,21 +6,21 @@ use greenroom::prelude::*;
 
 use crate::store::{Account, AccountChange, AccountName, Cents, Store, StoreError, Transfer};
 
-/// What may be on an account by deposits: far below where adding could overflow.
+/// The highest balance that deposits may reach. It is far below the point of integer overflow.
 pub const MAX_BALANCE: Cents = 1_000_000_000_000_000;
 
 pub enum AccountMsg {
-    /// `None`: nothing was ever paid in.
+    /// Replies with the balance, or `None` if the account does not exist.
     Balance(Reply<Option<Cents>>),
-    /// Answered with the new balance, once it is durable.
+    /// Deposits an amount and replies with the new balance once it is durable.
     Deposit(Cents, Reply<Result<Cents, AccountError>>),
-    /// Answered once the money has left durably: then the transfer is on its way.
+    /// Debits the account and replies with the pending transfer once both are durable.
     Send(AccountName, Cents, Reply<Result<Transfer, AccountError>>),
-    /// Takes a transfer in, once however often it comes.
+    /// Credits a transfer to the account. Duplicate deliveries are ignored.
     Receive(Transfer, Reply<()>),
 }
 
-/// A request that the account's state does not allow.
+/// The reason why an account rejected a request.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum AccountError {
     InsufficientFunds,
@@ -31,7 +31,7 @@ pub enum AccountError {
 pub struct AccountActor {
     name: AccountName,
     store: Arc<dyn Store>,
-    /// What is durable; `None` as long as there is no such account.
+    /// The persisted state, or `None` if the account does not exist yet.
     account: Option<Account>,
 }
 
@@ -44,8 +44,8 @@ impl AccountActor {
         }
     }
 
-    /// Makes a change durable. An error leaves open whether it is, so it fails the actor: the next
-    /// one loads what is really there.
+    /// Persists a change and returns whether it was applied. After a store error the outcome is
+    /// unknown, so the actor fails and its next instance reloads the persisted state.
     async fn commit(
         &mut self,
         account: Account,
@@ -96,16 +96,16 @@ impl AccountActor {
 
     async fn receive(&mut self, transfer: Transfer) -> ActorResult {
         let mut account = self.account.unwrap_or_default();
-        // Money that has left its sender can't be refused any more.
+        // The sender has already been debited, so `MAX_BALANCE` is not enforced here.
         account.balance += transfer.amount;
         self.commit(account, None, Some(transfer.id)).await?;
         Ok(())
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "what `map_err` calls")]
+#[expect(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
 fn store_failure(error: StoreError) -> Failure {
-    Failure::message(format!("store: {error}"))
+    Failure::message(format!("account store failed: {error}"))
 }
 
 impl Actor for AccountActor {

@@ -1,4 +1,4 @@
-//! All accounts: an entity for each name, and the courier between them.
+//! The set of accounts: one entity per account name, and a relay that delivers pending transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use greenroom::prelude::*;
 use crate::account::{AccountActor, AccountMsg};
 use crate::store::{AccountName, Store, Transfer};
 
-/// How accounts are run.
+/// Configuration of the account entities.
 pub struct AccountsConfig {
     pub store: Arc<dyn Store>,
-    /// When an account without requests goes from memory.
+    /// The idle time after which an account is removed from memory.
     pub passivate_after: Duration,
-    /// How many requests may wait for one account.
+    /// The maximum number of queued requests per account.
     pub mailbox_capacity: usize,
 }
 
-/// How the rest of the program reaches accounts.
+/// A handle for sending requests to accounts by name.
 #[derive(Clone)]
 pub struct Accounts(Entities<AccountName, AccountMsg>);
 
@@ -42,7 +42,7 @@ impl Accounts {
             accounts: relay_accounts.clone(),
             store: Arc::clone(&store),
         };
-        system.spawn("courier", factory).await?;
+        system.spawn("transfer-relay", factory).await?;
         Ok(accounts)
     }
 
@@ -51,20 +51,19 @@ impl Accounts {
         name: &AccountName,
         make_message: impl FnOnce(Reply<R>) -> AccountMsg,
     ) -> Result<R, AskError> {
-        // Each name is a key, so none is refused before the system ends.
+        // Every account name is a valid key, so this fails only after the system has shut down.
         let account = self.0.get(name).map_err(|_| AskError::Stopped)?;
         account.ask(make_message).await
     }
 
-    /// Brings a transfer to its receiver. When that fails the courier tries again later.
+    /// Delivers `transfer` to its recipient. If this fails, the relay retries later.
     pub async fn deliver(&self, transfer: &Transfer) -> Result<(), AskError> {
         let receive = |reply| AccountMsg::Receive(transfer.clone(), reply);
         self.ask(&transfer.to, receive).await
     }
 }
 
-/// Brings transfers to their receivers that were left on their way: by a crash in between, or since
-/// the receiver had no room.
+/// An actor that redelivers transfers left pending by a crash or by a full recipient mailbox.
 struct TransferRelay {
     accounts: Accounts,
     store: Arc<dyn Store>,
@@ -84,7 +83,7 @@ impl Actor for TransferRelay {
     async fn handle(&mut self, _tick: Tick, _ctx: &mut Context<Self>) -> ActorResult {
         let pending = self.store.pending(1_000).await;
         for transfer in pending.unwrap_or_default() {
-            // What fails now is still pending in the next round.
+            // A transfer that fails stays pending and is retried on the next tick.
             let _ = self.accounts.deliver(&transfer).await;
         }
         Ok(())

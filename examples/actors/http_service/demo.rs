@@ -1,4 +1,4 @@
-//! The demo: a service of its own, clients that move money about, and the sums at the end.
+//! The `--headless` demo: starts a service, runs clients against it and checks the balances.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::{Args, RunningService, start};
 const ACCOUNTS: usize = 10;
 const CLIENTS: usize = 16;
 
-/// What the clients were told.
+/// Totals of the responses that the clients received.
 #[derive(Default)]
 struct ClientStats {
     deposited: AtomicU64,
@@ -22,7 +22,7 @@ struct ClientStats {
     refused: AtomicU64,
 }
 
-/// Runs the demo in a folder of its own, which is removed at the end.
+/// Runs the demo in a temporary directory, which is removed afterward.
 pub async fn run(mut args: Args) -> Result<(), BoxError> {
     let dir = std::env::temp_dir().join(format!("greenroom-http-{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
@@ -46,33 +46,33 @@ async fn run_scenario(args: &Args) -> Result<(), BoxError> {
     try_join_all(clients).await?;
     let deposited = stats.deposited.load(Ordering::Relaxed);
     println!(
-        "{CLIENTS} clients, {} s: {} deposits and {} transfers done durably, {} refused",
+        "{CLIENTS} clients, {} s: {} deposits and {} transfers committed, {} refused",
         args.seconds,
         stats.deposits.load(Ordering::Relaxed),
         stats.transfers.load(Ordering::Relaxed),
         stats.refused.load(Ordering::Relaxed),
     );
-    check_total("all", client.total_balance(&accounts).await?, deposited)?;
+    check_total("total", client.total_balance(&accounts).await?, deposited)?;
 
     check_invalid_requests(&client).await?;
     let flooded = flood(&client, args.mailbox).await?;
 
-    // A second service on the same file, after the first has drained.
+    // Shut down gracefully, then restart on the same file.
     stop(service).await?;
     let service = restart(args).await?;
     let client = Client::new(service.address);
     let flood = ["flood".to_owned()];
     let sum = client.total_balance(accounts.iter().chain(&flood)).await?;
-    check_total("after a restart all", sum, deposited + flooded)?;
+    check_total("total after restart", sum, deposited + flooded)?;
     stop(service).await
 }
 
 fn check_total(label: &str, sum: u64, expected: u64) -> Result<(), BoxError> {
-    println!("{label} adds up to {sum}, paid in were {expected}");
+    println!("{label}: balance {sum}, deposited {expected}");
     if sum == expected {
         Ok(())
     } else {
-        Err(format!("{label}: {sum} and not {expected}").into())
+        Err(format!("{label}: expected a balance of {expected}, got {sum}").into())
     }
 }
 
@@ -80,7 +80,8 @@ async fn stop(service: RunningService) -> Result<(), BoxError> {
     Ok(service.system.shutdown().await?)
 }
 
-/// Starts on a file that is free only once the last task of the first service has let go of it.
+/// Starts the service again. Retries for up to 5 s, because the file stays locked until the last
+/// task of the previous service has released it.
 async fn restart(args: &Args) -> Result<RunningService, BoxError> {
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {
@@ -91,7 +92,7 @@ async fn restart(args: &Args) -> Result<RunningService, BoxError> {
     }
 }
 
-/// One client: in turns a deposit and two transfers, among all accounts.
+/// Repeats one deposit and two transfers, spread over all accounts, until `deadline`.
 async fn run_client(
     client: &Client,
     accounts: &[String],
@@ -115,11 +116,11 @@ async fn run_client(
                 &stats.deposits
             }
             StatusCode::OK | StatusCode::ACCEPTED => &stats.transfers,
-            // Not enough money, or no room in a mailbox: certainly not done.
+            // Insufficient funds, an unknown account or a full mailbox: the request had no effect.
             StatusCode::CONFLICT | StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => {
                 &stats.refused
             }
-            other => return Err(format!("answered {other}: {}", response.body).into()),
+            other => return Err(format!("unexpected status {other}: {}", response.body).into()),
         };
         counter.fetch_add(1, Ordering::Relaxed);
         step += CLIENTS + 1;
@@ -127,7 +128,7 @@ async fn run_client(
     Ok(())
 }
 
-/// What is wrong in itself is answered 400, with the reason.
+/// Checks that malformed requests get status 400, and prints the reasons.
 async fn check_invalid_requests(client: &Client) -> Result<(), BoxError> {
     for (path, body) in [
         ("/accounts/Bob!/deposits", r#"{"amount":1}"#),
@@ -140,13 +141,14 @@ async fn check_invalid_requests(client: &Client) -> Result<(), BoxError> {
         let reason = response.body["error"].as_str().unwrap_or_default();
         println!("{path} {body}: {} {reason:.40}", response.status.as_u16());
         if response.status != StatusCode::BAD_REQUEST {
-            return Err(format!("{path} {body} answered {}", response.status).into());
+            return Err(format!("{path} {body}: expected 400, got {}", response.status).into());
         }
     }
     Ok(())
 }
 
-/// Far more requests at once than one account's mailbox holds; returns what was paid in.
+/// Sends one account far more concurrent deposits than its mailbox holds. Returns the amount that
+/// was accepted.
 async fn flood(client: &Client, mailbox: usize) -> Result<u64, BoxError> {
     let requests = 8 * mailbox;
     let responses = join_all((0..requests).map(|_| client.deposit("flood", 1))).await;
@@ -156,12 +158,12 @@ async fn flood(client: &Client, mailbox: usize) -> Result<u64, BoxError> {
         match (response.status, response.retry_after) {
             (StatusCode::OK, _) => accepted += 1,
             (StatusCode::SERVICE_UNAVAILABLE, Some(_)) => rejected += 1,
-            (other, _) => return Err(format!("the flood was answered {other}").into()),
+            (other, _) => return Err(format!("unexpected status {other} under overload").into()),
         }
     }
     println!(
-        "{requests} deposits at once to one account: {accepted} done, {rejected} asked to come again"
+        "{requests} concurrent deposits to one account: {accepted} accepted, {rejected} rejected"
     );
-    check_total("the flood", client.balance("flood").await?, accepted)?;
+    check_total("flooded account", client.balance("flood").await?, accepted)?;
     Ok(accepted)
 }

@@ -1,8 +1,8 @@
-//! The store in a file: redb, synced to the disk before a change counts as done.
+//! A store backed by a redb file. Each change is synced to disk before it is acknowledged.
 //!
-//! A sync takes milliseconds, so changes that come while one is under way wait and share the next
-//! one: *group commit*. One account has at most one change under way (its actor waits for it), so
-//! the changes of a group are of different accounts and can't get in each other's way.
+//! An fsync takes milliseconds, so changes that arrive during one are batched into the next (group
+//! commit). Each account actor waits for its change to commit, so the changes in a batch belong to
+//! different accounts and cannot conflict.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::store::{Account, AccountChange, AccountName, Store, StoreError, Trans
 const ACCOUNTS: TableDefinition<'_, &str, (u64, u64)> = TableDefinition::new("accounts");
 const TRANSFERS: TableDefinition<'_, &str, (&str, u64)> = TableDefinition::new("transfers");
 
-/// The most changes of one transaction.
+/// The maximum number of changes per transaction.
 const MAX_BATCH_SIZE: usize = 256;
 
 type CommitRequest = (AccountChange, oneshot::Sender<Result<bool, String>>);
@@ -28,7 +28,7 @@ pub struct FileStore {
 }
 
 impl FileStore {
-    /// Opens the file, or makes a new one.
+    /// Opens the database at `path`, creating it if necessary.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let database = Arc::new(Database::create(path)?);
         let transaction = database.begin_write()?;
@@ -44,7 +44,7 @@ impl FileStore {
     }
 }
 
-/// Writes what was asked for, group by group, until the store is dropped.
+/// Commits requests in batches until the store is dropped.
 fn run_writer(database: &Database, mut requests: mpsc::Receiver<CommitRequest>) {
     let mut batch = Vec::new();
     while let Some(first) = requests.blocking_recv() {
@@ -60,14 +60,14 @@ fn run_writer(database: &Database, mut requests: mpsc::Receiver<CommitRequest>) 
                 Ok(applied) => Ok(applied[index]),
                 Err(error) => Err(error.to_string()),
             };
-            // Who has gone needs no answer.
+            // The caller may have stopped waiting.
             drop(reply.send(result));
         }
     }
 }
 
 fn write_batch(database: &Database, batch: &[CommitRequest]) -> Result<Vec<bool>, StoreError> {
-    // Its durability is `Immediate` by default: `commit` returns once the disk has it.
+    // The default durability is `Immediate`, so `commit` returns only after the fsync.
     let transaction = database.begin_write()?;
     let changes = batch
         .iter()
@@ -122,7 +122,7 @@ impl Store for FileStore {
         self.changes
             .send((change, reply))
             .await
-            .map_err(|_| "the store's thread has ended")?;
+            .map_err(|_| "the writer thread has exited")?;
         Ok(response.await??)
     }
 

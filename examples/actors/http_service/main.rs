@@ -1,19 +1,20 @@
-//! An account service over HTTP, with an actor for each account.
+//! An HTTP account service with one actor per account.
 //!
-//! - *One actor an account*, made on demand and gone from memory when nobody asks for it
-//!   (`account.rs`, `bank.rs`). It alone changes its balance, so requests for one account come one
-//!   after the other and those for different ones side by side; there is no lock.
-//! - *Answered means durable.* A deposit is answered once the store has it on disk (`store.rs`,
-//!   `file.rs`), and concurrent changes of different accounts share a sync. When the store fails,
-//!   so does the actor: the next one loads what is really there.
-//! - *A transfer loses nothing.* The sender's change and the transfer itself become durable
-//!   together, then the receiver takes the transfer in, once. What a crash leaves on its way is
-//!   delivered after the restart.
-//! - *Overload is answered*: an account whose mailbox is full says 503 with `Retry-After`. Every
-//!   error says whether it is safe to ask again.
-//! - *What goes wrong is logged* to standard error: greenroom reports failures, restarts and dead
-//!   letters through `tracing`, and a service chooses who collects them.
-//! - SIGTERM lets requests end that are under way, then the accounts, then the process.
+//! - *One actor per account.* Actors are created on demand and passivated when idle (`account.rs`,
+//!   `bank.rs`). Only the actor changes its balance, so requests for one account are serialized and
+//!   requests for different accounts run concurrently, without locks.
+//! - *Acknowledged writes are durable.* A deposit is acknowledged after the store has written it to
+//!   disk (`store.rs`, `file.rs`). Concurrent changes to different accounts share an fsync. If the
+//!   store fails, the actor fails too, and its next instance reloads the persisted state.
+//! - *Transfers lose no money.* The debit and the pending transfer are persisted atomically, and
+//!   the recipient then applies the transfer exactly once. Transfers that are pending at a crash
+//!   are delivered after the restart.
+//! - *Overload is reported.* A request for an account with a full mailbox gets status 503 with
+//!   `Retry-After`. Every error indicates whether a retry is safe.
+//! - *Failures are logged* to stderr. Greenroom reports failures, restarts and dead letters through
+//!   `tracing`, and the application chooses the subscriber.
+//! - *Shutdown is graceful.* On SIGTERM the service drains in-flight requests, stops the accounts
+//!   and exits.
 //!
 //! ```sh
 //! cargo run --release --example http_service -- --data accounts.redb
@@ -22,25 +23,25 @@
 //! curl localhost:8080/accounts/bob
 //! ```
 //!
-//! With `--headless` it runs a demo, with clients of its own, and checks the sums:
+//! With `--headless`, the example runs its own clients and checks the balances:
 //!
 //! ```sh
 //! cargo run --release --example http_service -- --headless --seconds 3
 //! ```
 //!
-//! It prints (numbers vary):
+//! Output (numbers vary):
 //!
 //! ```text
-//! 16 clients, 3 s: 461 deposits and 914 transfers done durably, 7 refused
-//! all adds up to 46100, paid in were 46100
-//! /accounts/Bob!/deposits {"amount":1}: 400 an account's name is 1 to 32 of a to z,
-//! /accounts/bob/deposits {"amount":0}: 400 an amount is 1 to 1000000000000
+//! 16 clients, 3 s: 461 deposits and 914 transfers committed, 7 refused
+//! total: balance 46100, deposited 46100
+//! /accounts/Bob!/deposits {"amount":1}: 400 account name must be 1 to 32 characters
+//! /accounts/bob/deposits {"amount":0}: 400 amount must be from 1 to 1000000000000
 //! /accounts/bob/deposits {"amount":-5}: 400 Failed to deserialize the JSON body into
 //! /accounts/bob/deposits not JSON: 400 Failed to parse the request body as JSON
-//! /accounts/bob/transfers {"to":"bob","amount":1}: 400 a transfer needs two accounts
-//! 128 deposits at once to one account: 33 done, 95 asked to come again
-//! the flood adds up to 33, paid in were 33
-//! after a restart all adds up to 46133, paid in were 46133
+//! /accounts/bob/transfers {"to":"bob","amount":1}: 400 sender and recipient must differ
+//! 128 concurrent deposits to one account: 33 accepted, 95 rejected
+//! flooded account: balance 33, deposited 33
+//! total after restart: balance 46133, deposited 46133
 //! ```
 
 mod account;
@@ -66,27 +67,28 @@ use bank::{Accounts, AccountsConfig};
 use file::FileStore;
 use store::{MemoryStore, Store};
 
-/// How long requests may take that are under way at a shutdown.
+/// How long shutdown waits for in-flight requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An account service over HTTP, with an actor for each account.
+/// An HTTP account service with one actor per account.
 #[derive(Parser, Clone)]
 struct Args {
+    /// Address to listen on.
     #[arg(long, default_value = "127.0.0.1:8080")]
     listen: SocketAddr,
-    /// The file that accounts are kept in; without one they are gone with the process.
+    /// Database file. Without it, accounts are stored in memory and lost on exit.
     #[arg(long)]
     data: Option<PathBuf>,
-    /// After how many milliseconds without a request an account goes from memory.
+    /// Idle time in milliseconds after which an account is removed from memory.
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(u64).range(1..))]
     idle_ms: u64,
-    /// How many requests may wait for one account.
+    /// Maximum number of queued requests per account.
     #[arg(long, default_value_t = 16, value_parser = parse_mailbox_capacity)]
     mailbox: usize,
-    /// Runs the demo and checks its sums.
+    /// Run the demo clients, check the balances and exit.
     #[arg(long)]
     headless: bool,
-    /// How long the demo moves money about.
+    /// Duration of the demo's load phase, in seconds.
     #[arg(long, default_value_t = 2)]
     seconds: u64,
 }
@@ -96,7 +98,7 @@ fn parse_mailbox_capacity(text: &str) -> Result<usize, String> {
     if (1..=100_000).contains(&capacity) {
         Ok(capacity)
     } else {
-        Err("a mailbox has 1 to 100000 places".to_owned())
+        Err("mailbox capacity must be from 1 to 100000".to_owned())
     }
 }
 
@@ -124,11 +126,11 @@ async fn serve(args: &Args) -> Result<(), BoxError> {
     let service = start(args).await?;
     println!("listening on {}", service.address);
     service.system.shutdown_on_signal().await?;
-    println!("all requests ended, all accounts stored");
+    println!("shutdown complete: requests drained, all accounts stored");
     Ok(())
 }
 
-/// A service that runs; shutting its system down ends it.
+/// A running service. Shutting down `system` stops it.
 struct RunningService {
     address: SocketAddr,
     system: System,
@@ -160,7 +162,7 @@ async fn start(args: &Args) -> Result<RunningService, BoxError> {
         DRAIN_TIMEOUT,
         move || async move {
             shutdown.notify_one();
-            // It ends when the last request is answered.
+            // The server task completes after its last response.
             let _ = server.await;
         },
     );

@@ -1,4 +1,4 @@
-//! HTTP: requests checked and handed to accounts, answers and errors made of what comes back.
+//! HTTP handlers that validate requests, forward them to accounts and map results to responses.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::account::{AccountError, AccountMsg};
 use crate::bank::Accounts;
 use crate::store::{AccountName, Cents, Store};
 
-/// The most that one request may move.
+/// The maximum amount of one deposit or transfer.
 const MAX_AMOUNT: Cents = 1_000_000_000_000;
 
 #[derive(Clone)]
@@ -35,13 +35,13 @@ pub fn routes(accounts: Accounts, store: Arc<dyn Store>) -> Router {
         .with_state(AppState { accounts, store })
 }
 
-/// What goes wrong in a request, as its answer.
+/// A request failure that converts to an HTTP error response.
 enum ApiError {
-    /// The request itself is wrong.
+    /// The request is malformed.
     BadRequest(String),
-    /// The account's state does not allow it.
+    /// The account rejected the request.
     Account(AccountError),
-    /// It could not be handled, or it is not known whether it was.
+    /// The ask failed. The request was not handled, or its outcome is unknown.
     Ask(AskError),
     Internal(String),
 }
@@ -69,19 +69,18 @@ impl IntoResponse for ApiError {
         let (status, text) = match self {
             Self::BadRequest(text) => (StatusCode::BAD_REQUEST, text),
             Self::Account(AccountError::NotFound) => {
-                (StatusCode::NOT_FOUND, "there is no such account".to_owned())
+                (StatusCode::NOT_FOUND, "no such account".to_owned())
             }
-            Self::Account(AccountError::InsufficientFunds) => (
-                StatusCode::CONFLICT,
-                "there is not enough on the account".to_owned(),
-            ),
+            Self::Account(AccountError::InsufficientFunds) => {
+                (StatusCode::CONFLICT, "insufficient funds".to_owned())
+            }
             Self::Account(AccountError::BalanceLimitExceeded) => (
                 StatusCode::CONFLICT,
-                "there would be too much on the account".to_owned(),
+                "the deposit would exceed the balance limit".to_owned(),
             ),
-            // Certainly not handled: asking again is safe, a little later.
+            // The request was definitely not handled, so the client can safely retry.
             Self::Ask(error) if error.outcome() == Outcome::Refused => {
-                let text = format!("not done, ask again: {error}");
+                let text = format!("request not processed, safe to retry: {error}");
                 let response = (
                     StatusCode::SERVICE_UNAVAILABLE,
                     Json(json!({ "error": text })),
@@ -89,7 +88,7 @@ impl IntoResponse for ApiError {
                 return ([(header::RETRY_AFTER, "1")], response).into_response();
             }
             Self::Ask(error) => {
-                let text = format!("look at the balance before you ask again: {error}");
+                let text = format!("outcome unknown, check the balance before retrying: {error}");
                 (StatusCode::INTERNAL_SERVER_ERROR, text)
             }
             Self::Internal(text) => (StatusCode::INTERNAL_SERVER_ERROR, text),
@@ -109,7 +108,7 @@ fn validate_amount(amount: Cents) -> Result<Cents, ApiError> {
         Ok(amount)
     } else {
         Err(ApiError::BadRequest(format!(
-            "an amount is 1 to {MAX_AMOUNT}"
+            "amount must be from 1 to {MAX_AMOUNT}"
         )))
     }
 }
@@ -149,7 +148,8 @@ struct TransferRequest {
     amount: Cents,
 }
 
-/// 200 once the receiver has the money, 202 when it is durable but still on its way.
+/// Transfers money. Responds with 200 if the recipient has been credited, or 202 if the transfer is
+/// durable but still pending.
 async fn transfer(
     State(app): State<AppState>,
     Path(account): Path<String>,
@@ -159,20 +159,20 @@ async fn transfer(
     let (to, cents) = (parse_name(&to)?, validate_amount(cents)?);
     if from == to {
         return Err(ApiError::BadRequest(
-            "a transfer needs two accounts".to_owned(),
+            "sender and recipient must differ".to_owned(),
         ));
     }
     let send = |reply| AccountMsg::Send(to.clone(), cents, reply);
     let transfer = app.accounts.ask(&from, send).await??;
     let delivered = app.accounts.deliver(&transfer).await;
     let (status, text) = match delivered {
-        Ok(()) => (StatusCode::OK, "done"),
-        Err(_) => (StatusCode::ACCEPTED, "on its way"),
+        Ok(()) => (StatusCode::OK, "completed"),
+        Err(_) => (StatusCode::ACCEPTED, "pending"),
     };
     Ok((status, Json(json!({ "id": transfer.id, "status": text }))))
 }
 
-/// How many transfers are on their way.
+/// Responds with the number of pending transfers, counting at most 1,000.
 async fn pending(State(app): State<AppState>) -> ApiResult {
     let pending = app.store.pending(1_000).await;
     let pending = pending.map_err(|error| ApiError::Internal(error.to_string()))?;

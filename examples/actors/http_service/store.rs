@@ -1,4 +1,4 @@
-//! Where balances are kept: a port of three methods, and what goes through it.
+//! The [`Store`] trait, the data that it persists, and an in-memory implementation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use serde::Serialize;
 
-/// An amount of money in the smallest unit there is.
+/// An amount of money in the smallest currency unit.
 pub type Cents = u64;
 
-/// The name of an account: 1 to 32 of `a` to `z`, `0` to `9` and `-`.
+/// An account name: 1 to 32 characters from `a-z`, `0-9` and `-`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct AccountName(String);
 
@@ -35,20 +35,20 @@ impl FromStr for AccountName {
         if (1..=32).contains(&text.len()) && text.bytes().all(is_allowed) {
             Ok(Self(text.to_owned()))
         } else {
-            Err("an account's name is 1 to 32 of a to z, 0 to 9 and `-`".to_owned())
+            Err("account name must be 1 to 32 characters from a-z, 0-9 and `-`".to_owned())
         }
     }
 }
 
-/// What is kept of an account.
+/// The persisted state of an account.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Account {
     pub balance: Cents,
-    /// How many transfers it has sent; the next one gets its name from this number.
+    /// The number of transfers sent so far, from which the next transfer id is derived.
     pub transfers_sent: u64,
 }
 
-/// Money between two accounts: the sender has paid it, the receiver does not have it yet.
+/// A pending transfer: the sender has been debited, but the recipient has not been credited yet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Transfer {
     pub id: String,
@@ -56,32 +56,32 @@ pub struct Transfer {
     pub amount: Cents,
 }
 
-/// A change of one account, and of the transfer that it belongs to.
+/// An update to one account, with the transfer that it creates or completes, if any.
 pub struct AccountChange {
     pub name: AccountName,
     pub account: Account,
     pub outgoing: Option<Transfer>,
-    /// The transfer that this change takes in.
+    /// The id of the pending transfer that this change completes.
     pub incoming: Option<String>,
 }
 
-/// What went wrong in a store. Whether the change is durable all the same is not known.
+/// A storage error. The change may or may not have been persisted.
 pub type StoreError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Keeps accounts and the transfers between them.
+/// Storage for accounts and pending transfers.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     async fn load(&self, name: &AccountName) -> Result<Option<Account>, StoreError>;
 
-    /// Makes a change durable, as a whole or not at all. `false` when the transfer that it takes in
-    /// is not on its way any more: then it was taken in before, and nothing is changed.
+    /// Persists `change` atomically. Returns `false` and changes nothing if `change.incoming` is no
+    /// longer pending, which means that it has already been applied.
     async fn commit(&self, change: AccountChange) -> Result<bool, StoreError>;
 
-    /// The first transfers that are on their way, at most `limit`.
+    /// Returns up to `limit` pending transfers.
     async fn pending(&self, limit: usize) -> Result<Vec<Transfer>, StoreError>;
 }
 
-/// Keeps everything in memory, until the process ends.
+/// An in-memory store, whose contents are lost when the process exits.
 #[derive(Default)]
 pub struct MemoryStore {
     tables: Mutex<Tables>,
@@ -95,7 +95,7 @@ struct Tables {
 
 impl MemoryStore {
     fn tables(&self) -> std::sync::MutexGuard<'_, Tables> {
-        self.tables.lock().expect("nobody panics with the lock")
+        self.tables.lock().expect("the lock is not poisoned")
     }
 }
 

@@ -1,4 +1,4 @@
-//! From folders to chunks of text, in bounded memory whatever the size of a file.
+//! Walks directories and splits files into chunks, in bounded memory regardless of file size.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -10,25 +10,25 @@ use tokio::sync::mpsc;
 
 use crate::words::{MAX_TOKEN_LEN, is_separator};
 
-/// How much of a file decides whether it is text: what `git` looks at.
+/// The number of leading bytes that determine whether a file is text, as in `git`.
 const SNIFF_LEN: usize = 8 * 1024;
 
-/// Some text that begins and ends between two words (or, within a run that is too long, where it is
-/// cut). Small files share one.
+/// A block of text that starts and ends at a word boundary, or at a split point of an overlong
+/// token. Several small files can share a chunk.
 #[derive(Clone)]
 pub struct Chunk {
     pub id: u64,
     pub text: Arc<Vec<u8>>,
 }
 
-/// What was read, and what was not.
+/// Statistics about the files that were read or skipped.
 #[derive(Default)]
 pub struct InputStats {
     pub files: u64,
     pub bytes: u64,
     pub binary: u64,
     pub unreadable: u64,
-    /// The first few of the binary and unreadable ones, with the reason.
+    /// The first ten binary or unreadable files, each with the reason for skipping it.
     pub skipped: Vec<String>,
 }
 
@@ -45,9 +45,9 @@ impl InputStats {
     }
 }
 
-/// All regular files below some folders, in the order of their names. It holds the entries of the
-/// folders on the way to the current file, no more. Links are not followed, and what is named
-/// `.git` or `target` is left out.
+/// An iterator over all regular files under the given roots, in name order. It holds only the
+/// entries of the current file's ancestor directories. It does not follow symlinks, and it skips
+/// entries named `.git` or `target`.
 pub struct FileWalker {
     pending: VecDeque<PathBuf>,
 }
@@ -95,24 +95,24 @@ impl Iterator for FileWalker {
     }
 }
 
-/// How a file begins.
+/// A file, classified by its first bytes.
 pub enum OpenedFile {
     Text {
         head: Vec<u8>,
         rest: File,
     },
-    /// A NUL byte, or something that is not UTF-8, in the first 8 KiB.
+    /// The first 8 KiB contain a NUL byte or invalid UTF-8.
     Binary,
 }
 
-/// Opens a file and looks at its first bytes. Later on, bytes that are not UTF-8 separate words.
+/// Opens `path` and classifies it by its first 8 KiB. Invalid UTF-8 after that separates words.
 pub fn open(path: &Path) -> io::Result<OpenedFile> {
     let mut rest = File::open(path)?;
     let mut head = Vec::new();
     (&mut rest).take(SNIFF_LEN as u64).read_to_end(&mut head)?;
     let is_text = match std::str::from_utf8(&head) {
         Ok(_) => true,
-        // A character that goes on beyond what was read is fine; one that ends with the file isn't.
+        // A character may be truncated by the `SNIFF_LEN` limit, but not by the end of the file.
         Err(error) => error.error_len().is_none() && head.len() == SNIFF_LEN,
     };
     Ok(if is_text && !head.contains(&0) {
@@ -122,7 +122,7 @@ pub fn open(path: &Path) -> io::Result<OpenedFile> {
     })
 }
 
-/// Reads files, cuts their text into chunks and hands those on, waiting while there is no room.
+/// A reader that splits files into chunks and sends them on a bounded channel.
 pub struct Reader {
     chunk_size: usize,
     chunks: mpsc::Sender<Chunk>,
@@ -131,7 +131,7 @@ pub struct Reader {
     stats: InputStats,
 }
 
-/// Nobody wants more chunks: the count was given up.
+/// The error returned when the job was aborted and the chunk receiver has been dropped.
 pub struct Cancelled;
 
 impl Reader {
@@ -148,7 +148,7 @@ impl Reader {
         }
     }
 
-    /// Reads all files. Runs on a thread of its own: reading files blocks.
+    /// Reads all `files`. This blocks, so it must run on a dedicated thread.
     pub fn read(mut self, files: FileWalker) -> Result<InputStats, Cancelled> {
         for file in files {
             match file {
@@ -193,7 +193,7 @@ impl Reader {
                 }
                 Err(error) => {
                     self.stats
-                        .record_skipped(path, &format!("from some point on: {error}"));
+                        .record_skipped(path, &format!("only partially read: {error}"));
                     self.stats.unreadable += 1;
                     break;
                 }
@@ -207,8 +207,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Where the full buffer can be cut: behind its last separator, or, when it is all one run, at
-    /// its end, a multiple of the length at which runs are cut.
+    /// Returns the offset at which to split the full buffer: after its last separator. A buffer
+    /// without a separator is split at its end, which is a multiple of `MAX_TOKEN_LEN`.
     fn split_point(&self) -> usize {
         let last = self.buffer.iter().rposition(|byte| is_separator(*byte));
         last.map_or(self.buffer.len(), |separator| separator + 1)

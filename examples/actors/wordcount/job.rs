@@ -1,4 +1,4 @@
-//! One count: the pools, the coordinator that hands out chunks, and the result.
+//! A word count job: starts the pools, distributes the chunks and collects the result.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -21,24 +21,24 @@ use crate::mapper::{FaultInjector, MapStats, MapTask, Mapper, MapperMsg};
 use crate::reducer::{ReduceOutput, Reducer, ReducerMsg};
 use crate::words::WordCounts;
 
-/// Far longer than a chunk takes, so that only what hangs is asked for again.
+/// Far longer than a chunk takes to process, so that only hung attempts time out.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a count is to be done.
+/// Configuration of a job.
 #[derive(Clone)]
 pub struct JobConfig {
     pub roots: Vec<PathBuf>,
     pub mappers: NonZeroUsize,
     pub reducers: NonZeroUsize,
     pub chunk_size: usize,
-    /// How many chunks are in memory behind the reader.
+    /// The maximum number of chunks that have been submitted to the mappers but not completed.
     pub max_in_flight: usize,
-    /// How often a chunk is tried.
+    /// The maximum number of attempts per chunk.
     pub max_attempts: u32,
     pub fail_every: Option<u64>,
 }
 
-/// What came of it.
+/// The word counts and statistics of a completed job.
 #[derive(Default)]
 pub struct JobResult {
     pub input: InputStats,
@@ -58,7 +58,8 @@ impl JobResult {
 
 pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, BoxError> {
     let system = System::new("wordcount");
-    // What a reducer has added up is nowhere else: without it the whole count has failed.
+    // A reducer holds the only copy of its counts, so it cannot be restarted: the job fails
+    // instead.
     let reducers = system
         .pool("reducers", config.reducers.get(), Reducer::default)
         .routing(Routing::by_key(Reducer::key))
@@ -70,7 +71,7 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
         ..FaultInjector::default()
     });
     let (mapper_reducers, mapper_injector) = (reducers.clone(), Arc::clone(&injector));
-    // A mapper has nothing to lose, so it is started again at once, however often it fails.
+    // Mappers are stateless, so they restart immediately and without limit.
     let mappers = system
         .pool("mappers", config.mappers.get(), move || {
             Mapper::new(mapper_reducers.clone(), Arc::clone(&mapper_injector))
@@ -89,26 +90,22 @@ pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, Box
     let reader = tokio::task::spawn_blocking(move || reader.read(files));
     let mut result = coordinate(config, &mappers, chunks, bar).await?;
     let input = reader.await?;
-    result.input = input.map_err(|_| "the reader was given up")?;
+    result.input = input.map_err(|_| "the reader was canceled")?;
 
-    for ReduceOutput {
-        counts: tally,
-        duplicates: copies,
-    } in collect_results(&reducers).await?
-    {
-        result.counts.push(tally);
-        result.duplicates += copies;
+    for ReduceOutput { counts, duplicates } in collect_results(&reducers).await? {
+        result.counts.push(counts);
+        result.duplicates += duplicates;
     }
     result.attempts = injector.attempts.load(Ordering::Relaxed);
     system.shutdown().await?;
     let reduced: u64 = result.counts.iter().map(WordCounts::total).sum();
     if reduced != result.words {
-        return Err(format!("{} words were mapped, {reduced} reduced", result.words).into());
+        return Err(format!("mapped {} words but reduced {reduced}", result.words).into());
     }
     Ok(result)
 }
 
-/// Asks the mappers for every chunk, a bounded number of them at a time.
+/// Submits every chunk to the mappers, with at most `config.max_in_flight` in flight.
 async fn coordinate(
     config: &JobConfig,
     mappers: &Pool<MapperMsg>,
@@ -139,8 +136,8 @@ async fn coordinate(
     }
 }
 
-/// Asks for one chunk until it is answered. Asking again is safe whatever came of the attempt
-/// before, since reducers drop what they have already.
+/// Maps `chunk`, making up to `max_attempts` attempts. A retry is safe whatever the outcome of the
+/// previous attempt, because reducers discard duplicates.
 async fn map_with_retry(
     mappers: &Pool<MapperMsg>,
     chunk: Chunk,
@@ -159,7 +156,7 @@ async fn map_with_retry(
             Err(error) if attempt == max_attempts => {
                 let id = chunk.id;
                 return Err(
-                    format!("chunk {id} failed {max_attempts} times, at last: {error}").into(),
+                    format!("chunk {id} failed {max_attempts} times; last error: {error}").into(),
                 );
             }
             Err(_) => attempt += 1,
@@ -167,7 +164,8 @@ async fn map_with_retry(
     }
 }
 
-/// Asks every reducer for its part. All shares are queued by now, so the answers come behind them.
+/// Collects the output of every reducer. All partial counts are already queued, so each reducer
+/// handles them before `Finish`.
 async fn collect_results(reducers: &Pool<ReducerMsg>) -> Result<Vec<ReduceOutput>, AskError> {
     let workers = reducers.workers();
     let requests = workers

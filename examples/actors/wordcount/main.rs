@@ -1,31 +1,32 @@
-//! Counts the words of every text file below some folders: MapReduce on actors.
+//! MapReduce with actors: counts the words in every text file under the given directories.
 //!
-//! A reader thread cuts the files into chunks. The coordinator (`job.rs`) asks a pool of mappers
-//! for each chunk. A mapper counts the chunk's words and shuffles them, one message for each
-//! partition, to a pool of reducers that is routed by consistent hash, so that a word always
-//! reaches the same reducer. At the end each reducer is asked for its part.
+//! A reader thread splits the files into chunks, and the coordinator (`job.rs`) submits each chunk
+//! to a pool of mappers. A mapper counts the chunk's words and shuffles them to a pool of reducers,
+//! with one message per partition. That pool routes by consistent hash, so a word always reaches
+//! the same reducer. Finally, the coordinator collects the counts from each reducer.
 //!
-//! - *Memory is bounded* on any input: every mailbox is, and so is the number of chunks in flight,
-//!   so a slow reducer slows down the mappers, the coordinator and at last the reader. What grows
-//!   is the result: the distinct words.
-//! - *Failures change nothing.* With `--fail-every 3` every third attempt panics half-way through
-//!   its shuffle. The pool restarts the mapper, the coordinator's ask fails at once and it asks
-//!   again, and reducers drop the shares of a chunk that they have already. `--check` counts once
-//!   more, with a plain loop on one thread, and compares all words.
-//! - A word is a run of letters, digits and `_`, in lower case. A file with a NUL byte or bad UTF-8
-//!   in its first 8 KiB is binary and skipped; further on, such bytes separate words. A run of more
-//!   than 4 KiB is cut into pieces. What is skipped or cut is reported.
+//! - *Memory is bounded* for any input, because every mailbox and the number of chunks in flight
+//!   are bounded. Backpressure from a slow reducer propagates to the mappers, the coordinator and
+//!   the reader. Only the result grows, with the number of distinct words.
+//! - *Failures do not change the result.* With `--fail-every 3`, every third attempt panics halfway
+//!   through its shuffle. The pool restarts the mapper, the coordinator's ask fails immediately and
+//!   is retried, and the reducers discard duplicate partial counts. `--check` repeats the count
+//!   sequentially on one thread and compares all words.
+//! - A word is a sequence of letters, digits and `_`, converted to lower case. A file with a NUL
+//!   byte or invalid UTF-8 in its first 8 KiB is skipped as binary; later in a file, such bytes
+//!   separate words. Tokens longer than 4 KiB are split. Skipped files and split tokens are
+//!   reported.
 //!
 //! ```sh
 //! cargo run --release --example wordcount
-//! cargo run --release --example wordcount -- --fail-every 3 --check ~/some/folder
+//! cargo run --release --example wordcount -- --fail-every 3 --check ~/some/directory
 //! ```
 //!
-//! The second prints (numbers vary):
+//! Output of the second command (numbers vary):
 //!
 //! ```text
 //! 582 files, 5.0 MB; skipped: 0 binary, 0 unreadable
-//!       566882  14344 words, of which
+//!       566882  words, 14344 distinct; most frequent:
 //!        16667  the
 //!        11618  let
 //!        10242  self
@@ -36,9 +37,9 @@
 //!         6862  to
 //!         6639  a
 //!         6187  is
-//! 20 chunks through 2 mappers and 2 reducers in 50.20ms: 11.3 million words a second, 100 MB/s
-//! 29 attempts, 9 of them failed; reducers dropped 144 copies
-//! check: a plain sequential count finds the same, in 72.29ms
+//! 20 chunks through 2 mappers and 2 reducers in 50.20ms: 11.3 million words/s, 100 MB/s
+//! 29 attempts, 9 failed; reducers dropped 144 duplicates
+//! check: the result matches a sequential count, which took 72.29ms
 //! ```
 
 mod input;
@@ -66,35 +67,36 @@ use mapper::FaultInjector;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Counts the words of every text file below some folders.
+/// Counts the words in every text file under the given directories.
 #[derive(Parser)]
 struct Args {
-    /// Folders or files; by default the sources and docs of this workspace.
+    /// Directories or files to read. Default: the sources and docs of this workspace.
     dirs: Vec<PathBuf>,
-    /// Makes every N-th mapping attempt panic.
+    /// Make every Nth map attempt panic.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     fail_every: Option<u64>,
-    /// How often a chunk is tried before the count is given up.
+    /// Maximum number of attempts per chunk before the job fails.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: u32,
-    /// Counts once more, plainly on one thread, and compares.
+    /// Compare the result with a sequential count on one thread.
     #[arg(long)]
     check: bool,
-    /// How many words to print.
+    /// Number of most frequent words to print.
     #[arg(long, default_value_t = 10)]
     top: usize,
-    /// By default one for each core.
+    /// Number of mappers. Default: one per core.
     #[arg(long)]
     mappers: Option<NonZeroUsize>,
-    /// By default one for each core.
+    /// Number of reducers. Default: one per core.
     #[arg(long)]
     reducers: Option<NonZeroUsize>,
+    /// Chunk size in KiB.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(16..=65_536))]
     chunk_kib: u32,
-    /// No progress bar, and always with `--check`.
+    /// Hide the progress bar. Implies `--check`.
     #[arg(long)]
     headless: bool,
-    /// Counts again and again for so long, and reports the last time.
+    /// Repeat the job for N seconds and report the last run.
     #[arg(long, value_name = "N", default_value_t = 0)]
     seconds: u64,
 }
@@ -156,7 +158,7 @@ async fn run(args: Args) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// The panics that were asked for would fill the screen; all others are shown as ever.
+/// Installs a panic hook that hides injected panics, which would otherwise flood the terminal.
 fn silence_injected_panics() {
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -175,27 +177,25 @@ fn progress_bar(config: &JobConfig) -> Result<ProgressBar, BoxError> {
 }
 
 fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize) {
-    let JobResult {
-        input: inventory, ..
-    } = result;
+    let input = &result.input;
     println!(
         "{} files, {:.1} MB; skipped: {} binary, {} unreadable",
-        inventory.files,
-        inventory.bytes as f64 / 1e6,
-        inventory.binary,
-        inventory.unreadable,
+        input.files,
+        input.bytes as f64 / 1e6,
+        input.binary,
+        input.unreadable,
     );
-    for skipped in &inventory.skipped {
+    for skipped in &input.skipped {
         println!("  {skipped}");
     }
     if result.splits > 0 {
         println!(
-            "{} pieces were cut from runs of 4 KiB and more",
+            "{} pieces were split from tokens of 4 KiB or more",
             result.splits
         );
     }
     println!(
-        "{:>12}  {} words, of which",
+        "{:>12}  words, {} distinct; most frequent:",
         result.words,
         result.distinct()
     );
@@ -204,16 +204,16 @@ fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize)
     }
     println!(
         "{} chunks through {} mappers and {} reducers in {elapsed:.2?}: \
-         {:.1} million words a second, {:.0} MB/s",
+         {:.1} million words/s, {:.0} MB/s",
         result.chunks,
         config.mappers,
         config.reducers,
         result.words as f64 / elapsed.as_secs_f64() / 1e6,
-        inventory.bytes as f64 / elapsed.as_secs_f64() / 1e6,
+        input.bytes as f64 / elapsed.as_secs_f64() / 1e6,
     );
     if config.fail_every.is_some() {
         println!(
-            "{} attempts, {} of them failed; reducers dropped {} copies",
+            "{} attempts, {} failed; reducers dropped {} duplicates",
             result.attempts,
             result.attempts - result.chunks,
             result.duplicates,
@@ -221,7 +221,7 @@ fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize)
     }
 }
 
-/// The most frequent words; of those seen equally often, the first in the alphabet.
+/// Returns the `top` most frequent words. Ties are broken alphabetically.
 fn top_words(result: &JobResult, top: usize) -> Vec<(&str, u64)> {
     let mut heap = BinaryHeap::new();
     for (word, count) in result.counts.iter().flat_map(words::WordCounts::iter) {
@@ -234,7 +234,7 @@ fn top_words(result: &JobResult, top: usize) -> Vec<(&str, u64)> {
     sorted.map(|(Reverse(count), word)| (word, count)).collect()
 }
 
-/// Compares with a plain sequential count.
+/// Compares `result` with a sequential count of the same files.
 fn check(config: &JobConfig, result: &JobResult) -> Result<(), BoxError> {
     let start = Instant::now();
     let mut expected = HashMap::new();
@@ -248,12 +248,12 @@ fn check(config: &JobConfig, result: &JobResult) -> Result<(), BoxError> {
     for (word, count) in counted {
         let expected = expected.remove(word).unwrap_or(0);
         if expected != count {
-            return Err(format!("check: `{word}` is there {expected} times, not {count}").into());
+            return Err(format!("check: `{word}` occurs {expected} times, counted {count}").into());
         }
     }
     if let Some((word, count)) = expected.into_iter().next() {
-        return Err(format!("check: `{word}` is there {count} times and was not counted").into());
+        return Err(format!("check: `{word}` occurs {count} times but was not counted").into());
     }
-    println!("check: a plain sequential count finds the same, in {elapsed:.2?}");
+    println!("check: the result matches a sequential count, which took {elapsed:.2?}");
     Ok(())
 }

@@ -16,18 +16,19 @@ pub enum MapperMsg {
 /// A chunk to count.
 pub struct MapTask {
     pub chunk: Chunk,
-    /// All chunks below this number are done with; see [`PartialCount::settled`].
+    /// All chunks with a lower id are complete; see [`PartialCount::watermark`].
     pub watermark: u64,
 }
 
-/// What a mapper has done.
+/// Statistics about one mapped chunk.
 pub struct MapStats {
     pub words: u64,
-    /// Pieces that were cut from runs too long to be words.
+    /// The number of pieces that were split from overlong tokens.
     pub splits: u64,
 }
 
-/// Makes every n-th attempt of all mappers together panic, in the middle of its shuffle.
+/// A counter, shared by all mappers, that makes every nth attempt panic halfway through its
+/// shuffle.
 #[derive(Default)]
 pub struct FaultInjector {
     pub fail_every: Option<u64>,
@@ -35,8 +36,8 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// How the panics begin, so that they can be told from others.
-    pub const PANIC_PREFIX: &str = "sabotage";
+    /// The message prefix that distinguishes injected panics from real ones.
+    pub const PANIC_PREFIX: &str = "injected failure";
 
     fn should_fail(&self) -> bool {
         let attempt = self.attempts.fetch_add(1, Ordering::Relaxed) + 1;
@@ -61,8 +62,8 @@ impl Mapper {
         }
     }
 
-    /// Counts into one tally for each partition, so that a word seen a thousand times in the chunk
-    /// is sent once.
+    /// Counts the words of `chunk` per partition. This acts as a combiner: each distinct word is
+    /// sent to its reducer only once per chunk.
     fn count(&mut self, chunk: &Chunk) -> (Vec<WordCounts>, MapStats) {
         self.text.clear();
         self.text.extend_from_slice(&chunk.text);
@@ -71,7 +72,7 @@ impl Mapper {
         let mut words = 0;
         let splits = for_each_word(&self.text, |word| {
             let hash = WordCounts::hash(word);
-            // Neither the lowest nor the highest bits: the tables use those.
+            // Use the middle bits, because the hash tables use the lowest and the highest.
             let partition = (hash >> 32) as usize % PARTITIONS;
             partitions[partition].add(hash, word, 1);
             words += 1;
@@ -84,27 +85,21 @@ impl Actor for Mapper {
     type Msg = MapperMsg;
 
     async fn handle(&mut self, message: MapperMsg, _ctx: &mut Context<Self>) -> ActorResult {
-        let MapperMsg::Map(
-            MapTask {
-                chunk,
-                watermark: settled,
-            },
-            reply,
-        ) = message;
+        let MapperMsg::Map(MapTask { chunk, watermark }, reply) = message;
         let should_fail = self.injector.should_fail();
         let (partitions, stats) = self.count(&chunk);
         for (partition, counts) in partitions.into_iter().enumerate() {
             if should_fail && partition == PARTITIONS / 2 {
-                panic!("{} of chunk {}", FaultInjector::PANIC_PREFIX, chunk.id);
+                panic!("{} in chunk {}", FaultInjector::PANIC_PREFIX, chunk.id);
             }
             let partial = PartialCount {
                 chunk_id: chunk.id,
                 partition,
-                watermark: settled,
+                watermark,
                 counts,
             };
-            // Waits while the reducer's mailbox is full: reducers slow mappers down, those slow the
-            // coordinator down, and that the reader.
+            // Waits while the reducer's mailbox is full. This backpressure propagates to the
+            // coordinator and then to the reader.
             self.reducers.tell(ReducerMsg::Merge(partial)).await?;
         }
         reply.send(stats);

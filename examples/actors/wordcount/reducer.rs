@@ -1,4 +1,4 @@
-//! The reducer: adds up the shares of the partitions that the hash gives to it.
+//! The reducer: merges the partial counts of the partitions that are routed to it.
 
 use std::collections::BTreeSet;
 
@@ -6,22 +6,22 @@ use greenroom::prelude::*;
 
 use crate::words::WordCounts;
 
-/// Into how many partitions the words are split, by hash. Many more than there are reducers, so
-/// that consistent hashing gives each reducer about as many.
+/// The number of hash partitions. It is much larger than the number of reducers, so that consistent
+/// hashing distributes the partitions evenly.
 pub const PARTITIONS: usize = 32;
 
 pub enum ReducerMsg {
     Merge(PartialCount),
-    /// Asks for all that was counted; the reducer begins anew.
+    /// Replies with the accumulated counts and resets the reducer.
     Finish(Reply<ReduceOutput>),
 }
 
-/// The words of one chunk that belong to one partition.
+/// The word counts of one chunk for one partition.
 pub struct PartialCount {
     pub chunk_id: u64,
     pub partition: usize,
-    /// The coordinator has an answer for every chunk below this number, so all of their shares were
-    /// queued before this one: what still comes of them is a copy.
+    /// Every chunk with a lower id has been acknowledged to the coordinator, so its partial counts
+    /// were queued before this one. Any that arrive later are duplicates.
     pub watermark: u64,
     pub counts: WordCounts,
 }
@@ -29,24 +29,25 @@ pub struct PartialCount {
 #[derive(Default)]
 pub struct ReduceOutput {
     pub counts: WordCounts,
-    /// Shares that came again, from another attempt at the same chunk.
+    /// The number of partial counts that were received again from another attempt at a chunk.
     pub duplicates: u64,
 }
 
 #[derive(Default)]
 pub struct Reducer {
     output: ReduceOutput,
-    /// The shares of unsettled chunks that were taken in: no more of them than chunks in flight.
+    /// The `(chunk_id, partition)` pairs merged at or above `watermark`. The watermark limits this
+    /// set to recent chunks.
     seen: BTreeSet<(u64, usize)>,
     watermark: u64,
 }
 
 impl Reducer {
-    /// The key by which the pool finds the reducer of a partition.
+    /// Returns the routing key, which is the partition of the message.
     pub fn key(message: &ReducerMsg) -> u64 {
         match message {
             ReducerMsg::Merge(partial) => partial.partition as u64,
-            // Asked of each reducer by itself, never through the pool.
+            // `Finish` is sent directly to each reducer, so its key is never used.
             ReducerMsg::Finish(_) => 0,
         }
     }

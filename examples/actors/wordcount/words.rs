@@ -1,4 +1,4 @@
-//! What a word is, and how words are counted.
+//! Tokenization and word counting.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -8,13 +8,13 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-/// The longest run of bytes without a separator that is looked at as a whole; a longer one (a
-/// minified script, a dump in hex) is cut into pieces of this size, so that no input needs more
-/// memory than another.
+/// The maximum length in bytes of a token, which is a sequence of bytes without a separator. Longer
+/// tokens, such as in minified scripts or hex dumps, are split into pieces of this size to bound
+/// memory use.
 pub const MAX_TOKEN_LEN: usize = 4_096;
 
-/// Whether a byte separates runs: ASCII, and neither a letter nor a digit nor `_`. All bytes of
-/// characters beyond ASCII belong to runs, so a run never ends in the middle of a character.
+/// Returns whether `byte` separates tokens, which is true of all ASCII except letters, digits and
+/// `_`. Non-ASCII bytes are never separators, so a separator cannot split a character.
 pub fn is_separator(byte: u8) -> bool {
     BYTE_CLASSES[usize::from(byte)] == 0
 }
@@ -33,11 +33,10 @@ const BYTE_CLASSES: [u8; 256] = {
     classes
 };
 
-/// Hands every word of `text`, whose ASCII letters are in lower case, to `each`, and returns how
-/// many pieces of [`MAX_TOKEN_LEN`] bytes were cut from longer runs.
+/// Calls `visit` with every word of `text`, and returns the number of pieces of [`MAX_TOKEN_LEN`]
+/// bytes that were split from overlong tokens. ASCII letters in `text` must already be lower case.
 ///
-/// Words are runs of letters, digits and `_`, in Unicode's sense; bytes that are not UTF-8 separate
-/// words.
+/// A word is a sequence of Unicode letters, digits and `_`. Invalid UTF-8 separates words.
 pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
     let (mut pos, mut splits) = (0, 0);
     while let Some(gap) = text[pos..].iter().position(|byte| !is_separator(*byte)) {
@@ -69,9 +68,9 @@ fn for_each_unicode_word(token: &[u8], visit: impl FnMut(String)) {
         .for_each(visit);
 }
 
-/// Words and how often each was seen: their text in one buffer, and a table that points into it.
+/// A map from words to counts, stored as one text buffer and a hash table of ranges into it.
 ///
-/// The hash is kept, so that a reducer that takes in a mapper's tally never hashes a word again.
+/// Entries store their hash, so a reducer can merge a mapper's counts without rehashing any word.
 #[derive(Default, Clone)]
 pub struct WordCounts {
     text: Vec<u8>,
@@ -93,7 +92,7 @@ impl WordEntry {
 }
 
 impl WordCounts {
-    /// The same for the same word in every mapper.
+    /// Hashes `word` with a fixed seed, so that all mappers compute the same value.
     pub fn hash(word: &[u8]) -> u64 {
         FixedState::with_seed(0).hash_one(word)
     }
@@ -133,12 +132,13 @@ impl WordCounts {
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.table.iter().map(|entry| {
             let word = std::str::from_utf8(&self.text[entry.range()]);
-            (word.expect("words are cut out of text"), entry.count)
+            (word.expect("words are valid UTF-8"), entry.count)
         })
     }
 }
 
-/// The plain sequential count of one file, with nothing in common with [`for_each_word`] but the rules.
+/// Counts the words of `file` sequentially. This is the reference implementation for `--check`: it
+/// follows the same rules as [`for_each_word`] but splits tokens independently.
 pub fn count_sequentially(file: impl Read, counts: &mut HashMap<String, u64>) -> io::Result<()> {
     let mut token = Vec::new();
     let mut flush = |token: &mut Vec<u8>| {

@@ -1,4 +1,7 @@
 //! The web dashboard: streams the cluster state to the browser and accepts fault requests.
+//!
+//! Charts use a vendored copy of [uPlot](https://github.com/leeoniya/uPlot) 1.6, which redraws
+//! hundreds of points twice a second, takes 50 kB and needs no build step.
 
 mod state;
 

@@ -1,4 +1,4 @@
-//! [`Account`]: money that outlives the node that has it.
+//! [`Account`]: an event-sourced entity whose balance survives the loss of its node.
 
 use greenroom::prelude::*;
 use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Balance {
     pub cents: u64,
-    /// How much was ever paid in, whatever was sent to others or came from them.
+    /// The sum of all deposits, excluding transfers.
     pub deposited: u64,
 }
 
@@ -33,7 +33,7 @@ impl EventSourced for Balance {
     }
 }
 
-/// One account, at whichever node it is.
+/// An account entity, which can run on any node.
 pub struct Account {
     pub balance: Journaled<Balance>,
 }
@@ -51,14 +51,15 @@ impl Account {
         Ok(())
     }
 
-    /// Answered with the new balance, once it can't be lost any more.
+    /// Deposits `cents` and replies with the new balance once the deposit is durable.
     #[message]
     async fn deposit(&mut self, cents: u64, reply: Reply<Balance>) -> ActorResult {
         reply.send(*self.balance.append(Event::Deposited(cents)).await?);
         Ok(())
     }
 
-    /// Sends money to another account, if there is so much. It arrives once, whatever fails.
+    /// Sends `cents` to the account `to`, and replies with whether the funds were sufficient. The
+    /// transactional outbox applies the transfer exactly once despite failures.
     #[message]
     async fn transfer(&mut self, to: String, cents: u64, reply: Reply<bool>) -> ActorResult {
         let has_funds = self.balance.state()?.cents >= cents;

@@ -1,4 +1,4 @@
-//! The requests of `http_service`, at each node, for accounts that may be at another one.
+//! The HTTP API of `http_service`. Every node serves it for all accounts, local or remote.
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -23,7 +23,7 @@ pub fn routes(accounts: Accounts) -> Router {
         .with_state(accounts)
 }
 
-/// An answer that is none.
+/// An error response: a status code and a message.
 struct ApiError(StatusCode, String);
 
 impl From<AskError> for ApiError {
@@ -31,11 +31,11 @@ impl From<AskError> for ApiError {
         match error.outcome() {
             Outcome::Refused => Self(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("not done, ask again: {error}"),
+                format!("request not processed, safe to retry: {error}"),
             ),
             _ => Self(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                format!("look at the balance before you ask again: {error}"),
+                format!("outcome unknown, check the balance before retrying: {error}"),
             ),
         }
     }
@@ -89,7 +89,7 @@ async fn transfer(
         true => balance_response(from.balance().await?),
         false => Err(ApiError(
             StatusCode::CONFLICT,
-            "there is not enough on the account".to_owned(),
+            "insufficient funds".to_owned(),
         )),
     }
 }

@@ -1,13 +1,12 @@
-//! Accounts that are spread over three processes: each is at one of them at a time, and moves when
-//! they come and go. Kill one, pause it or cut it off, and see how long it takes until its accounts
-//! answer from another one.
+//! Durable accounts sharded across three processes. Each account runs on one node at a time and
+//! moves when nodes join or fail. Kill, pause or isolate a node to see how long its accounts take
+//! to become available on another node.
 //!
 //! ```sh
 //! cargo run --release --example accounts
 //! ```
 //!
-//! It is the service of `http_service`, at each node, and takes the same requests; the screen says
-//! where:
+//! Every node serves the HTTP API of `http_service`, at the address shown in the terminal UI:
 //!
 //! ```sh
 //! curl 127.0.0.1:PORT/accounts/ann/deposits --json '{"amount":500}'
@@ -15,19 +14,19 @@
 //! curl 127.0.0.1:PORT/accounts/bob
 //! ```
 //!
-//! All nodes deposit on all accounts as fast as they are answered. `--headless` does all that to
-//! one node after the other, checks that no acknowledged deposit is lost, and prints who has which
-//! shard, as a row for each change:
+//! Every node deposits into every account in a closed loop. `--headless` injects each kind of fault
+//! into a random node and checks that no acknowledged deposit is lost. Whenever shards move, it
+//! prints a row with the number of the node that owns each shard:
 //!
 //! ```text
 //!   1.4 s  2111111222222321112221221111122112122222211221121222111122221121
-//! node-3 comes
+//! node-3 joins
 //!   2.0 s  3111111322222321332221321113122113122332211221121232311323321121
 //!   7.0 s  3222323322222322332222323223222333322332233223322232332322332322
-//! node-1 was killed: all accounts answer again after 6.7 s
+//! node-1 was killed: all accounts are available again after 6.7 s
 //! ...
-//! 10117 deposits were acknowledged, and none is lost
-//! all that accounts have sent each other has arrived: 10274 cents are there
+//! 10117 deposits acknowledged, none lost
+//! all transfers delivered: the total balance is 10274 cents
 //! ```
 
 mod account;
@@ -48,16 +47,16 @@ use tokio::time::Instant;
 
 #[derive(Parser)]
 struct Args {
-    /// Checks what it claims, without a screen.
+    /// Inject faults and check the results, without the terminal UI.
     #[arg(long)]
     headless: bool,
-    /// How often a node is killed.
+    /// Number of times to kill a node.
     #[arg(long, default_value_t = 1)]
     kills: u32,
-    /// How often a node stands still for longer than it may have an account.
+    /// Number of times to pause a node for longer than its shard lease.
     #[arg(long, default_value_t = 1)]
     pauses: u32,
-    /// How often a node is cut off from the others.
+    /// Number of times to isolate a node with a network partition.
     #[arg(long, default_value_t = 1)]
     partitions: u32,
 }
@@ -65,11 +64,11 @@ struct Args {
 const NODES: usize = 3;
 pub const ACCOUNTS: usize = 30;
 
-/// The accounts of a node that was killed answer again after a lease, an election if it has led the
-/// log, and what a busy machine takes for all that.
+/// The time limit for the accounts of a failed node to become available again. It covers lease
+/// expiry, an election if the node was the Raft leader, and a margin for a loaded machine.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longer than any of this takes, also on a machine that does something else.
+/// The time limit for each step, generous enough for a loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -91,7 +90,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     timeline
         .wait_until(&mut cluster, WAIT_TIMEOUT, two_nodes_balanced)
         .await?;
-    println!("node-3 comes");
+    println!("node-3 joins");
     cluster.start_node(2).await?;
     timeline
         .wait_until(&mut cluster, WAIT_TIMEOUT, is_balanced)
@@ -99,7 +98,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let faults = [
         ('k', "killed", args.kills),
         ('p', "paused", args.pauses),
-        ('c', "cut off", args.partitions),
+        ('c', "isolated", args.partitions),
     ];
     let faults = faults
         .iter()
@@ -107,7 +106,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for (key, fault, _) in faults {
         let node = RandomState::new().hash_one(0) as usize % NODES;
         let before = max_deposited(&cluster);
-        // What it was told in a life that ends now; but not since it has said so last.
+        // A kill resets the node's counter, so add its last reported value to the total now.
         let killed_status = cluster.status(node).filter(|_| *key == 'k');
         acknowledged += killed_status.map_or(0, |status| status.acknowledged);
         cluster.toggle_fault(node, *key).await?;
@@ -123,7 +122,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .await?;
         let elapsed = start.elapsed().as_secs_f64();
         println!(
-            "node-{} was {fault}: all accounts answer again after {elapsed:.1} s",
+            "node-{} was {fault}: all accounts are available again after {elapsed:.1} s",
             node + 1
         );
         cluster.toggle_fault(node, *key).await?;
@@ -133,32 +132,42 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     let statuses = (0..NODES).filter_map(|node| cluster.status(node));
     acknowledged += statuses.map(|status| status.acknowledged).sum::<u64>();
+    check_no_deposit_lost(&mut cluster, &mut timeline, acknowledged).await?;
+    check_total_balance(&mut cluster).await
+}
+
+/// Checks that the accounts contain all `acknowledged` deposits.
+async fn check_no_deposit_lost(
+    cluster: &mut ProcessCluster<NodeStatus>,
+    timeline: &mut ShardTimeline,
+    acknowledged: u64,
+) -> Result<(), Box<dyn Error>> {
     let all_deposits_present = |nodes: &ProcessCluster<NodeStatus>| {
         max_deposited(nodes).iter().sum::<u64>() >= acknowledged
     };
     let none_lost = timeline
-        .wait_until(&mut cluster, RECOVERY_TIMEOUT, all_deposits_present)
+        .wait_until(cluster, RECOVERY_TIMEOUT, all_deposits_present)
         .await;
-    none_lost.map_err(|_| format!("of {acknowledged} deposits some are lost"))?;
+    none_lost.map_err(|_| format!("some of {acknowledged} acknowledged deposits were lost"))?;
     let statuses = (0..NODES).filter_map(|node| cluster.status(node));
     if statuses
         .into_iter()
         .any(|node_status| node_status.has_lost_deposit)
     {
-        return Err("a deposit was acknowledged, and then forgotten".into());
+        return Err("an acknowledged deposit is missing from a later balance".into());
     }
-    println!("{acknowledged} deposits were acknowledged, and none is lost");
-    check_total_balance(&mut cluster).await
+    println!("{acknowledged} deposits acknowledged, none lost");
+    Ok(())
 }
 
-/// Lets all rest, and asks each account by HTTP: what was sent has to arrive.
+/// Stops the load, then polls all accounts over HTTP until every transfer has been delivered.
 async fn check_total_balance(
     cluster: &mut ProcessCluster<NodeStatus>,
 ) -> Result<(), Box<dyn Error>> {
     for node in 0..NODES {
-        cluster.send_line(node, "rest").await?;
+        cluster.send_line(node, "stop").await?;
     }
-    let status = cluster.status(0).ok_or("node-1 says nothing")?;
+    let status = cluster.status(0).ok_or("node-1 has reported no status")?;
     let client = Client::new(status.http_address.parse()?);
     let start = Instant::now();
     loop {
@@ -170,16 +179,16 @@ async fn check_total_balance(
             deposited += body["deposited"].as_u64().unwrap_or_default();
         }
         if cents == deposited {
-            println!("all that accounts have sent each other has arrived: {cents} cents are there");
+            println!("all transfers delivered: the total balance is {cents} cents");
             return Ok(());
         }
         if start.elapsed() > RECOVERY_TIMEOUT {
-            return Err(format!("{deposited} were paid in, and there are {cents}").into());
+            return Err(format!("deposited {deposited} cents, but the total is {cents}").into());
         }
     }
 }
 
-/// The most that any node knows to have been paid into each account.
+/// Returns, for each account, the highest deposit total that any node has observed.
 fn max_deposited(cluster: &ProcessCluster<NodeStatus>) -> Vec<u64> {
     let max_for_account = |account: usize| {
         let statuses = (0..NODES).filter_map(|node| cluster.status(node));
@@ -195,7 +204,8 @@ fn is_balanced(cluster: &ProcessCluster<NodeStatus>) -> bool {
     is_balanced_across(cluster, &['1', '2', '3'])
 }
 
-/// Whether these nodes have about their shares and vote, as all that are there know.
+/// Returns whether all running nodes report that each node in `names` is a voter and owns a fair
+/// share of the shards.
 fn is_balanced_across(cluster: &ProcessCluster<NodeStatus>, names: &[char]) -> bool {
     let statuses: Vec<_> = (0..NODES).filter_map(|node| cluster.status(node)).collect();
     let has_fair_share = |status: &NodeStatus, name: &char| {
@@ -208,7 +218,7 @@ fn is_balanced_across(cluster: &ProcessCluster<NodeStatus>, names: &[char]) -> b
     statuses.len() == names.len() && statuses.iter().all(is_ready)
 }
 
-/// Who has had which shard.
+/// A printer of changes in shard ownership.
 struct ShardTimeline {
     started_at: Instant,
     last_owners: String,
@@ -224,7 +234,7 @@ impl Default for ShardTimeline {
 }
 
 impl ShardTimeline {
-    /// Listens until something is so, and prints what changes.
+    /// Receives status reports until `condition` holds, and prints each change in shard ownership.
     async fn wait_until(
         &mut self,
         cluster: &mut ProcessCluster<NodeStatus>,
@@ -234,7 +244,7 @@ impl ShardTimeline {
         let start = Instant::now();
         while !condition(cluster) {
             if start.elapsed() > timeout {
-                return Err(format!("that did not come true within {timeout:?}").into());
+                return Err(format!("cluster condition not met within {timeout:?}").into());
             }
             cluster.recv_status(timeout).await;
             let owners = majority_owners(cluster);
@@ -250,8 +260,8 @@ impl ShardTimeline {
     }
 }
 
-/// Who has which shard, as most nodes know: one that is cut off does not hear of changes. Of four
-/// shards one is shown, so that they fit into a line.
+/// Returns the shard owners according to a majority of the nodes, because an isolated node has a
+/// stale view. Only every fourth shard is included, so that the result fits on one line.
 fn majority_owners(cluster: &ProcessCluster<NodeStatus>) -> String {
     let owners = (0..NODES).filter_map(|node| Some(&cluster.status(node)?.owners));
     let owners: Vec<_> = owners.collect();
@@ -264,11 +274,11 @@ fn majority_owners(cluster: &ProcessCluster<NodeStatus>) -> String {
 async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
     let title = |cluster: &ProcessCluster<NodeStatus>| {
         let total: u64 = max_deposited(cluster).iter().sum();
-        format!(" {total} are on {ACCOUNTS} accounts ")
+        format!(" {ACCOUNTS} accounts, {total} cents deposited ")
     };
     let view = View {
         title: &title,
-        columns: ["shards", "deposits", "requests at"]
+        columns: ["Shards", "Deposits", "HTTP address"]
             .map(str::to_owned)
             .to_vec(),
         cells: &|_, process| {
@@ -281,7 +291,7 @@ async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn
             let cells = numbers.into_iter().chain([status.http_address.clone()]);
             cells.map(Cell::new).collect()
         },
-        send_key_help: "nothing",
+        send_key_help: "stop the node's load",
     };
     greenroom_support::processes::run_tui(cluster, view).await
 }

@@ -1,5 +1,4 @@
-//! One of the nodes: has its share of the accounts, deposits on all of them, and prints how it
-//! goes.
+//! A node process: hosts some of the shards, deposits into all accounts and reports its status.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -21,27 +20,28 @@ use crate::ACCOUNTS;
 use crate::account::{Account, AccountCalls as _, AccountMsg};
 use crate::http::routes;
 
-/// What a node knows.
+/// The status that a node reports to the parent process.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Who has which shard: the last letter of the node's name, or a dot.
+    /// The owner of each shard: the last character of the node's name, or `.` if there is none.
     pub owners: String,
-    /// How many vote in each log.
+    /// The lower of the voter counts of the two replicated logs.
     pub voters: usize,
-    /// The most that this node was told to have been paid into each account.
+    /// The highest deposit total that this node has observed for each account.
     pub deposited: Vec<u64>,
-    /// How many of its deposits were acknowledged.
+    /// The number of this node's deposits that were acknowledged.
     pub acknowledged: u64,
-    /// Whether a later one was told to have come before them.
+    /// Whether a deposit ever returned a total no higher than an earlier one, which means that an
+    /// acknowledged deposit was lost.
     pub has_lost_deposit: bool,
-    /// Where it takes requests.
+    /// The address of the node's HTTP API.
     pub http_address: String,
 }
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let runtime = RunningNode::start(node_args).await?;
-    // The first one begins the logs, and each of the others joins those before it. A service whose
-    // first node can lose its disk has it name the others too, once they are there.
+    // The first node bootstraps the logs, and each later node joins the earlier ones. If the first
+    // node can lose its disk, it should also list the other nodes once they have joined.
     let members = || {
         let earlier_nodes = node_args
             .node_names()
@@ -60,7 +60,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     });
     let accounts = accounts.await?;
     let relay = OutboxRelay::new(&store, &accounts, AccountMsg::Receive).sharding(&sharding);
-    relay.start(&runtime.system, "post").await?;
+    relay.start(&runtime.system, "outbox-relay").await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let http_address = listener.local_addr()?.to_string();
     let server = axum::serve(listener, routes(accounts.clone()));
@@ -70,7 +70,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         http_address,
         ..NodeStatus::default()
     });
-    // It rests once it reads a line, and ends with who has started it.
+    // A line on stdin stops the load. EOF means that the parent has exited, and stops the node.
     let (mut input, mut line) = (BufReader::new(stdin()), String::new());
     let clients = async {
         let clients = join_all((0..ACCOUNTS).map(|number| run_client(&accounts, number, &status)));
@@ -95,12 +95,12 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// How many can't be fewer than half before a log stands still.
+/// Returns the number of voters in `log`, or 0 during a membership change.
 async fn voter_count<A: StateMachine>(log: &ReplicatedLog<A>) -> Result<usize, Box<dyn Error>> {
-    let raft = log.raft_handle().ok_or("the log has another engine")?;
+    let raft = log.raft_handle().ok_or("the log has no Raft handle")?;
     let members = raft.status().await?.members;
     let voters = members.members().filter(|(_, kind)| kind.is_voting());
-    // While they change, the old ones have to be enough as well.
+    // In joint consensus, a quorum of the old configuration is still required.
     Ok(if members.is_joint() {
         0
     } else {
@@ -108,7 +108,7 @@ async fn voter_count<A: StateMachine>(log: &ReplicatedLog<A>) -> Result<usize, B
     })
 }
 
-/// Prints what the node knows, again and again.
+/// Prints the node's status as a line of JSON every 50 ms.
 async fn report_status(
     sharding: &Sharding,
     status: &RefCell<NodeStatus>,
@@ -127,8 +127,8 @@ async fn report_status(
     }
 }
 
-/// Deposits again and again, counts what was acknowledged, and sends each second cent to the next
-/// account.
+/// Deposits one cent at a time into the account `number` and counts the acknowledgments. Transfers
+/// every second cent to the next account.
 async fn run_client(
     accounts: &Entities<String, AccountMsg>,
     number: usize,
@@ -148,7 +148,7 @@ async fn run_client(
         }
         if iteration.is_multiple_of(2) {
             let transfer = account.transfer(next.clone(), 1);
-            // Whether it was sent or not: no cent is lost by it.
+            // The total balance is the same whether or not the transfer was applied.
             let _ = transfer.timeout(Duration::from_secs(1)).await;
         }
         sleep(Duration::from_millis(20)).await;

@@ -1,4 +1,4 @@
-//! [`Accounts`]: money in a file or a PostgreSQL database.
+//! [`Accounts`]: a two-phase commit participant backed by a file or a PostgreSQL database.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use greenroom_protocols::two_phase::{
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 
-/// Changes the one account that there is by so many cents.
+/// An operation that adds a signed number of cents to the participant's only account.
 #[derive(Serialize, Deserialize)]
 pub struct AdjustBalance(pub i64);
 
-const INSUFFICIENT_FUNDS: &str = "there is not so much money";
+const INSUFFICIENT_FUNDS: &str = "insufficient funds";
 
 impl TableOperation for AdjustBalance {
     type Row = i64;
@@ -41,7 +41,7 @@ impl SqlOperation for AdjustBalance {
     }
 }
 
-/// Money in one place.
+/// One database and its two-phase commit participant.
 pub enum Accounts {
     File(
         Arc<TransactionalTable<AdjustBalance>>,
@@ -73,7 +73,7 @@ impl Accounts {
             .await?
             .execute(&create, &[])
             .await;
-        // Unless an earlier process has made it.
+        // `CREATE DATABASE` fails if an earlier process has already created the database.
         let is_new = created.is_ok();
         let address = server.replace("dbname=postgres", &format!("dbname={name}"));
         let client = connect(address.clone()).await?;
@@ -88,7 +88,7 @@ impl Accounts {
         Ok(Self::Postgres(client, participant))
     }
 
-    /// What is there, once nobody is in doubt any more.
+    /// Waits until no transaction is in doubt, then returns the balance.
     pub async fn balance(&self) -> Result<i64, Box<dyn Error>> {
         match self {
             Self::File(table, participant) => {

@@ -1,25 +1,25 @@
-//! Money moves between two databases, and who moves it is killed at each point: none is made or
-//! lost.
+//! Two-phase commit of a transfer between two databases. The coordinator's process is killed before
+//! and after each of its writes, and the total balance never changes.
 //!
 //! ```sh
 //! cargo run --release --example bank_two_phase
 //! cargo run --release --example bank_two_phase -- --kill 3
 //! ```
 //!
-//! The databases are two of PostgreSQL, in a server that it starts for itself, or two files where
-//! there is none (or with `--files`). A process moves 7 cents from the north to the south, and gets
-//! a real SIGKILL before or after one of its writes to the disk. The next process finds out what
-//! has become of them:
+//! The example starts a PostgreSQL server with two databases. It uses two files instead if
+//! PostgreSQL is not installed or `--files` is given. A worker process transfers 7 cents from
+//! `north` to `south` and receives SIGKILL before or after one of the coordinator's disk writes.
+//! The next worker process recovers the transaction:
 //!
 //! ```text
-//! two PostgreSQL databases
-//! at first                  north  1000   south  1000   in all 2000
-//! killed before write 1     north  1000   south  1000   in all 2000
+//! using two PostgreSQL databases
+//! initial balances          north  1000   south  1000   total 2000
+//! killed before write 1     north  1000   south  1000   total 2000
 //! ...
-//! killed after write 2      north   993   south  1007   in all 2000
+//! killed after write 2      north   993   south  1007   total 2000
 //! ...
-//! nothing left to kill      north   ...
-//! it was killed at each of 6 points, and no cent was made or lost
+//! not killed                north   ...
+//! tested 6 crash points; the total balance never changed
 //! ```
 
 mod accounts;
@@ -32,16 +32,16 @@ use greenroom_support::postgres::Server;
 use greenroom_support::processes::{current_job, describe_crash_point};
 use worker::{Balances, Job};
 
-/// Each point at which the process can die, one after the other.
+/// Kills a two-phase commit coordinator at each crash point and checks the recovery.
 #[derive(Parser)]
 struct Args {
-    /// Keeps the money in two files, also where there is a PostgreSQL server.
+    /// Use two files even if PostgreSQL is installed.
     #[arg(long)]
     files: bool,
-    /// Kills the process at this point alone: 0 is before its first write, 1 after it, and so on.
+    /// Test only this crash point: 0 is before the first write, 1 is after it, and so on.
     #[arg(long, value_name = "POINT")]
     kill: Option<u64>,
-    /// As every example has it: there is nothing here that waits for people.
+    /// Accepted for consistency with the other examples; this one is never interactive.
     #[arg(long)]
     headless: bool,
 }
@@ -51,7 +51,7 @@ const CENTS: i64 = 7;
 fn print_balances(label: &str, balances: &Balances) {
     let Balances { north, south } = balances;
     let total = north + south;
-    println!("{label:<24}  north {north:>5}   south {south:>5}   in all {total}");
+    println!("{label:<24}  north {north:>5}   south {south:>5}   total {total}");
 }
 
 #[tokio::main]
@@ -65,8 +65,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!(
         "{}",
         match server {
-            Some(_) => "two PostgreSQL databases",
-            None => "two files",
+            Some(_) => "using two PostgreSQL databases",
+            None => "using two files",
         }
     );
     let job = Job {
@@ -82,8 +82,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     .run()
     .await?;
-    let mut before = initial.balances.ok_or("the first process has died")?;
-    print_balances("at first", &before);
+    let mut before = initial.balances.ok_or("the setup process was killed")?;
+    print_balances("initial balances", &before);
     for point in args.kill.unwrap_or_default().. {
         let transfer = Job {
             transfer: CENTS,
@@ -91,22 +91,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
             ..job.clone()
         };
         let output = transfer.run().await?;
-        // The next one finds out what became of it.
+        // The next process recovers any transaction that is in doubt.
         let after = job
             .run()
             .await?
             .balances
-            .ok_or("a process has died by itself")?;
+            .ok_or("the recovery process was killed unexpectedly")?;
         let moved = after.south - before.south;
         if after.north + after.south != 2_000 || ![0, CENTS].contains(&moved) {
-            return Err(format!("{before:?} has become {after:?}").into());
+            return Err(format!("the transfer was not atomic: {before:?} became {after:?}").into());
         }
         if output.is_acknowledged && moved != CENTS {
-            return Err("what was acknowledged is not there".into());
+            return Err("an acknowledged transfer was lost".into());
         }
         if output.balances.is_some() {
-            print_balances("nothing left to kill", &after);
-            println!("it was killed at each of {point} points, and no cent was made or lost");
+            print_balances("not killed", &after);
+            println!("tested {point} crash points; the total balance never changed");
             return Ok(());
         }
         print_balances(&format!("killed {}", describe_crash_point(point)), &after);

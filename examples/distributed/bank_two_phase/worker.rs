@@ -1,4 +1,4 @@
-//! The process that moves money, and can be killed.
+//! The worker process, which runs the coordinator and both participants and may be killed.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -11,17 +11,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, AdjustBalance};
 
-/// What a process is to do.
+/// The work for one worker process.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Job {
     pub dir: PathBuf,
-    /// Where the server is, if there is one.
+    /// The PostgreSQL connection string, or `None` to use files.
     pub postgres: Option<String>,
-    /// So many cents come onto each account.
+    /// Cents to deposit into each account.
     pub deposit: i64,
-    /// And so many go from the north to the south.
+    /// Cents to transfer from `north` to `south`.
     pub transfer: i64,
-    /// When it is killed.
+    /// The crash point at which the process is killed, if any.
     pub crash_point: Option<u64>,
 }
 
@@ -31,20 +31,20 @@ pub struct Balances {
     pub south: i64,
 }
 
-/// What a process has said.
+/// The results that a worker process printed.
 pub struct JobOutput {
-    /// That the money has moved.
+    /// Whether the transfer was acknowledged as committed.
     pub is_acknowledged: bool,
-    /// What was there at the end, unless it was killed.
+    /// The final balances, or `None` if the process was killed.
     pub balances: Option<Balances>,
 }
 
 impl Job {
-    /// Has another process do it.
+    /// Runs this job in a child process.
     pub async fn run(&self) -> Result<JobOutput, Box<dyn Error>> {
         let lines = run_job(self).await?.stdout_lines;
         Ok(JobOutput {
-            is_acknowledged: lines.iter().any(|line| line == "moved"),
+            is_acknowledged: lines.iter().any(|line| line == "committed"),
             balances: lines
                 .iter()
                 .find_map(|line| serde_json::from_str(line).ok()),
@@ -102,7 +102,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             .enlist(&SOUTH, &AdjustBalance(job.transfer))
             .commit()
             .await?;
-        println!("moved");
+        println!("committed");
     }
     let balances = Balances {
         north: north.balance().await?,

@@ -1,25 +1,26 @@
-//! A lock whose holder stands still just before it writes, and wakes up after another one has it.
+//! Why a distributed lock needs fencing tokens: the holder pauses just before a write and resumes
+//! after another node has acquired the lock.
 //!
 //! ```sh
 //! cargo run --release --example distributed_lock
 //! ```
 //!
-//! Three processes keep the lock. Two of them write the prices into a store, one after the other.
-//! The first one is stopped by a real SIGSTOP, after it has made sure that it holds the lock. No
-//! lock of any system can help here; who does the thing can, if it is told whose turn it was:
+//! Three processes replicate the lock, and two of them write prices to a store in turn. The first
+//! writer is paused with SIGSTOP after it has verified that it holds the lock. No lock service can
+//! prevent its stale write, but the store can reject the write if it carries a fencing token:
 //!
 //! ```text
-//! without a fence
-//!   node-1 has the lock, and stands still
-//!   node-2 has the lock, and writes "the prices of today"
-//!   node-1 wakes up, and writes "the prices of yesterday"
-//!   the store has "the prices of yesterday"
-//! with a fence
-//!   node-1 has the lock, and stands still
-//!   node-2 has the lock, and writes "the prices of today"
-//!   node-1 wakes up, and writes "the prices of yesterday"
-//!   the store refuses that: epoch 3 is over: 4 has begun
-//!   the store has "the prices of today"
+//! without fencing
+//!   node-1 acquires the lock and pauses
+//!   node-2 acquires the lock and writes "today's prices"
+//!   node-1 resumes and writes "yesterday's prices"
+//!   the store contains "yesterday's prices"
+//! with fencing
+//!   node-1 acquires the lock and pauses
+//!   node-2 acquires the lock and writes "today's prices"
+//!   node-1 resumes and writes "yesterday's prices"
+//!   the store rejects the write: stale fencing token: epoch 3 was superseded by epoch 4
+//!   the store contains "today's prices"
 //! ```
 
 mod store;
@@ -34,7 +35,7 @@ use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use store::{Store, StoreCalls as _, StoreMsg};
 use writer::WriteRequest;
 
-/// Longer than any of this takes, also on a machine that does something else.
+/// The time limit for each step, generous enough for a loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -46,8 +47,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let node = Node::builder("store", "127.0.0.1:0").start(&system).await?;
     let mut cluster = ProcessCluster::start(3).await?;
     for (title, is_fenced, expected) in [
-        ("without a fence", false, "the prices of yesterday"),
-        ("with a fence", true, "the prices of today"),
+        ("without fencing", false, "yesterday's prices"),
+        ("with fencing", true, "today's prices"),
     ] {
         println!("{title}");
         let store = system
@@ -56,9 +57,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         node.publish("store", &store);
         run_scenario(&mut cluster, &node, &store, is_fenced).await?;
         let content = store.read_after(2).await?;
-        println!("  the store has {content:?}");
+        println!("  the store contains {content:?}");
         if content != expected {
-            return Err(format!("it should have {expected:?}").into());
+            return Err(format!("expected the store to contain {expected:?}").into());
         }
     }
     Ok(())
@@ -76,19 +77,19 @@ async fn run_scenario(
         is_fenced,
         pause_before_write,
     };
-    let first = serde_json::to_string(&request("the prices of yesterday", true))?;
-    let second = serde_json::to_string(&request("the prices of today", false))?;
+    let first = serde_json::to_string(&request("yesterday's prices", true))?;
+    let second = serde_json::to_string(&request("today's prices", false))?;
     cluster.send_line(0, &first).await?;
     print_next_report(cluster, 0).await?;
     cluster.send_line(1, &second).await?;
     print_next_report(cluster, 1).await?;
-    // It says so just before it does it.
+    // The node reports before it writes, so wait until the write has arrived.
     store.read_after(1).await?;
     cluster.set_paused(0, false)?;
     print_next_report(cluster, 0).await
 }
 
-/// Waits for the next thing that a node says.
+/// Waits for the next report from `node` and prints it.
 async fn print_next_report(
     cluster: &mut ProcessCluster<String>,
     node: usize,
@@ -96,10 +97,10 @@ async fn print_next_report(
     while cluster
         .recv_status(WAIT_TIMEOUT)
         .await
-        .ok_or("nobody says anything")?
+        .ok_or("timed out waiting for a report from a node")?
         != node
     {}
-    let report = cluster.status(node).ok_or("it has ended")?;
+    let report = cluster.status(node).ok_or("the node has exited")?;
     println!("  {} {report}", cluster.nodes()[node].name);
     Ok(())
 }

@@ -1,14 +1,14 @@
-//! [`Store`]: what the lock is for.
+//! [`Store`]: the resource that the lock protects.
 
 use greenroom::prelude::*;
 use greenroom_protocols::{FenceGuard, Fenced};
 
-/// Has one text, and takes another one from whoever may write it.
+/// An actor that stores one string and accepts both fenced and unfenced writes.
 pub struct Store {
     text: String,
     guard: FenceGuard<String>,
     writes: u32,
-    /// Who wants to know the text after so many writes.
+    /// A read that is waiting until `writes` reaches the given count.
     pending_read: Option<(u32, Reply<String>)>,
 }
 
@@ -25,24 +25,24 @@ impl Default for Store {
 
 #[actor(pub, remote = "distributed-lock/store@1")]
 impl Store {
-    /// Writes what anybody wants.
+    /// Stores `text` unconditionally.
     #[message]
     fn write(&mut self, text: String) {
         self.text = text;
         self.record_write();
     }
 
-    /// Writes what the last holder of the lock wants, and nobody before it.
+    /// Stores `text` unless its fencing token is older than one that the store has already seen.
     #[message]
     fn write_fenced(&mut self, text: Fenced<String, String>) {
         match self.guard.admit(text) {
             Ok(text) => self.text = text,
-            Err(error) => println!("  the store refuses that: {error}"),
+            Err(error) => println!("  the store rejects the write: {error}"),
         }
         self.record_write();
     }
 
-    /// The text after so many writes.
+    /// Replies with the text once the store has received `writes` writes, including rejected ones.
     #[message]
     fn read_after(&mut self, writes: u32, reply: Reply<String>) {
         self.pending_read = Some((writes, reply));

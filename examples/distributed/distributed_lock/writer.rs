@@ -1,4 +1,4 @@
-//! One of the nodes: keeps the lock with the others, and writes under it when it is told to.
+//! A node process: runs a replica of the lock service and writes under the lock on request.
 
 use std::error::Error;
 use std::time::Duration;
@@ -13,16 +13,16 @@ use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 use crate::store::StoreMsg;
 
-/// After so long another one gets the lock, if the holder says nothing.
+/// The time after which the lock expires unless its holder renews it.
 const LOCK_TTL: Duration = Duration::from_secs(2);
 
-/// What a node is to write, and where.
+/// A request from the parent process to write `text` to the store.
 #[derive(Serialize, Deserialize)]
 pub struct WriteRequest {
     pub store_address: String,
     pub text: String,
     pub is_fenced: bool,
-    /// Whether it is stopped just before it writes.
+    /// Whether the node pauses itself with SIGSTOP just before the write.
     pub pause_before_write: bool,
 }
 
@@ -33,7 +33,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         let request: WriteRequest = serde_json::from_str(&line)?;
         let store = lookup_store(&node, &request.store_address).await?;
         let write = async |lease| write(&store, &request, &lease).await;
-        // That the lock is lost meanwhile is the point of it all.
+        // Losing the lock during the write is expected in this example.
         let _ = lock::with_lock(&locks, "prices", LOCK_TTL, write).await;
     }
     Ok(())
@@ -48,16 +48,16 @@ async fn write(
     request: &WriteRequest,
     lease: &LockLease,
 ) -> Result<(), SendError<StoreMsg>> {
-    // This is the moment in which it is sure to have the lock.
+    // The node is known to hold the lock at this instant, but not afterward.
     let Some(fenced) = lease.fence(request.text.clone()) else {
         return Ok(());
     };
     if request.pause_before_write {
-        report("has the lock, and stands still");
-        pause_self().expect("it can be stopped");
-        report(&format!("wakes up, and writes {:?}", request.text));
+        report("acquires the lock and pauses");
+        pause_self().expect("send SIGSTOP to this process");
+        report(&format!("resumes and writes {:?}", request.text));
     } else {
-        report(&format!("has the lock, and writes {:?}", request.text));
+        report(&format!("acquires the lock and writes {:?}", request.text));
     }
     store
         .tell(match request.is_fenced {

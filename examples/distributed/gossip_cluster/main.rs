@@ -1,22 +1,23 @@
-//! A cluster of five processes that find each other by gossip, and what each of them thinks of the
-//! others, live: kill one, pause one, cut one off, and see them notice.
+//! Gossip membership and failure detection across five processes, with a live display of each
+//! node's view. Kill, pause or isolate a node and watch the others detect it.
 //!
 //! ```sh
 //! cargo run --release --example gossip_cluster
 //! ```
 //!
-//! Each column is what one node knows: who is there, suspected or down, how often it has
-//! contradicted, how sure it is by now that it is gone (phi), and the last word that it was told.
-//! `--headless` plays that through by itself, checks that all agree in time, and prints:
+//! Each column is one node's view of the members: their state (alive, suspect or down), their
+//! incarnation number, which increases when they refute a suspicion, their phi accrual suspicion
+//! level, and the last message in their metadata. `--headless` injects the faults itself, checks
+//! that the views converge in time, and prints:
 //!
 //! ```text
-//!   0.29 s  all 5 know each other
-//!   0.40 s  all know the word that node-2 told
-//!   1.95 s  node-3 was killed, and all others know
-//!   3.30 s  node-4 was cut off, and is lost to all others
-//!   4.28 s  it is back, in another life
-//!   6.02 s  it stands still, and is lost again
-//!   7.11 s  it goes on, in another life
+//!   0.29 s  all 5 members have joined
+//!   0.40 s  the metadata update of node-2 reached all members
+//!   1.95 s  node-3 was killed and declared down
+//!   3.30 s  node-4 was isolated and declared down
+//!   4.28 s  the partition healed, and node-4 rejoined with a new generation
+//!   6.02 s  node-4 was paused and declared down
+//!   7.11 s  node-4 resumed and rejoined with a new generation
 //! ```
 
 mod node;
@@ -33,10 +34,10 @@ use views::{all_received, generation, views_agree};
 
 #[derive(Parser)]
 struct Args {
-    /// How many nodes there are.
+    /// Number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(5..=9))]
     nodes: u8,
-    /// Checks what it claims, without a screen.
+    /// Inject faults and check the results, without the terminal UI.
     #[arg(long)]
     headless: bool,
 }
@@ -53,17 +54,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     let columns = cluster.nodes().iter();
     let view = View {
-        title: &|_| " who is there? ".to_owned(),
+        title: &|_| " Members ".to_owned(),
         columns: columns
-            .map(|observer| format!("{} knows", observer.name))
+            .map(|observer| format!("Seen by {}", observer.name))
             .collect(),
         cells: &views::row,
-        send_key_help: "let it tell all a word",
+        send_key_help: "gossip a message",
     };
     greenroom_support::processes::run_tui(&mut cluster, view).await
 }
 
-/// Longer than any of this takes, also on a machine that does something else.
+/// The time limit for each step, generous enough for a loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Error>> {
@@ -83,36 +84,36 @@ async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Erro
                 .await
         };
     wait_until(cluster, &|nodes| views_agree(nodes, &all)).await?;
-    log(&format!("all {} know each other", all.len()));
+    log(&format!("all {} members have joined", all.len()));
 
     cluster.send_line(1, "hello").await?;
     wait_until(cluster, &|nodes| all_received(nodes, &all, 1, "hello")).await?;
-    log("all know the word that node-2 told");
+    log("the metadata update of node-2 reached all members");
 
     cluster.kill(2).await?;
     wait_until(cluster, &|nodes| views_agree(nodes, &survivors)).await?;
-    log("node-3 was killed, and all others know");
+    log("node-3 was killed and declared down");
 
     let old_generation = generation(cluster, 0, 3);
     cluster.set_isolated(3, true)?;
     wait_until(cluster, &|nodes| views_agree(nodes, &connected)).await?;
-    log("node-4 was cut off, and is lost to all others");
+    log("node-4 was isolated and declared down");
     cluster.set_isolated(3, false)?;
     wait_until(cluster, &|nodes| {
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })
     .await?;
-    log("it is back, in another life");
+    log("the partition healed, and node-4 rejoined with a new generation");
 
     let old_generation = generation(cluster, 0, 3);
     cluster.set_paused(3, true)?;
     wait_until(cluster, &|nodes| views_agree(nodes, &connected)).await?;
-    log("it stands still, and is lost again");
+    log("node-4 was paused and declared down");
     cluster.set_paused(3, false)?;
     wait_until(cluster, &|nodes| {
         views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
     })
     .await?;
-    log("it goes on, in another life");
+    log("node-4 resumed and rejoined with a new generation");
     Ok(())
 }

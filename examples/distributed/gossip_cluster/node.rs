@@ -1,4 +1,4 @@
-//! One of the nodes: prints what it knows, and tells the others what it reads.
+//! A node process: prints its view of the members and gossips each line of stdin as metadata.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,21 +11,21 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::time::{MissedTickBehavior, interval};
 
-/// What a node knows of the others, by name.
+/// A node's view of the members, by name.
 pub type Members = BTreeMap<String, MemberView>;
 
-/// What a node knows of another one.
+/// A node's view of one member.
 #[derive(Serialize, Deserialize)]
 pub struct MemberView {
     pub is_suspect: bool,
-    /// Of its life.
+    /// The member's generation, which changes when it restarts or rejoins.
     pub generation: u64,
     pub incarnation: u32,
     pub phi: f64,
     pub message: String,
 }
 
-/// Quick, for somebody who watches: with the defaults, all takes five times as long.
+/// Returns timings for a live demo. With the defaults, everything takes five times as long.
 fn gossip_config() -> GossipConfig {
     GossipConfig {
         probe_interval: Duration::from_millis(200),
@@ -38,7 +38,7 @@ fn gossip_config() -> GossipConfig {
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let system = System::new(node_args.name());
-    // Who is lost, the members find out together.
+    // Disable the transport's own timeout, so that only gossip declares nodes down.
     let node = node_args.node_builder().down_after(Duration::MAX);
     let node = node.start(&system).await?;
     let membership = Membership::builder(&node).advertise_address(node_args.name());
@@ -54,12 +54,15 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
             biased;
             line = lines.next_line() => match line? {
                 Some(message) => {
-                    membership.set_metadata(Metadata::default().set("word", message)?).await?;
+                    membership.set_metadata(Metadata::default().set("message", message)?).await?;
                 }
-                // Nobody is interested any more.
+                // EOF: the parent process has closed stdin.
                 None => return Ok(system.shutdown().await?),
             },
-            _ = ticks.tick() => println!("{}", serde_json::to_string(&member_views(&membership).await?)?),
+            _ = ticks.tick() => {
+                let views = member_views(&membership).await?;
+                println!("{}", serde_json::to_string(&views)?);
+            }
         }
     }
 }
@@ -73,7 +76,11 @@ async fn member_views(membership: &Membership) -> Result<Members, Box<dyn Error>
                 generation: member.id.generation.number(),
                 incarnation: gossip.incarnation(name).unwrap_or_default(),
                 phi: gossip.phi(now, name).unwrap_or_default(),
-                message: member.metadata.get("word").unwrap_or_default().to_owned(),
+                message: member
+                    .metadata
+                    .get("message")
+                    .unwrap_or_default()
+                    .to_owned(),
             };
             (name.to_string(), view)
         });

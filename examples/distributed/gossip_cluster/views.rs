@@ -1,4 +1,4 @@
-//! What the nodes know of each other, compared.
+//! Compares and renders the membership views of the nodes.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ fn member_view(
         .get(&cluster.nodes()[subject].name)
 }
 
-/// Whether each of these nodes has heard this word of another one.
+/// Returns whether all `nodes` see `message` in the metadata of `subject`.
 pub fn all_received(
     cluster: &ProcessCluster<Members>,
     nodes: &[usize],
@@ -31,7 +31,7 @@ pub fn all_received(
     nodes.iter().copied().all(has_received)
 }
 
-/// In which life one node knows another.
+/// Returns the generation of `subject` as seen by `observer`.
 pub fn generation(
     cluster: &ProcessCluster<Members>,
     observer: usize,
@@ -40,7 +40,7 @@ pub fn generation(
     Some(member_view(cluster, observer, subject)?.generation)
 }
 
-/// Whether each of these nodes knows all of them, in the same lives, and nobody else.
+/// Returns whether all `nodes` see exactly `nodes` as members, with the same generations.
 pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
     let names = nodes.iter().map(|node| &cluster.nodes()[*node].name);
     let names: BTreeSet<_> = names.collect();
@@ -58,7 +58,7 @@ pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
     views.len() == 1 && seen == names
 }
 
-/// What each node knows of one of them.
+/// Returns the table row for `subject`, with one cell per observer.
 pub fn row(cluster: &ProcessCluster<Members>, subject: &NodeHandle<Members>) -> Vec<Cell<'static>> {
     let observers = cluster.nodes().iter();
     observers
@@ -71,15 +71,15 @@ pub fn row(cluster: &ProcessCluster<Members>, subject: &NodeHandle<Members>) -> 
         .collect()
 }
 
-/// In words and colours that can be told apart without each other.
+/// Renders one member. The state is shown as both text and color, so it does not rely on color.
 fn cell(view: Option<&MemberView>) -> Cell<'static> {
     let Some(view) = view else {
-        return Cell::new("× gone").style(Color::Red);
+        return Cell::new("× down").style(Color::Red);
     };
-    let (label, colour) = match view.is_suspect {
+    let (label, color) = match view.is_suspect {
         true => ("? suspect", Color::Yellow),
-        false => ("● there", Color::Green),
+        false => ("● alive", Color::Green),
     };
     let (incarnation, phi, message) = (view.incarnation, view.phi, &view.message);
-    Cell::new(format!("{label} {incarnation}\nphi {phi:.1}\n{message}")).style(colour)
+    Cell::new(format!("{label} {incarnation}\nphi {phi:.1}\n{message}")).style(color)
 }

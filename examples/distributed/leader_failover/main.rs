@@ -1,21 +1,23 @@
-//! Five processes that keep one log, and elect who leads it. Kill the leader, pause it, cut it off,
-//! and see how long it takes until another one leads.
+//! Raft leader election across five processes that replicate one log. Kill, pause or isolate the
+//! leader and see how long failover takes.
 //!
 //! ```sh
 //! cargo run --release --example leader_failover
 //! ```
 //!
-//! All nodes count in the log, 5 ms after each other count. `--headless` plays through what can
-//! happen to a leader, checks that no count is lost, and prints:
+//! Every node increments a replicated counter, waiting 5 ms between increments. `--headless`
+//! injects each kind of fault into the leader, checks that no acknowledged increment is lost, and
+//! prints:
 //!
 //! ```text
-//! node-2 leads
-//! node-2 was killed: node-5 leads after 0.77 s
-//! node-5 was paused: node-1 leads after 0.91 s
-//! node-1 was cut off: node-3 leads after 0.68 s
-//! node-3 stood still just before it did something: node-4 leads after 0.83 s
-//! node-3 wakes up, and does it: refused, since epoch 9 is over: 10 has begun
-//! 412 were counted, and no count is lost
+//! node-2 is the leader
+//! node-2 was killed: node-5 elected after 0.77 s
+//! node-5 was paused: node-1 elected after 0.91 s
+//! node-1 was isolated: node-3 elected after 0.68 s
+//! node-3 paused while holding a fencing token: node-4 elected after 0.83 s
+//! node-3 resumed, and its request was rejected:
+//!   stale fencing token: epoch 9 was superseded by epoch 10
+//! the counter is 412; no acknowledged increment was lost
 //! ```
 
 mod node;
@@ -33,14 +35,14 @@ use tokio::time::{Instant, timeout};
 
 #[derive(Parser)]
 struct Args {
-    /// Checks what it claims, without a screen.
+    /// Inject faults and check the results, without the terminal UI.
     #[arg(long)]
     headless: bool,
 }
 
 const NODES: usize = 5;
 
-/// Longer than any of this takes, also on a machine that does something else.
+/// The time limit for each step, generous enough for a loaded machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -56,7 +58,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Who leads, and since which epoch. Who stands still may believe so too, but not of the last one.
+/// Returns the epoch and index of the current leader. A paused node may still claim leadership, so
+/// the claim with the highest epoch wins.
 fn leader(cluster: &ProcessCluster<NodeStatus>) -> Option<(u64, usize)> {
     let claims = (0..NODES).filter_map(|node| {
         let token = cluster.status(node)?.fencing_token.as_ref()?;
@@ -75,11 +78,11 @@ fn max_count(cluster: &ProcessCluster<NodeStatus>) -> u64 {
 
 async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
     let (mut epoch, mut leader_index) = cluster.wait_until(WAIT_TIMEOUT, leader).await?;
-    println!("node-{} leads", leader_index + 1);
+    println!("node-{} is the leader", leader_index + 1);
     let mut acknowledged = 0;
-    for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "cut off")] {
+    for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "isolated")] {
         wait_for_progress(cluster).await?;
-        // In a life that ends now.
+        // A kill resets the node's counter, so add its last reported value to the total now.
         acknowledged += cluster
             .status(leader_index)
             .filter(|_| key == 'k')
@@ -88,7 +91,7 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
         let old_leader = leader_index;
         let elapsed = wait_for_new_leader(cluster, &mut epoch, &mut leader_index).await?;
         println!(
-            "node-{} was {fault}: node-{} leads after {elapsed:.2} s",
+            "node-{} was {fault}: node-{} elected after {elapsed:.2} s",
             old_leader + 1,
             leader_index + 1
         );
@@ -97,34 +100,34 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
 
     wait_for_progress(cluster).await?;
 
-    // What a leader wants done is done here, by who knows the highest epoch.
+    // This process acts as the fenced resource: it tracks the highest epoch that it has seen.
     let stale_leader = leader_index;
-    cluster.send_line(stale_leader, "stand still").await?;
+    cluster.send_line(stale_leader, "pause").await?;
     let elapsed = wait_for_new_leader(cluster, &mut epoch, &mut leader_index).await?;
     println!(
-        "node-{} stood still just before it did something: node-{} leads after {elapsed:.2} s",
+        "node-{} paused while holding a fencing token: node-{} elected after {elapsed:.2} s",
         stale_leader + 1,
         leader_index + 1
     );
     let token_of =
         |cluster: &ProcessCluster<NodeStatus>, node| cluster.status(node)?.fencing_token.clone();
-    let new_token = token_of(cluster, leader_index).ok_or("it leads no more")?;
+    let new_token = token_of(cluster, leader_index).ok_or("the new leader has stepped down")?;
     let mut guard = FenceGuard::new(*new_token.epoch().scope(), 0);
     guard.admit(new_token)?;
     cluster.set_paused(stale_leader, false)?;
     let resume = async { while cluster.recv_status(WAIT_TIMEOUT).await != Some(stale_leader) {} };
     let resumed = timeout(WAIT_TIMEOUT, resume).await;
-    resumed.map_err(|_| format!("node-{} says nothing any more", stale_leader + 1))?;
+    resumed.map_err(|_| format!("node-{} did not report after resuming", stale_leader + 1))?;
     let admission = token_of(cluster, stale_leader).map(|token| guard.admit(token));
     let error = admission
         .and_then(Result::err)
-        .ok_or("it did something, and led no more")?;
+        .ok_or("expected the stale leader's fencing token to be rejected")?;
     println!(
-        "node-{} wakes up, and does it: refused, since {error}",
+        "node-{} resumed, and its request was rejected:\n  {error}",
         stale_leader + 1
     );
 
-    // Somebody else's counts would take the place of those that are lost.
+    // Stop the load first, because further increments would mask lost ones.
     for node in 0..NODES {
         cluster.send_line(node, "stop counting").await?;
     }
@@ -139,9 +142,9 @@ async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn E
     acknowledged += statuses.map(|status| status.acknowledged).sum::<u64>();
     let total = max_count(cluster);
     if total < acknowledged {
-        return Err(format!("of {acknowledged} counts {} are lost", acknowledged - total).into());
+        return Err(format!("lost {} of {acknowledged} increments", acknowledged - total).into());
     }
-    println!("{total} were counted, and no count is lost");
+    println!("the counter is {total}; no acknowledged increment was lost");
     Ok(())
 }
 
@@ -152,7 +155,8 @@ async fn wait_for_progress(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(
     cluster.wait_until(WAIT_TIMEOUT, has_progressed).await
 }
 
-/// Waits until somebody else leads, and tells after how many seconds.
+/// Waits for a leader with a higher epoch, updates `epoch` and `leader_index`, and returns the
+/// elapsed time in seconds.
 async fn wait_for_new_leader(
     cluster: &mut ProcessCluster<NodeStatus>,
     epoch: &mut u64,
@@ -181,14 +185,14 @@ async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn
             }
         }
         let downtime = downtime.get();
-        format!(" {count} were counted; the last time without a leader took {downtime:.1} s ")
+        format!(" Counter: {count} · last failover: {downtime:.1} s ")
     };
-    let columns = ["", "term", "last entry", "committed"];
+    let columns = ["Role", "Term", "Last index", "Commit index"];
     let view = View {
         title: &title,
         columns: columns.map(str::to_owned).to_vec(),
         cells: &|_, process| row(process),
-        send_key_help: "let it stand still just before it does something; p, p lets it go on",
+        send_key_help: "pause the leader while it holds a fencing token (p twice resumes it)",
     };
     greenroom_support::processes::run_tui(cluster, view).await
 }
@@ -198,9 +202,9 @@ fn row(process: &NodeHandle<NodeStatus>) -> Vec<Text<'static>> {
         return Vec::new();
     };
     let role = match (&status.fencing_token, &status.leader) {
-        (Some(_), _) => "★ leads".to_owned(),
-        (None, Some(leader)) => format!("follows {leader}"),
-        (None, None) => "? nobody leads".to_owned(),
+        (Some(_), _) => "★ leader".to_owned(),
+        (None, Some(leader)) => format!("follower of {leader}"),
+        (None, None) => "? no leader".to_owned(),
     };
     let numbers =
         [status.term, status.last_index, status.commit_index].map(|number| number.to_string());

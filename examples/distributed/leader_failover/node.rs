@@ -1,4 +1,4 @@
-//! One of the nodes: counts, and prints how its log stands.
+//! A node process: increments the replicated counter and reports its Raft status.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// What the log is kept for.
+/// The replicated state machine.
 #[derive(Default, Serialize, Deserialize)]
 struct Counter(u64);
 
@@ -27,20 +27,20 @@ impl StateMachine for Counter {
     }
 }
 
-/// How a node stands.
+/// The status that a node reports to the parent process.
 #[derive(Serialize, Deserialize)]
 pub struct NodeStatus {
     pub leader: Option<String>,
     pub term: u64,
     pub last_index: u64,
     pub commit_index: u64,
-    /// The last count that it was told.
+    /// The counter value returned by this node's latest increment.
     pub count: u64,
-    /// How much of that it has counted itself.
+    /// The number of this node's increments that were acknowledged.
     pub acknowledged: u64,
-    /// Whether it has stopped to count.
+    /// Whether the node has stopped proposing increments.
     pub is_done: bool,
-    /// Something that only a leader may want done.
+    /// A fencing token, present only if the node considers itself the leader.
     pub fencing_token: Option<Fenced<(), GroupId>>,
 }
 
@@ -69,14 +69,14 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
                 biased;
                 line = lines.next_line() => match line?.as_deref() {
                     Some("stop counting") => should_stop.set(true),
-                    // As the screen says it, with a number.
+                    // Any other line requests a pause. The terminal UI sends `message N`.
                     Some(_) => should_pause = true,
                     None => return Ok(()),
                 },
                 _ = ticks.tick() => {
                     let mut status = node_status(&log, count.get(), acknowledged.get()).await?;
                     status.is_done = is_done.get();
-                    // It has looked whether it leads, and does not know that time goes on.
+                    // Pause between obtaining the token and using it, so that it becomes stale.
                     if status.fencing_token.is_some() && take(&mut should_pause) {
                         pause_self()?;
                     }
@@ -99,7 +99,7 @@ async fn node_status(
 ) -> Result<NodeStatus, Box<dyn Error>> {
     let status = log
         .raft_handle()
-        .ok_or("it is another engine")?
+        .ok_or("the log has no Raft handle")?
         .status()
         .await?;
     Ok(NodeStatus {

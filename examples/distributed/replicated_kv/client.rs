@@ -1,4 +1,4 @@
-//! [`Client`]: asks one node after the other, until one answers.
+//! [`Client`]: a key-value client that tries each node in turn until one responds.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use greenroom_protocols::replicated_log::{
 };
 use tokio::time::sleep;
 
-/// Of a client's changes each is made once: it has a number, by which the log knows it again.
+/// A client session. Each write has a sequence number, by which the log deduplicates retries.
 pub struct Client {
     node: Node,
     addresses: Vec<String>,
@@ -20,7 +20,7 @@ pub struct Client {
     last_seq: u64,
 }
 
-/// How often another node is asked, and after which time.
+/// The maximum number of attempts per request, across all nodes.
 const MAX_ATTEMPTS: usize = 60;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -42,11 +42,11 @@ impl Client {
                 client_id,
                 ..client
             }),
-            response => Err(format!("it has not begun: {response:?}").into()),
+            response => Err(format!("failed to register the client: {response:?}").into()),
         }
     }
 
-    /// Has something changed exactly once.
+    /// Applies `command` exactly once.
     pub async fn execute(
         &mut self,
         command: KvCommand,
@@ -63,7 +63,7 @@ impl Client {
             .await?
         {
             SessionResponse::Applied(version) => Ok(version),
-            response => Err(format!("it was not done: {response:?}").into()),
+            response => Err(format!("the command was not applied: {response:?}").into()),
         }
     }
 
@@ -77,7 +77,8 @@ impl Client {
             .await
     }
 
-    /// Asks until somebody answers. Whether one who did not has done it does not matter.
+    /// Sends `request` to each node in turn until one succeeds. A retry is safe even if a failed
+    /// attempt took effect.
     async fn ask_with_retry<R>(
         &mut self,
         request: impl AsyncFn(&ActorRef<KvActorMsg>) -> Result<Result<R, ProposeError>, AskError>,
@@ -94,7 +95,7 @@ impl Client {
             self.store = None;
             sleep(RETRY_DELAY).await;
         }
-        Err("nobody answers".into())
+        Err(format!("the request failed after {MAX_ATTEMPTS} attempts").into())
     }
 
     async fn lookup_store(&self, address: &str) -> Option<ActorRef<KvActorMsg>> {

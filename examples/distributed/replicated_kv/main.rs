@@ -1,4 +1,4 @@
-//! Keys and values that three processes keep, and a shell to use and to disturb them.
+//! A key-value store replicated on three processes, with a shell to query it and to kill nodes.
 //!
 //! ```sh
 //! cargo run --release --example replicated_kv
@@ -12,9 +12,9 @@
 //! 3, version 1
 //! ```
 //!
-//! Each change is made exactly once, whoever dies meanwhile: the shell sends it again, under the
-//! same number, until somebody says what came of it. `--headless` types for you, kills each node in
-//! turn, and checks.
+//! Each write is applied exactly once despite crashes: the client retries with the same sequence
+//! number until it receives a result. `--headless` runs a script that kills each node in turn and
+//! checks the responses.
 
 mod client;
 
@@ -28,12 +28,12 @@ use greenroom_support::processes::{NodeSpec, ProcessCluster, start_replica};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 const HELP: &str = "\
-put KEY VALUE     get KEY     delete KEY     list [BEGINNING]
+put KEY VALUE     get KEY     delete KEY     list [PREFIX]
 kill NODE         start NODE  (1 to 3)       quit";
 
 #[derive(Parser)]
 struct Args {
-    /// Types by itself, and checks what comes of it.
+    /// Run a fixed script instead of reading stdin, and check the responses.
     #[arg(long)]
     headless: bool,
 }
@@ -64,7 +64,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// A node that keeps them.
+/// Runs one replica of the store.
 async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let (system, node, log) = start_replica(node_args).await?;
     let store = system.spawn("store", move || KvActor::new(log.clone()));
@@ -73,7 +73,7 @@ async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Does what a line says.
+/// Executes one shell command and returns its output.
 async fn run_command(
     cluster: &mut ProcessCluster<()>,
     client: &mut Client,
@@ -82,7 +82,7 @@ async fn run_command(
     let words: Vec<_> = line.split_whitespace().collect();
     let node = |number: &str| match number.parse() {
         Ok(number @ 1..=3) => Ok(number - 1),
-        _ => Err("nodes are 1, 2 and 3"),
+        _ => Err("NODE must be 1, 2 or 3"),
     };
     Ok(match words[..] {
         ["put", key, value] => {
@@ -91,14 +91,14 @@ async fn run_command(
         }
         ["delete", key] => {
             client.execute(KvCommand::Delete(key.to_owned())).await??;
-            "it is gone".to_owned()
+            "deleted".to_owned()
         }
         ["get", key] => match client.get(key).await? {
             Some(entry) => {
                 let value = String::from_utf8_lossy(&entry.value);
                 format!("{value}, version {}", entry.version)
             }
-            None => "there is none".to_owned(),
+            None => "not found".to_owned(),
         },
         ["list"] => client.list("").await?.join("\n"),
         ["list", prefix] => client.list(prefix).await?.join("\n"),
@@ -138,9 +138,9 @@ async fn check(
         let output = run_command(cluster, client, &line).await?;
         println!("> {line}\n{output}");
         if output != expected {
-            return Err(format!("{line:?} is to be answered by {expected:?}").into());
+            return Err(format!("expected {expected:?} in response to {line:?}").into());
         }
     }
-    println!("each change was made once, although each node died");
+    println!("each node was killed once, and each write was applied exactly once");
     Ok(())
 }

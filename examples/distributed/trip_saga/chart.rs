@@ -1,11 +1,11 @@
-//! What each service did when, as bars.
+//! Records the actions of each service and prints them as a Gantt chart.
 
 use tokio::time::Instant;
 
-/// How many columns the whole time has.
+/// The width of the time axis in terminal columns.
 const COLUMNS: f64 = 60.0;
 
-/// What a service did.
+/// The actions of one service, in order.
 #[derive(Clone)]
 pub struct Timeline {
     pub name: &'static str,
@@ -20,16 +20,17 @@ pub struct Span {
 }
 
 impl Timeline {
-    /// Checks that it did its part of the trip once, or has undone it.
+    /// Checks that the service reserved exactly once if `is_booked`, and otherwise holds no
+    /// reservation.
     pub fn check(&self, is_booked: bool) -> Result<(), String> {
         let actions: Vec<_> = self.spans.iter().map(|entry| entry.action).collect();
         let is_valid = match is_booked {
             true => actions == ["reserved"],
-            false => [&[][..], &["refused"], &["reserved", "cancelled"]].contains(&&actions[..]),
+            false => [&[][..], &["refused"], &["reserved", "canceled"]].contains(&&actions[..]),
         };
         match is_valid {
             true => Ok(()),
-            false => Err(format!("{} did this: {actions:?}", self.name)),
+            false => Err(format!("unexpected actions by {}: {actions:?}", self.name)),
         }
     }
 }
@@ -49,7 +50,7 @@ pub fn print(timelines: &[Timeline]) {
     for Timeline { name, spans } in timelines {
         let mut bar = String::new();
         for span in spans {
-            let symbol = if span.action == "cancelled" {
+            let symbol = if span.action == "canceled" {
                 "░"
             } else {
                 "█"

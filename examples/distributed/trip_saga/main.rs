@@ -1,23 +1,23 @@
-//! A trip: a hotel, a flight, a car, and then the payment, each at a node of its own. Either all of
-//! it is booked, or nothing is left of it, also when who books it is killed.
+//! A saga that books a hotel, a flight and a car and then takes payment, each on its own node. The
+//! trip is either completed or fully compensated, even if the orchestrator is killed.
 //!
 //! ```sh
 //! cargo run --release --example trip_saga
-//! cargo run --release --example trip_saga -- --fault car=refuses --fault flight=silent
+//! cargo run --release --example trip_saga -- --fault car=refuse --fault flight=drop-reply
 //! ```
 //!
-//! It prints what each service did when, with `█` for what was done and `░` for what was undone:
+//! The example prints a timeline for each service, with `█` for steps and `░` for compensations:
 //!
 //! ```text
-//! a trip, and the payment refuses: compensated
-//!   hotel    ███████████                                      ░░░░░░░░░░░  reserved, cancelled
-//!   flight               ███████████              ░░░░░░░░░░░              reserved, cancelled
-//!   car                  ███████████              ░░░░░░░░░░░              reserved, cancelled
+//! trip with refused payment: compensated
+//!   hotel    ███████████                                      ░░░░░░░░░░░  reserved, canceled
+//!   flight               ███████████              ░░░░░░░░░░░              reserved, canceled
+//!   car                  ███████████              ░░░░░░░░░░░              reserved, canceled
 //!   payment                           ███████████                          refused
 //! ```
 //!
-//! Then who books it is killed before and after each of its writes to the disk, by a real SIGKILL,
-//! and another process goes on.
+//! It then kills the orchestrator with SIGKILL before and after each of its disk writes, and a new
+//! process recovers the saga.
 
 mod chart;
 mod orchestrator;
@@ -31,14 +31,14 @@ use greenroom_support::processes::{current_job, describe_crash_point};
 use orchestrator::Job;
 use service::{Fault, ServiceNode};
 
-/// Books a trip, with these faults.
+/// Books a trip as a saga, with optional fault injection.
 #[derive(Parser)]
 struct Args {
-    /// What a service does wrong: `SERVICE=refuses`, `=slow`, or `=silent`, if its first answer is
-    /// lost.
+    /// Inject a fault into a service: `refuse`, `slow`, or `drop-reply`, which loses its first
+    /// reply.
     #[arg(long = "fault", value_name = "SERVICE=FAULT", value_parser = service::parse_fault)]
     faults: Vec<(String, Fault)>,
-    /// As every example has it: there is nothing here that waits for people.
+    /// Accepted for consistency with the other examples; this one is never interactive.
     #[arg(long)]
     headless: bool,
 }
@@ -47,8 +47,8 @@ const SERVICES: [&str; 4] = ["hotel", "flight", "car", "payment"];
 
 type Faults = BTreeMap<String, Fault>;
 
-/// Books a trip, by a process that is killed at this point, if it gets there, and another one that
-/// goes on for it. False if nothing was killed.
+/// Books a trip in a child process. If the process reaches `crash_point`, it is killed and a second
+/// process recovers the saga. Returns whether the first process was killed.
 async fn book(
     title: &str,
     faults: &Faults,
@@ -75,7 +75,7 @@ async fn book(
             recovery_job
                 .run()
                 .await?
-                .ok_or("a process has died by itself")?
+                .ok_or("the recovery process was killed unexpectedly")?
         }
     };
     let was_killed = first_outcome.is_none();
@@ -100,26 +100,26 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
     if !args.faults.is_empty() {
         let faults = args.faults.into_iter().collect();
-        return book("a trip", &faults, None).await.map(drop);
+        return book("trip", &faults, None).await.map(drop);
     }
-    book("a trip", &Faults::new(), None).await?;
+    book("trip", &Faults::new(), None).await?;
     let refused = Faults::from([("payment".to_owned(), Fault::Refuse)]);
-    book("a trip, and the payment refuses", &refused, None).await?;
+    book("trip with refused payment", &refused, None).await?;
     for (title, faults) in [
-        ("a trip", &Faults::new()),
-        ("one that is refused", &refused),
+        ("trip", &Faults::new()),
+        ("trip with refused payment", &refused),
     ] {
         for point in 0.. {
             let title = format!(
-                "{title}, its planner killed {}",
+                "{title}, orchestrator killed {}",
                 describe_crash_point(point)
             );
             if !book(&title, faults, Some(point)).await? {
-                println!("it was killed at each of {point} points");
+                println!("tested {point} crash points");
                 break;
             }
         }
     }
-    println!("each trip was booked as a whole, or nothing is left of it");
+    println!("every trip was either completed or fully compensated");
     Ok(())
 }

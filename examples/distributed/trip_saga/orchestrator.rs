@@ -1,4 +1,4 @@
-//! The process that books a trip, and can be killed.
+//! The orchestrator process, which runs the saga and may be killed.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -17,18 +17,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::{ServiceCalls as _, ServiceMsg};
 
-/// A trip to be booked.
+/// The work for one orchestrator process.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Job {
     pub dir: PathBuf,
-    /// Where each service is reached.
+    /// The address of each service, by name.
     pub services: BTreeMap<String, String>,
-    /// When the process is killed.
+    /// The crash point at which the process is killed, if any.
     pub crash_point: Option<u64>,
 }
 
 impl Job {
-    /// Has another process do it, and says how the trip has ended; nothing, if it was killed.
+    /// Runs this job in a child process. Returns the saga's outcome, or `None` if the process was
+    /// killed.
     pub async fn run(&self) -> Result<Option<String>, Box<dyn Error>> {
         let output = run_job(self).await?;
         Ok(output
@@ -42,7 +43,7 @@ impl Job {
 type ServiceRef = ActorRef<ServiceMsg>;
 type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
 
-/// Asks a service for something, by the key of the step.
+/// Creates a saga action that calls `ask` with `service` and the step's idempotency key.
 fn step<A, R, F>(
     service: &ServiceRef,
     ask: A,

@@ -1,4 +1,4 @@
-//! [`Service`]: something that a trip needs, at a node of its own.
+//! [`Service`]: a saga participant, such as the hotel, that runs on its own node.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,38 +11,38 @@ use tokio::time::{Instant, sleep};
 
 use crate::chart::{Span, Timeline};
 
-/// What a service does wrong.
+/// A fault to inject into a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     Refuse,
     Slow,
-    /// It does what it is asked for, and its first answer is lost.
+    /// The service executes the request, but its first reply is lost.
     DropReply,
 }
 
-/// Reads `SERVICE=FAULT`.
+/// Parses `SERVICE=FAULT`.
 pub fn parse_fault(text: &str) -> Result<(String, Fault), String> {
-    let (service, fault) = text.split_once('=').ok_or("there is no `=`")?;
+    let (service, fault) = text.split_once('=').ok_or("expected SERVICE=FAULT")?;
     if !crate::SERVICES.contains(&service) {
-        return Err(format!("the services are {}", crate::SERVICES.join(", ")));
+        return Err(format!("expected one of {}", crate::SERVICES.join(", ")));
     }
     let fault = match fault {
-        "refuses" => Fault::Refuse,
+        "refuse" => Fault::Refuse,
         "slow" => Fault::Slow,
-        "silent" => Fault::DropReply,
-        _ => return Err("a fault is `refuses`, `slow` or `silent`".to_owned()),
+        "drop-reply" => Fault::DropReply,
+        _ => return Err("FAULT must be `refuse`, `slow` or `drop-reply`".to_owned()),
     };
     Ok((service.to_owned(), fault))
 }
 
-/// Reserves something, once for each step of a saga.
+/// An actor that makes at most one reservation per idempotency key.
 pub struct Service {
     fault: Option<Fault>,
     idempotency: IdempotencyTable<String>,
     timeline: Arc<Mutex<Timeline>>,
 }
 
-/// Takes its time, and writes down what it was for.
+/// Sleeps to simulate work, then records `action` in `timeline`.
 async fn simulate_work(fault: Option<Fault>, timeline: &Mutex<Timeline>, action: &'static str) {
     let start = Instant::now();
     let delay_ms = if fault == Some(Fault::Slow) { 300 } else { 50 };
@@ -60,10 +60,10 @@ impl Service {
         let reserve = async {
             if fault == Some(Fault::Refuse) {
                 simulate_work(fault, timeline, "refused").await;
-                return Err("there is nothing left".to_owned());
+                return Err("sold out".to_owned());
             }
             simulate_work(fault, timeline, "reserved").await;
-            Ok("number 7".to_owned())
+            Ok("reservation 7".to_owned())
         };
         let reserved = self.idempotency.execute_once(&key, reserve).await;
         if self
@@ -75,25 +75,25 @@ impl Service {
         }
     }
 
-    /// Undoes a step, if it was done. It is refused from then on.
+    /// Compensates the step `key` if it was executed. Later attempts to execute it are rejected.
     #[message]
     async fn cancel(&mut self, key: IdempotencyKey) -> Result<(), ReceiverError> {
         let (fault, timeline) = (self.fault, &self.timeline);
         let cancel = async |_| {
-            simulate_work(fault, timeline, "cancelled").await;
+            simulate_work(fault, timeline, "canceled").await;
             Ok(())
         };
         self.idempotency.compensate(&key, cancel).await
     }
 
-    /// Says what has become of a step, and refuses it if nothing has.
+    /// Returns the outcome of the step `key`. If it has not been executed, rejects it permanently.
     #[message]
     fn resolve(&mut self, key: IdempotencyKey) -> Result<String, ReceiverError> {
         self.idempotency.resolve_or_reject(&key)
     }
 }
 
-/// A node with one service.
+/// A node that hosts one service.
 pub struct ServiceNode {
     name: &'static str,
     node: Node,
@@ -124,7 +124,7 @@ impl ServiceNode {
         })
     }
 
-    /// Its name, and where it is reached.
+    /// Returns the service's name and the node's address.
     pub fn name_and_address(&self) -> (String, String) {
         (self.name.to_owned(), self.node.address().to_string())
     }

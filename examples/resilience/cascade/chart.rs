@@ -1,8 +1,8 @@
-//! Charts of what was served second by second, for a terminal and as SVG.
+//! Charts of requests per second, as terminal text and as SVG.
 
 use std::fmt::Write;
 
-/// One line of a chart.
+/// A data series with one value per second.
 pub struct Series {
     pub name: &'static str,
     pub color: &'static str,
@@ -12,7 +12,7 @@ pub struct Series {
 const EIGHTHS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const ROWS: u32 = 5;
 
-/// A column a second, so high as the value is beside `top`.
+/// Renders `series` as a bar chart with one column per second and a y-axis from 0 to `y_max`.
 pub fn bar_chart(series: &Series, y_max: u32) -> String {
     let mut text = format!("{}\n", series.name);
     for row in (0..ROWS).rev() {
@@ -33,7 +33,7 @@ pub fn bar_chart(series: &Series, y_max: u32) -> String {
     text
 }
 
-/// All of them in one picture.
+/// Renders all `series` as one SVG line chart.
 pub fn svg(series: &[Series], y_max: u32) -> String {
     const WIDTH: f64 = 720.0;
     const HEIGHT: f64 = 300.0;

@@ -1,17 +1,18 @@
-//! How an overload brings down services that wait for each other, and what policies change.
+//! A cascading failure across three services, with and without resilience policies.
 //!
-//! Three services, each a pool of actors: a shop asks for orders, orders ask for stock, and the
-//! stock serves 100 requests a second. 50 checkouts a second come all the time, which matter, and
-//! 40 a second that only browse. From the 10th second to the 20th so many browse that 250 requests
-//! come a second.
+//! Each service is a pool of actors. The shop calls the order service, which calls the stock
+//! service, whose capacity is 100 requests/s. The base load is 50 critical checkouts/s and 40
+//! sheddable browse requests/s. From second 10 to second 20, browsing raises the total load to 250
+//! requests/s.
 //!
-//! 1. Without policies each service asks with a time-out of a second, and three times if need be.
-//!    In the overload every queue is a second long, so each request is served just when its client
-//!    has given up; and each of them comes back, so that it goes on when the overload is over.
-//! 2. With policies the mailboxes shed what waits too long, browsers before checkouts, and repeats
-//!    have a budget. Checkouts hardly notice the overload.
+//! 1. Without policies, each service makes up to three attempts with a 1 s timeout. Under overload,
+//!    queueing delay reaches 1 s, so each request is served just as its client times out. The
+//!    retries sustain the overload after the spike has ended.
+//! 2. With policies, mailboxes shed requests that wait too long, browse requests before checkouts,
+//!    and retries are limited by a budget. Checkouts are barely affected.
 //!
-//! The time is virtual, so a minute takes a moment, and each run is the same.
+//! The example uses virtual time, so the simulated minute passes quickly and every run is
+//! identical.
 //!
 //! ```sh
 //! cargo run --release --example cascade
@@ -37,13 +38,13 @@ use services::{Downstream, REQUEST_TIMEOUT, ShopMsg};
 
 #[derive(Parser)]
 struct Args {
-    /// Prints no charts, checks its claims and says so.
+    /// Check the results without printing charts.
     #[arg(long)]
     headless: bool,
-    /// Runs again and again for so many seconds; once without.
+    /// Repeat the scenario for N seconds. Default: run it once.
     #[arg(long, value_name = "N", default_value_t = 0)]
     seconds: u64,
-    /// Writes a picture as well.
+    /// Also write the charts to FILE as SVG.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
 }
@@ -51,14 +52,14 @@ struct Args {
 const SECONDS: usize = 60;
 const OVERLOAD: Range<usize> = 10..20;
 const CHECKOUT_RATE: u32 = 50;
-/// The top of the charts.
+/// The upper limit of the y-axis, in requests per second.
 const CHART_Y_MAX: u32 = 250;
 
 fn browse_rate(second: usize) -> u32 {
     if OVERLOAD.contains(&second) { 200 } else { 40 }
 }
 
-/// How many requests were served in time, of those that came in each second.
+/// The number of requests served within the timeout, indexed by the second in which they were sent.
 #[derive(Clone)]
 struct Goodput {
     checkouts: Vec<u32>,
@@ -87,7 +88,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut rounds = 0;
     #[expect(
         clippy::disallowed_methods,
-        reason = "the runtime's time is virtual here, that of `--seconds` is not"
+        reason = "the runtime's clock is virtual, but `--seconds` measures real time"
     )]
     let start = std::time::Instant::now();
     while rounds == 0 || start.elapsed() < Duration::from_secs(args.seconds) {
@@ -102,7 +103,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A minute of load on three new services.
+/// Starts the three services, applies one minute of load and returns the goodput.
 async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
     let system = System::builder("cascade").seed([7; 32]).build();
     let shop = services::spawn(&system, with_policies).await?;
@@ -122,7 +123,7 @@ async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
     Ok(goodput.clone())
 }
 
-/// Clients of one class, who come whether others are served or not.
+/// Generates open-loop load of one criticality: the request rate does not depend on responses.
 async fn generate_load(
     shop: &Arc<Downstream<ShopMsg>>,
     goodput: &Arc<Mutex<Goodput>>,
@@ -144,7 +145,7 @@ async fn generate_load(
                 if result.is_ok() && sent_at.elapsed() <= REQUEST_TIMEOUT {
                     goodput
                         .lock()
-                        .expect("nobody panics with it")
+                        .expect("the lock is not poisoned")
                         .record(criticality, second);
                 }
             });
@@ -159,19 +160,11 @@ fn render_charts(
 ) -> Result<(), Box<dyn Error>> {
     let offered = (0..SECONDS).map(|second| CHECKOUT_RATE + browse_rate(second));
     let series = [
-        ("requests that come", "#888888", offered.collect()),
+        ("offered load", "#888888", offered.collect()),
+        ("goodput without policies", "#cc3311", unprotected.total()),
+        ("goodput with policies", "#0077bb", protected.total()),
         (
-            "served in time, without policies",
-            "#cc3311",
-            unprotected.total(),
-        ),
-        (
-            "served in time, with policies",
-            "#0077bb",
-            protected.total(),
-        ),
-        (
-            "of these, checkouts",
+            "checkout goodput with policies",
             "#009988",
             protected.checkouts.clone(),
         ),
@@ -191,7 +184,7 @@ fn render_charts(
     Ok(())
 }
 
-/// The share of what came in these seconds that was served in time, in percent.
+/// Returns the goodput during `seconds` as a percentage of the offered load, given by `rate`.
 fn goodput_percent(goodput: &[u32], seconds: Range<usize>, rate: impl Fn(usize) -> u32) -> u32 {
     let offered: u32 = seconds.clone().map(rate).sum();
     goodput[seconds].iter().sum::<u32>() * 100 / offered
@@ -203,8 +196,8 @@ fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error
     for (name, goodput) in [("without", unprotected), ("with", protected)] {
         let total = goodput.total();
         println!(
-            "{name} policies: {} % before the overload; in it {} % of all, {} % of the checkouts; \
-             {} % in the four seconds after it",
+            "goodput {name} policies: {}% before the overload, {}% during it ({}% of checkouts), \
+             {}% in the 4 s after it",
             goodput_percent(&total, before.clone(), total_rate),
             goodput_percent(&total, OVERLOAD, total_rate),
             goodput_percent(&goodput.checkouts, OVERLOAD, |_| CHECKOUT_RATE),
@@ -214,36 +207,34 @@ fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error
     let (unprotected_total, protected_total) = (unprotected.total(), protected.total());
     let claims = [
         (
-            "both serve all before",
+            "without policies, goodput is at least 99% before the overload",
             goodput_percent(&unprotected_total, before.clone(), total_rate) >= 99,
         ),
         (
-            "both serve all before",
+            "with policies, goodput is at least 99% before the overload",
             goodput_percent(&protected_total, before, total_rate) >= 99,
         ),
         (
-            "without, few are served",
+            "without policies, goodput is below 20% during the overload",
             goodput_percent(&unprotected_total, OVERLOAD, total_rate) < 20,
         ),
         (
-            "without, it outlasts the overload",
+            "without policies, goodput stays below 50% after the overload",
             goodput_percent(&unprotected_total, after.clone(), total_rate) < 50,
         ),
         (
-            "with, checkouts are served",
+            "with policies, checkout goodput is at least 90% during the overload",
             goodput_percent(&protected.checkouts, OVERLOAD, |_| CHECKOUT_RATE) >= 90,
         ),
         (
-            "with, all are served again at once",
+            "with policies, goodput is at least 95% after the overload",
             goodput_percent(&protected_total, after, total_rate) >= 95,
         ),
     ];
     match claims.into_iter().find(|(_, holds)| !holds) {
-        Some((claim, _)) => Err(format!("it does not hold: {claim}").into()),
+        Some((claim, _)) => Err(format!("check failed: expected that {claim}").into()),
         None => {
-            println!(
-                "check: without policies it collapses, and not only while it lasts; with them not"
-            );
+            println!("check: the outage outlasts the overload only without policies");
             Ok(())
         }
     }

@@ -1,4 +1,4 @@
-//! Three services, each a pool of workers that wait for the one behind it: shop, orders, stock.
+//! The shop, order and stock services. Each is a worker pool that calls the next one in the chain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use greenroom_resilience::shed::CodelConfig;
 use greenroom_resilience::{Classification, Criticality, Pipeline, RetryConfig};
 use tokio::time::sleep;
 
-/// How long a client waits, and each service for the next.
+/// The timeout of a client request, and of each call from one service to the next.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request can't be served.
+/// The error for a request that could not be served.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestFailed;
 
-/// What an answer of a service means to the policies around it: whoever says that it failed has
-/// been refused further on, or has given up.
+/// Classifies a service's reply for the pipeline. A failure means that a downstream call was
+/// rejected or timed out, so the outcome is unknown.
 pub fn classify(result: &Result<(), RequestFailed>) -> Classification {
     match result {
         Ok(()) => Classification::Success,
@@ -25,11 +25,11 @@ pub fn classify(result: &Result<(), RequestFailed>) -> Classification {
     }
 }
 
-/// How a service calls the next one.
+/// A client for the next service in the chain.
 pub enum Downstream<M> {
-    /// With a time-out, and again and again when it fails.
+    /// Makes up to three attempts, each with a timeout and without backoff.
     Unguarded(Pool<M>),
-    /// Through a pipeline.
+    /// Calls through a resilience pipeline.
     Guarded(GuardedRef<M>),
 }
 
@@ -38,8 +38,8 @@ impl<M: Send + 'static> Downstream<M> {
         if !with_policies {
             return Ok(Self::Unguarded(pool.clone()));
         }
-        // Repeats are a fifth of the calls at most, so that they never double an overload, and only
-        // of what was refused before it was queued.
+        // The retry budget limits retries to 20% of calls, so they cannot double an overload. Only
+        // requests that were refused before being queued are retried.
         let retry =
             RetryConfig::exponential(Duration::from_millis(20)..=Duration::from_millis(200));
         let pipeline = Pipeline::builder("next")
@@ -78,7 +78,7 @@ impl<M: Send + 'static> Downstream<M> {
     }
 }
 
-/// Knows what there is; two workers of 20 ms a request serve 100 a second, and no more.
+/// The bottleneck: two workers that take 20 ms per request serve at most 100 requests/s.
 pub struct Stock;
 
 #[actor(pub)]
@@ -90,7 +90,7 @@ impl Stock {
     }
 }
 
-/// Takes an order, which needs the stock.
+/// The order service, which reserves stock for each order.
 pub struct Orders(Arc<Downstream<StockMsg>>);
 
 #[actor(pub)]
@@ -102,7 +102,7 @@ impl Orders {
     }
 }
 
-/// What clients see.
+/// The front end that clients call.
 pub struct Shop(Arc<Downstream<OrdersMsg>>);
 
 #[actor(pub)]
@@ -113,7 +113,7 @@ impl Shop {
     }
 }
 
-/// Spawns the three, the last one first.
+/// Spawns the three services in dependency order and returns the shop.
 pub async fn spawn(
     system: &System,
     with_policies: bool,
@@ -127,7 +127,8 @@ pub async fn spawn(
     Ok(spawn_pool(system, "shop", 32, with_policies, shop).await?)
 }
 
-/// With policies, its mailboxes shed what waits longer than 40 ms while all of it does.
+/// Spawns a worker pool. If `shed_load` is set, its mailboxes use CoDel to shed messages while the
+/// queueing delay stays above 40 ms.
 async fn spawn_pool<A: Actor>(
     system: &System,
     name: &str,

@@ -28,7 +28,7 @@ fn short_examples_pass_in_headless_mode() {
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name}: {stdout}{stderr}");
-        let last = format!("{name}: every claim held; rounds: 1\n");
+        let last = format!("{name}: all checks passed; rounds: 1\n");
         assert!(stdout.ends_with(&last), "{name}: {stdout}");
     }
 }

@@ -287,7 +287,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
             "/accounts/ann/deposits",
             r#"{"amount":0}"#,
             400,
-            "an amount is 1 to",
+            "amount must be from 1 to",
         ),
         (
             "/accounts/ann/deposits",
@@ -312,7 +312,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
             "/accounts/ann/transfers",
             r#"{"to":"ann","amount":1}"#,
             400,
-            "two accounts",
+            "must differ",
         ),
         (
             "/accounts/ann/transfers",

@@ -38,7 +38,7 @@ fn assert_matches_sequential_count(files: &[(&str, Vec<u8>)]) -> String {
     let output = run_wordcount(dir.path(), &[]);
     let text = output_text(&output);
     assert!(output.status.success(), "{text}");
-    assert!(text.contains("finds the same"), "{text}");
+    assert!(text.contains("matches a sequential count"), "{text}");
     text
 }
 
@@ -71,7 +71,7 @@ fn overlong_tokens_are_split_and_reported() {
         ("bare", vec![b'y'; 5 * CHUNK_SIZE]),
         ("cjk", "漢字、仮名".repeat(20_000).into_bytes()),
     ]);
-    assert!(text.contains("pieces were cut"), "{text}");
+    assert!(text.contains("pieces were split"), "{text}");
 }
 
 #[test]
@@ -99,9 +99,9 @@ fn mapper_failures_do_not_change_the_result() {
         let output = run_wordcount(dir.path(), &["--fail-every", every]);
         let text = output_text(&output);
         assert!(output.status.success(), "{text}");
-        assert!(text.contains("finds the same"), "{text}");
-        assert!(!text.contains(" 0 of them failed"), "{text}");
-        assert!(!text.contains("dropped 0 copies"), "{text}");
+        assert!(text.contains("matches a sequential count"), "{text}");
+        assert!(!text.contains("attempts, 0 failed"), "{text}");
+        assert!(!text.contains("dropped 0 duplicates"), "{text}");
     }
 }
 
@@ -129,5 +129,5 @@ fn unreadable_file_is_reported_and_skipped() {
     let text = output_text(&run_wordcount(dir.path(), &["/proc/self/mem"]));
     assert!(text.contains("0 binary, 1 unreadable"), "{text}");
     assert!(text.contains("/proc/self/mem: "), "{text}");
-    assert!(text.contains("3 words"), "{text}");
+    assert!(text.contains("words, 3 distinct"), "{text}");
 }

@@ -21,7 +21,7 @@ pub struct Client {
     address: SocketAddr,
 }
 
-/// An answer of the service.
+/// An HTTP response with a JSON body.
 #[derive(Debug)]
 pub struct JsonResponse {
     pub status: StatusCode,
@@ -35,7 +35,8 @@ impl Client {
         Self { http, address }
     }
 
-    /// One request; a body makes it a POST.
+    /// Sends a POST request if there is a `body`, and a GET request otherwise. Times out after 10
+    /// s.
     pub async fn request(
         &self,
         path: &str,
@@ -83,17 +84,17 @@ impl Client {
             .await
     }
 
-    /// What is on an account; nothing on one that does not exist.
+    /// Returns the balance of `account`, or 0 if the account does not exist.
     pub async fn balance(&self, account: &str) -> Result<u64, BoxError> {
         let response = self.request(&format!("/accounts/{account}"), None).await?;
         match response.status {
-            StatusCode::OK => Ok(response.body["balance"].as_u64().ok_or("no balance")?),
+            StatusCode::OK => Ok(response.body["balance"].as_u64().ok_or("missing balance")?),
             StatusCode::NOT_FOUND => Ok(0),
-            other => Err(format!("a balance answered {other}").into()),
+            other => Err(format!("the balance request failed with status {other}").into()),
         }
     }
 
-    /// Waits until no transfer is on its way any more, then adds all balances up.
+    /// Waits until no transfer is pending, then returns the sum of the balances of `accounts`.
     pub async fn total_balance<'a>(
         &self,
         accounts: impl IntoIterator<Item = &'a String>,

@@ -11,14 +11,14 @@ use std::thread;
 
 use tempfile::TempDir;
 
-/// A server in a folder of its own, which is reached there alone.
+/// A server in a temporary directory. It listens only on a Unix socket in that directory.
 pub struct Server {
     dir: TempDir,
     bin_dir: PathBuf,
     options: String,
 }
 
-/// Where Debian has the programs of each version.
+/// The directory in which Debian installs each PostgreSQL version.
 const DEBIAN_INSTALL_DIR: &str = "/usr/lib/postgresql";
 
 impl Server {
@@ -30,7 +30,7 @@ impl Server {
     /// Like [`start`](Self::start), with `options` as the command line of the server.
     pub fn start_with_options(options: &str) -> Option<Self> {
         let bin_dir = find_bin_dir()?;
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("create a temporary directory");
         let socket_dir = dir.path().display();
         let options = format!("-k {socket_dir} -c listen_addresses= {options}");
         let server = Self {
@@ -42,8 +42,8 @@ impl Server {
         if is_root() {
             let chown_status = Command::new("chown").arg("postgres").arg(path).status();
             assert!(
-                chown_status.expect("chown runs").success(),
-                "there is no user postgres"
+                chown_status.expect("run chown").success(),
+                "running as root requires a user named postgres"
             );
         }
         server.run("initdb", &["-U", "greenroom", "-A", "trust", "--no-sync"]);
@@ -51,7 +51,7 @@ impl Server {
         Some(server)
     }
 
-    /// Starts it again, with what it had stored.
+    /// Starts the server process on the existing data directory, for example after `kill`.
     pub fn start_process(&self) {
         self.run(
             "pg_ctl",
@@ -59,7 +59,7 @@ impl Server {
         );
     }
 
-    /// For `tokio_postgres::connect`.
+    /// Returns a connection string for `tokio_postgres::connect`.
     pub fn connection_string(&self) -> String {
         format!(
             "host={} user=greenroom dbname=postgres options='-c lock_timeout=500ms'",
@@ -67,7 +67,7 @@ impl Server {
         )
     }
 
-    /// Ends it at once, without a word to who is connected.
+    /// Stops the server immediately, without a clean shutdown.
     pub fn kill(&self) {
         self.run("pg_ctl", &["-m", "immediate", "stop"]);
     }
@@ -93,8 +93,8 @@ impl Server {
         self.start_process();
     }
 
-    /// Starts PgBouncer in transaction mode. It discards all session state after each transaction, so
-    /// code that relies on any fails every time.
+    /// Starts PgBouncer in transaction mode. It discards all session state after each transaction,
+    /// so code that relies on session state fails every time.
     pub fn pgbouncer(&self) -> PgBouncer {
         let dir = self.dir.path().display();
         let config = format!(
@@ -103,7 +103,7 @@ impl Server {
              server_reset_query_always = 1\nserver_login_retry = 0.1\n"
         );
         let path = self.dir.path().join("pgbouncer.ini");
-        fs::write(&path, config).expect("the folder is writable");
+        fs::write(&path, config).expect("the directory is writable");
         let debian = Some("/usr/sbin/pgbouncer").filter(|path| Path::new(path).exists());
         let mut process = Command::new(debian.unwrap_or("pgbouncer"))
             .args(is_root().then_some("--user=postgres"))
@@ -111,7 +111,7 @@ impl Server {
             .stderr(Stdio::piped())
             .spawn()
             .expect("PgBouncer is installed");
-        let mut log = BufReader::new(process.stderr.take().expect("it is piped"))
+        let mut log = BufReader::new(process.stderr.take().expect("stderr is piped"))
             .lines()
             .map_while(Result::ok);
         let pooler = PgBouncer {
@@ -128,11 +128,11 @@ impl Server {
 
     fn run(&self, program: &str, arguments: &[&str]) {
         let path = self.bin_dir.join(program);
-        // It refuses to run as root.
+        // PostgreSQL refuses to run as root.
         let as_postgres = ["runuser", "-u", "postgres", "--"].map(OsStr::new);
         let argv = as_postgres.iter().filter(|_| is_root()).copied();
         let mut argv = argv.chain([path.as_os_str()]);
-        let result = Command::new(argv.next().expect("the program"))
+        let result = Command::new(argv.next().expect("argv is not empty"))
             .args(argv)
             .arg("-D")
             .arg(self.dir.path().join("data"))
@@ -172,7 +172,7 @@ fn is_root() -> bool {
     fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0)
 }
 
-/// The folder with the programs of a server.
+/// Returns the directory that contains the PostgreSQL server binaries.
 fn find_bin_dir() -> Option<PathBuf> {
     let versions = fs::read_dir(DEBIAN_INSTALL_DIR)
         .into_iter()

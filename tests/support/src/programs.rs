@@ -1,13 +1,13 @@
-//! Finds the examples as programs: `cargo test` builds them before it runs tests.
+//! Locates the example executables, which `cargo test` builds before it runs the tests.
 
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The program of an example, of the same profile as this test.
+/// Returns a command that runs the example `name`, built with the same profile as this test.
 pub fn example(name: &str) -> Command {
-    let test = std::env::current_exe().expect("a test knows its own path");
+    let test = std::env::current_exe().expect("get the path of the test executable");
     let profile = test.parent().and_then(|deps| deps.parent());
-    let dir: PathBuf = profile.expect("tests lie in PROFILE/deps").join("examples");
+    let dir: PathBuf = profile.expect("tests are in PROFILE/deps").join("examples");
     let program = dir.join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     assert!(
         program.exists(),

@@ -1,22 +1,22 @@
-//! What each short example can be told on the command line: a script runs them all alike.
+//! The command line shared by the short examples, so that scripts can run them all the same way.
 
 use std::time::Duration;
 
 use clap::Parser;
 use tokio::time::Instant;
 
-/// Checks its own claims, and ends with an error when one does not hold.
+/// Runs the example's scenario and exits with an error if a check fails.
 #[derive(Parser)]
 struct Args {
-    /// Says at the end that every claim held, and takes away what is there for people to look at.
+    /// Disable interactive output, and print a summary line when all checks have passed.
     #[arg(long)]
     headless: bool,
-    /// Runs the scenario again and again for so long; once without.
+    /// Repeat the scenario for N seconds. Default: run it once.
     #[arg(long, value_name = "N", default_value_t = 0)]
     seconds: u64,
 }
 
-/// How often the scenario of an example is to run.
+/// A loop driver that repeats an example's scenario for the requested duration.
 pub struct ScenarioRunner {
     args: Args,
     started_at: Instant,
@@ -24,7 +24,7 @@ pub struct ScenarioRunner {
 }
 
 impl ScenarioRunner {
-    /// Reads the command line; one that can't be read ends the program.
+    /// Parses the command line. Exits the process if the arguments are invalid.
     pub fn from_args() -> Self {
         Self {
             args: Args::parse(),
@@ -33,12 +33,14 @@ impl ScenarioRunner {
         }
     }
 
-    /// Whether somebody may look at it, who needs time to see what happens.
+    /// Returns whether a user may be watching, in which case the example should pause between
+    /// steps.
     pub fn is_interactive(&self) -> bool {
         !self.args.headless
     }
 
-    /// Whether there is another round: at least one, and more as long as there is time.
+    /// Returns whether to run another round: always the first, then more until `--seconds` has
+    /// elapsed. Prints the summary line at the end in headless mode.
     pub fn next_round(&mut self) -> bool {
         let duration = Duration::from_secs(self.args.seconds);
         let is_finished = self.rounds > 0 && self.started_at.elapsed() >= duration;
@@ -48,7 +50,7 @@ impl ScenarioRunner {
             let program = std::env::current_exe().unwrap_or_default();
             let name = program.file_stem().unwrap_or_default().display();
             let rounds = self.rounds;
-            println!("{name}: every claim held; rounds: {rounds}");
+            println!("{name}: all checks passed; rounds: {rounds}");
         }
         !is_finished
     }

@@ -1,4 +1,4 @@
-//! [`Cluster`]: processes, the ways between them, and what each of them says.
+//! [`ProcessCluster`]: starts node processes, injects faults and collects status reports.
 
 use std::env::current_exe;
 use std::error::Error;
@@ -20,51 +20,51 @@ use super::net::Net;
 use super::node_spec::{NODE_SPEC_ENV, node_name};
 use super::signal::{Signal, send_signal};
 
-/// Longer than the end of a process takes.
+/// The time limit for a node process to shut down gracefully.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Processes of this program, each of which is a node. The first line that one prints is where it
-/// listens, and each further one a `K`, as JSON.
+/// A cluster whose nodes are child processes of the current executable. Each node prints its listen
+/// address as its first line, and then one status report of type `K` per line, as JSON.
 pub struct ProcessCluster<K> {
     nodes: Vec<NodeHandle<K>>,
     net: Net,
-    /// That of the nodes, as it is at each start.
+    /// The path of the node executable. Each start runs the file that is at this path at that time.
     program: PathBuf,
     status_rx: mpsc::Receiver<(usize, Option<K>)>,
     status_tx: mpsc::Sender<(usize, Option<K>)>,
-    /// Where their files are.
+    /// The working directory of the nodes, which contains their data files.
     pub data_dir: PathBuf,
     _temp_dir: Option<TempDir>,
 }
 
-/// A node, whether it runs or not.
+/// The state of one node, which may or may not be running.
 pub struct NodeHandle<K> {
     pub name: String,
     process: Option<(Child, ChildStdin)>,
     is_paused: bool,
     is_isolated: bool,
-    /// Whether it and the next one can't reach each other.
+    /// Whether the link between this node and the next one is partitioned.
     is_partitioned_from_next: bool,
-    /// What stops it again and again.
+    /// The task that slows the process down by repeatedly pausing and resuming it.
     throttle_task: Option<JoinHandle<()>>,
-    /// What it has said last, as long as it runs.
+    /// The node's latest status report, or `None` if it is not running or has not reported yet.
     pub status: Option<K>,
 }
 
 impl<K> NodeHandle<K> {
-    /// What was done to it.
+    /// Returns a label for the node's injected fault, or an empty string if there is none to show.
     pub fn fault_label(&self) -> &'static str {
         match (&self.process, self.is_paused) {
             (None, _) => "down",
             (_, true) => "paused",
-            _ if self.is_isolated => "cut off",
+            _ if self.is_isolated => "isolated",
             _ => "",
         }
     }
 }
 
 impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
-    /// Starts so many.
+    /// Creates a cluster of `count` nodes connected by relays, and starts all of them.
     pub async fn start(count: usize) -> Result<Self, Box<dyn Error>> {
         let mut cluster = Self::new(count, Net::with_relays(count).await?, None)?;
         for node in 0..count {
@@ -73,7 +73,8 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         Ok(cluster)
     }
 
-    /// Makes the places for so many, whose files are in this folder, or in one that goes with them.
+    /// Creates a cluster of `count` nodes without starting them. Their files are stored in
+    /// `data_dir`, or by default in a temporary directory that is removed on drop.
     pub fn new(count: usize, net: Net, data_dir: Option<PathBuf>) -> io::Result<Self> {
         let (status_tx, status_rx) = mpsc::channel(64);
         let nodes = (0..count).map(|node| NodeHandle {
@@ -103,22 +104,22 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         &self.nodes
     }
 
-    /// What a node has said last.
+    /// Returns the latest status report of `node`.
     pub fn status(&self, node: usize) -> Option<&K> {
         self.nodes[node].status.as_ref()
     }
 
-    /// Where a node is reached from outside.
+    /// Returns the address at which an external client reaches `node`.
     pub fn address(&self, node: usize) -> String {
         self.net.address(self.nodes.len(), node)
     }
 
-    /// Where somebody outside listens whom the nodes are to reach.
+    /// Returns the listen address for an external process that the nodes need to reach.
     pub fn external_address(&self) -> String {
         self.net.listen_address(self.nodes.len())
     }
 
-    /// Starts the process of a node, unless it runs.
+    /// Starts the process of `node`, unless it is already running.
     pub async fn start_node(&mut self, node: usize) -> Result<(), Box<dyn Error>> {
         if self.nodes[node].process.is_some() {
             return Ok(());
@@ -133,10 +134,10 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
-            // Who ends this program by ctrl-c does not mean them: it ends them itself.
+            // A separate process group keeps Ctrl-C from reaching the nodes. The parent stops them.
             .process_group(0)
             .spawn()?;
-        let piped = || io::Error::other("its ends are piped");
+        let piped = || io::Error::other("stdin and stdout of the node are not piped");
         let stdin = child.stdin.take().ok_or_else(piped)?;
         let mut lines = BufReader::new(child.stdout.take().ok_or_else(piped)?).lines();
         let address = lines.next_line().await?.unwrap_or_default();
@@ -150,13 +151,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                     return;
                 }
             }
-            // Nobody may listen any more.
+            // The cluster may have been dropped.
             let _ = status_tx.send((node, None)).await;
         });
         Ok(())
     }
 
-    /// Ends a process as the operating system does when it has no memory left.
+    /// Kills the process of `node` with SIGKILL.
     pub async fn kill(&mut self, node: usize) -> io::Result<()> {
         self.set_slow(node, false).await;
         self.nodes[node].is_paused = false;
@@ -166,7 +167,8 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         }
     }
 
-    /// Lets these end in order, as a node does when nobody writes to it any more.
+    /// Shuts `nodes` down gracefully by closing their stdin, and waits for them to exit
+    /// successfully.
     pub async fn shutdown_nodes(
         &mut self,
         nodes: impl IntoIterator<Item = usize>,
@@ -182,19 +184,19 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         }
         for mut child in children {
             let result = timeout(SHUTDOWN_TIMEOUT, child.wait()).await;
-            let exit_status = result.map_err(|_| "a node does not end")??;
+            let exit_status = result.map_err(|_| "timed out waiting for a node to exit")??;
             if !exit_status.success() {
-                return Err(format!("a node did not end well: {exit_status}").into());
+                return Err(format!("a node failed during shutdown: {exit_status}").into());
             }
         }
         Ok(())
     }
 
-    /// Stops a process where it is, or lets it go on.
+    /// Pauses `node` with SIGSTOP or resumes it with SIGCONT.
     pub fn set_paused(&mut self, node: usize, is_paused: bool) -> io::Result<()> {
         let handle = &mut self.nodes[node];
         let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
-        // One that has stopped itself is not known as paused.
+        // Always send SIGCONT, because `is_paused` is not set for a node that paused itself.
         if let Some(pid) = pid.filter(|_| !is_paused || !handle.is_paused) {
             send_signal(
                 pid,
@@ -209,7 +211,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         Ok(())
     }
 
-    /// Lets a process run half of the time, or all of it again.
+    /// Starts or stops throttling `node`. A throttled node is paused for 50 ms of every 100 ms.
     pub async fn set_slow(&mut self, node: usize, is_slow: bool) {
         let handle = &mut self.nodes[node];
         if handle.throttle_task.is_some() == is_slow {
@@ -218,13 +220,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let pid = handle.process.as_ref().and_then(|(child, _)| child.id());
         if let Some(throttle_task) = handle.throttle_task.take() {
             throttle_task.abort();
-            // It may be about to stop the process once more, after which that has to go on.
+            // Wait for the task, so that it cannot send another SIGSTOP after the SIGCONT below.
             let _ = throttle_task.await;
             let _ = pid.map(|pid| send_signal(pid, Signal::CONT));
         } else if let Some(pid) = pid {
             handle.throttle_task = Some(tokio::spawn(async move {
                 for next in [Signal::STOP, Signal::CONT].into_iter().cycle() {
-                    // It may have ended meanwhile.
+                    // The process may have exited.
                     let _ = send_signal(pid, next);
                     sleep(Duration::from_millis(50)).await;
                 }
@@ -232,13 +234,13 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         }
     }
 
-    /// Cuts a node off from all others, or lets it back.
+    /// Isolates `node` from all other nodes and external clients, or reconnects it.
     pub fn set_isolated(&mut self, node: usize, is_isolated: bool) -> io::Result<()> {
         self.nodes[node].is_isolated = is_isolated;
         self.apply_partitions()
     }
 
-    /// Cuts the ways between a node and the next one, or lets them be.
+    /// Partitions or heals the link between `node` and the next node, in both directions.
     pub fn set_partitioned_from_next(
         &mut self,
         node: usize,
@@ -271,7 +273,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         Ok(())
     }
 
-    /// Kills, pauses or cuts off a node, or takes that back.
+    /// Injects or clears the fault selected by `key`: `k` to kill, `p` to pause or `c` to isolate.
     pub async fn toggle_fault(&mut self, node: usize, key: char) -> Result<(), Box<dyn Error>> {
         let handle = &self.nodes[node];
         match key {
@@ -284,7 +286,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         Ok(())
     }
 
-    /// Writes a line to a node.
+    /// Writes `line` to the stdin of `node`. Does nothing if the node is not running.
     pub async fn send_line(&mut self, node: usize, line: &str) -> io::Result<()> {
         match &mut self.nodes[node].process {
             Some((_, stdin)) => stdin.write_all(format!("{line}\n").as_bytes()).await,
@@ -292,14 +294,15 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         }
     }
 
-    /// Takes in what the next node says, and tells which; none if all are silent for that time.
+    /// Stores the next status report and returns the index of the node that sent it, or `None` if
+    /// no report arrives within `max_wait`.
     pub async fn recv_status(&mut self, max_wait: Duration) -> Option<usize> {
         let (node, status) = timeout(max_wait, self.status_rx.recv()).await.ok()??;
         self.nodes[node].status = status;
         Some(node)
     }
 
-    /// Fails if a process has ended that nobody has ended.
+    /// Returns an error if a node process has exited without being killed or shut down.
     fn check_no_unexpected_exit(&mut self) -> Result<(), Box<dyn Error>> {
         for handle in &mut self.nodes {
             let process = handle.process.as_mut();
@@ -308,13 +311,14 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
                 .transpose()?
                 .flatten()
             {
-                return Err(format!("{} has ended by itself: {exit_status}", handle.name).into());
+                return Err(format!("{} exited unexpectedly: {exit_status}", handle.name).into());
             }
         }
         Ok(())
     }
 
-    /// Listens until something is so.
+    /// Receives status reports until `condition` returns `Some`. Fails after `max_wait`, or if a
+    /// node exits unexpectedly.
     pub async fn wait_until<R>(
         &mut self,
         max_wait: Duration,
@@ -330,6 +334,6 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             }
         };
         let found = timeout(max_wait, wait).await;
-        found.map_err(|_| format!("that did not come true within {max_wait:?}"))?
+        found.map_err(|_| format!("cluster condition not met within {max_wait:?}"))?
     }
 }

@@ -1,4 +1,4 @@
-//! [`CrashingStorage`]: a disk whose process dies with one of its writes.
+//! [`CrashingStorage`]: storage that kills its process before or after a chosen write.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -9,8 +9,8 @@ use greenroom_protocols::journal::{RecordKey, RedbStorage, Storage, StorageError
 
 use super::signal::{Signal, send_signal};
 
-/// Keeps records in a file, and has its process killed at this point, by a real SIGKILL: before the
-/// first write, after it, before the second one, and so on.
+/// File-backed storage that sends SIGKILL to its own process at the crash point `crash_at`. Point 0
+/// is before the first write, 1 is after it, 2 is before the second write, and so on.
 pub struct CrashingStorage {
     storage: RedbStorage,
     next_crash_point: u64,
@@ -28,7 +28,7 @@ impl CrashingStorage {
 
     fn crash_point(&mut self) {
         if self.crash_at == Some(self.next_crash_point) {
-            send_signal(process::id(), Signal::KILL).expect("it can be killed");
+            send_signal(process::id(), Signal::KILL).expect("send SIGKILL to this process");
             loop {
                 thread::park();
             }
@@ -56,7 +56,7 @@ impl Storage for CrashingStorage {
     }
 }
 
-/// Which write that is, for people.
+/// Formats a crash point for display, for example as `before write 1`.
 pub fn describe_crash_point(point: u64) -> String {
     let when = if point.is_multiple_of(2) {
         "before"

@@ -1,5 +1,5 @@
-//! What the examples with several nodes share: processes of the same program, the ways between
-//! them, and a screen with keys to make trouble.
+//! Support for multi-process examples: node processes, a network that can be partitioned, and a
+//! terminal UI for injecting faults.
 
 mod cluster;
 mod crashing_storage;

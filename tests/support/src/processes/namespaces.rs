@@ -1,4 +1,4 @@
-//! [`Namespaces`]: a host for each node, as far as its network is concerned.
+//! [`Namespaces`]: a Linux network namespace for each node.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,13 +7,13 @@ use std::process;
 
 use tokio::process::Command;
 
-/// Network namespaces of Linux, whose cables lead to one bridge. Making them takes root, and the
-/// program `ip`. What is sent where a way is cut is lost without a word, as on a broken cable.
+/// Linux network namespaces connected to one bridge by veth pairs. Creating them requires root and
+/// the `ip` command. A blocked link drops packets silently.
 pub struct Namespaces {
     count: usize,
-    /// What their names begin with, and that of the bridge.
+    /// The name of the bridge, which is also the prefix of the namespace names.
     prefix: String,
-    /// The ways that are cut, from whom and to whom.
+    /// The blocked links, as `(from, to)` pairs.
     blocked_links: BTreeSet<(usize, usize)>,
 }
 
@@ -44,13 +44,13 @@ impl Namespaces {
         format!("{}-{host}", self.prefix)
     }
 
-    /// That of a host; the one after the last is this machine itself.
+    /// Returns the IP address of `host`. The index `count` refers to the root namespace.
     pub fn address(&self, host: usize) -> String {
-        // Two programs at a time hardly have the same network.
+        // Derive the subnet from the pid, so that concurrent runs are unlikely to collide.
         format!("10.77.{}.{}", process::id() % 256, host + 1)
     }
 
-    /// How a program is started on a host.
+    /// Returns a command that runs `program` in the namespace of `host`.
     pub fn command(&self, host: usize, program: &Path) -> Command {
         let mut command = Command::new("ip");
         let name = self.namespace_name(host);
@@ -58,7 +58,7 @@ impl Namespaces {
         command
     }
 
-    /// Cuts the way from one to another, or mends it.
+    /// Blocks or unblocks packets from `from` to `to`.
     pub fn set_blocked(&mut self, from: usize, to: usize, is_blocked: bool) -> io::Result<()> {
         let has_changed = match is_blocked {
             true => self.blocked_links.insert((from, to)),
@@ -76,7 +76,7 @@ impl Namespaces {
             ),
         };
         match is_blocked {
-            // To a card that nobody has.
+            // Map the target to an unused MAC address, so that its packets are dropped.
             true => ip(&format!("{device} lladdr 02:00:00:00:00:01 nud permanent")),
             false => ip(&device.replace("replace", "del")),
         }
@@ -86,7 +86,7 @@ impl Namespaces {
 impl Drop for Namespaces {
     fn drop(&mut self) {
         for host in 0..self.count {
-            // Its end of the cable goes with it, and so does the other one.
+            // Deleting a namespace also deletes both ends of its veth pair.
             let _ = ip(&format!("netns del {}", self.namespace_name(host)));
         }
         let _ = ip(&format!("link del {}", self.prefix));

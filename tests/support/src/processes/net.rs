@@ -1,4 +1,4 @@
-//! [`Net`]: the ways between nodes, each of which can be cut.
+//! [`Net`]: the network between nodes, in which each link can be blocked.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,15 +10,15 @@ use tokio::process::Command;
 use super::namespaces::Namespaces;
 use super::relay::Relay;
 
-/// Nodes are meant by their places, and who is outside by the place after the last.
+/// A network of `count` nodes, identified by index. The index `count` refers to external clients.
 pub enum Net {
-    /// All are on this machine. From each to each node there is a way through this process.
+    /// All nodes use loopback, and each directed link passes through a relay in this process.
     Relays(Vec<Vec<Relay>>),
-    /// Each is on a host of its own.
+    /// Each node has its own network namespace.
     Namespaces(Namespaces),
 }
 
-/// Where nodes listen that have a host of their own.
+/// The port on which nodes listen inside their namespaces.
 const PORT: u16 = 7_000;
 
 impl Net {
@@ -31,7 +31,7 @@ impl Net {
         Ok(Self::Namespaces(Namespaces::create(count)?))
     }
 
-    /// Where one reaches a node.
+    /// Returns the address at which `from` reaches `node`.
     pub fn address(&self, from: usize, node: usize) -> String {
         match self {
             Self::Relays(relays) => relays[from][node].address.to_string(),
@@ -39,7 +39,7 @@ impl Net {
         }
     }
 
-    /// Where somebody listens.
+    /// Returns the address that `node` should bind to.
     pub fn listen_address(&self, node: usize) -> String {
         match self {
             Self::Relays(_) => "127.0.0.1:0".to_owned(),
@@ -47,7 +47,7 @@ impl Net {
         }
     }
 
-    /// How the program of a node is started.
+    /// Returns a command that runs `program` as `node`.
     pub fn command(&self, node: usize, program: &Path) -> Command {
         match self {
             Self::Relays(_) => Command::new(program),
@@ -55,7 +55,7 @@ impl Net {
         }
     }
 
-    /// A node listens here now.
+    /// Points all relays for `node` at `address`, where the node now listens.
     pub fn set_target(&self, node: usize, address: SocketAddr) {
         if let Self::Relays(relays) = self {
             for row in relays {
@@ -64,7 +64,7 @@ impl Net {
         }
     }
 
-    /// Cuts the way from one to a node, or mends it.
+    /// Blocks or unblocks the link from `from` to `node`.
     pub fn set_blocked(&mut self, from: usize, node: usize, is_blocked: bool) -> io::Result<()> {
         match self {
             Self::Relays(relays) => {

@@ -1,22 +1,21 @@
-//! [`Seat`]: which node a process is.
+//! [`NodeSpec`]: the identity and addresses that a node process receives from its parent.
 
 use std::env;
 
 use greenroom::remote::{Node, NodeBuilder};
 
-/// Where a process finds its seat.
-pub(super) const NODE_SPEC_ENV: &str = "GREENROOM_EXAMPLE_SEAT";
+/// The environment variable that passes the [`NodeSpec`] to a node process.
+pub(super) const NODE_SPEC_ENV: &str = "GREENROOM_EXAMPLE_NODE";
 
-/// Which node a process is, and the ways from it to all others.
+/// A node's index, its listen address and the addresses at which it reaches each node.
 pub struct NodeSpec {
     index: usize,
-    /// Where it listens.
     listen_address: String,
     peer_addresses: Vec<String>,
 }
 
 impl NodeSpec {
-    /// Of this process; the one that somebody has started has none, and starts the others.
+    /// Reads the spec of this process from the environment. Returns `None` in the parent process.
     pub fn from_env() -> Option<Self> {
         let spec = env::var(NODE_SPEC_ENV).ok()?;
         let mut fields = spec.split(' ').map(str::to_owned);
@@ -31,12 +30,13 @@ impl NodeSpec {
         node_name(self.index)
     }
 
-    /// The names of all nodes, this one too. They are their addresses as well.
+    /// Returns the names of all nodes, including this one. The names also serve as logical
+    /// addresses.
     pub fn node_names(&self) -> impl Iterator<Item = String> {
         (0..self.peer_addresses.len()).map(node_name)
     }
 
-    /// The node of this seat, which reaches each other one by a way that can be cut.
+    /// Returns a builder for this node that maps each peer's name to a link that can be blocked.
     pub fn node_builder(&self) -> NodeBuilder {
         let routes: Vec<_> = self.node_names().zip(self.peer_addresses.clone()).collect();
         Node::builder(self.name(), &self.listen_address).map_address(move |address| {

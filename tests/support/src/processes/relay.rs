@@ -1,4 +1,4 @@
-//! [`Relay`]: the way from one node to another, which can be cut.
+//! [`Relay`]: a TCP proxy for one directed link between nodes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,11 +7,11 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// Passes on what comes for a node, as long as the way is not cut.
+/// A TCP proxy that forwards connections to a node, and closes them while the link is blocked.
 pub struct Relay {
-    /// Where the node is called.
+    /// The address on which the relay accepts connections.
     pub address: SocketAddr,
-    /// Where it listens, once that is known.
+    /// The node's listen address, once it is known.
     pub target: watch::Sender<Option<SocketAddr>>,
     pub is_blocked: watch::Sender<bool>,
 }
@@ -29,7 +29,8 @@ impl Relay {
             while let Ok((stream, _)) = listener.accept().await {
                 let (target, is_blocked) = (*targets.borrow(), is_blocked.clone());
                 if let Some(target) = target {
-                    // Whichever end goes first, or neither can say more.
+                    // Errors are expected, because either side may close the connection at any
+                    // time.
                     tokio::spawn(async move { forward(stream, target, is_blocked).await.ok() });
                 }
             }
@@ -43,14 +44,14 @@ async fn forward(
     target: SocketAddr,
     mut is_blocked: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let cut = is_blocked.wait_for(|it| *it);
+    let blocked = is_blocked.wait_for(|is_blocked| *is_blocked);
     let copied = async {
         let mut outbound = TcpStream::connect(target).await?;
         copy_bidirectional(&mut inbound, &mut outbound).await
     };
     tokio::select! {
         biased;
-        result = cut => result.map(drop).map_err(io::Error::other),
+        result = blocked => result.map(drop).map_err(io::Error::other),
         copied = copied => copied.map(drop),
     }
 }

@@ -1,4 +1,4 @@
-//! How a node begins to keep a log.
+//! Starts a node with a journal store and opens its replicated logs.
 
 use std::error::Error;
 use std::time::Duration;
@@ -12,32 +12,32 @@ use tokio::time::{Instant, sleep};
 
 use super::node_spec::NodeSpec;
 
-/// Longer than a node takes to end.
+/// How long to wait for a previous process to release the database file.
 const DATABASE_LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node that has begun, and where it writes.
+/// A started node with its actor system and journal store.
 pub struct RunningNode {
     pub system: System,
     pub node: Node,
-    /// Those of its logs.
+    /// The Raft configuration that `open_log` uses.
     pub raft_config: RaftConfig,
     journal_store: JournalStore,
 }
 
 impl RunningNode {
-    /// Starts the node of this seat, and prints where it listens. Its journals are in a file, which
-    /// a killed node finds again.
+    /// Starts the node described by `spec` and prints its listen address. Its journals are stored
+    /// in a file, which the node reopens after a restart.
     pub async fn start(spec: &NodeSpec) -> Result<Self, Box<dyn Error>> {
         Self::start_with(spec, spec.node_builder()).await
     }
 
-    /// As [`at`](Self::at), with settings of its own.
+    /// Like [`start`](Self::start), but uses the given node builder.
     pub async fn start_with(spec: &NodeSpec, node: NodeBuilder) -> Result<Self, Box<dyn Error>> {
         let system = System::new(spec.name());
         let node = node.start(&system).await?;
         println!("{}", node.address());
         let file = format!("{}.redb", spec.name());
-        // The node of an earlier run may be about to end, and have it open.
+        // A process from an earlier run may still be exiting and hold the file lock.
         let started_at = Instant::now();
         let storage = loop {
             match Database::create(&file) {
@@ -58,7 +58,7 @@ impl RunningNode {
         })
     }
 
-    /// Opens its replica of a log that these keep.
+    /// Opens this node's replica of the log `name`, with `members` as the initial voters.
     pub async fn open_log<A: StateMachine>(
         &self,
         members: impl IntoIterator<Item = String>,
@@ -77,7 +77,7 @@ impl RunningNode {
     }
 }
 
-/// Starts the node of this seat with a replica of the one log that all of them keep.
+/// Starts the node described by `spec`, with a replica of a log in which all nodes are voters.
 pub async fn start_replica<A: StateMachine>(
     spec: &NodeSpec,
 ) -> Result<(System, Node, ReplicatedLog<A>), Box<dyn Error>> {

@@ -1,4 +1,4 @@
-//! Signals, which stop a process where it is and let it go on.
+//! Unix signals for pausing, resuming and stopping processes.
 
 use std::io;
 
@@ -7,13 +7,13 @@ use rustix::process::{Pid, getpid, kill_process};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{self, SignalKind};
 
-/// Sends a signal to a process.
+/// Sends `signal` to the process `pid`.
 pub(super) fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     let pid = Pid::from_raw(pid as i32).ok_or(io::ErrorKind::NotFound)?;
     Ok(kill_process(pid, signal)?)
 }
 
-/// Waits until somebody ends this program: by ctrl-c, or by SIGTERM.
+/// Waits for Ctrl-C or SIGTERM.
 pub async fn wait_for_shutdown_signal() -> io::Result<()> {
     let mut term = unix::signal(SignalKind::terminate())?;
     tokio::select! {
@@ -23,8 +23,8 @@ pub async fn wait_for_shutdown_signal() -> io::Result<()> {
     }
 }
 
-/// Stops this process, all of it, until somebody lets it go on: as a machine does that moves to
-/// another host, or has no memory left.
+/// Pauses the whole process with SIGSTOP until it receives SIGCONT. This simulates a VM migration
+/// or a stall under memory pressure.
 pub fn pause_self() -> io::Result<()> {
     Ok(kill_process(getpid(), Signal::STOP)?)
 }

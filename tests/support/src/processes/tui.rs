@@ -1,4 +1,4 @@
-//! The screen: a table of nodes, and keys to make trouble.
+//! A terminal UI with a table of nodes and key bindings for injecting faults.
 
 use std::error::Error;
 use std::time::Duration;
@@ -12,20 +12,19 @@ use serde::de::DeserializeOwned;
 
 use super::cluster::{NodeHandle, ProcessCluster};
 
-const KEY_HELP: &str =
-    "up, down: choose a node · k: kill it, or start it again · p: pause it, or let it go on
-c: cut it off, or let it back · q: quit · t: ";
+const KEY_HELP: &str = "up/down: select a node · k: kill/restart · p: pause/resume
+c: isolate/reconnect · q: quit · t: ";
 
-/// What stands in the row of a node.
+/// A function that returns the cells of a node's row.
 type RowCellsFn<K> = dyn Fn(&ProcessCluster<K>, &NodeHandle<K>) -> Vec<Cell<'static>>;
 
-/// What is shown of a cluster: a row for each node.
+/// The contents of the table, which has one row per node.
 pub struct View<'a, K> {
-    /// What stands above it all.
+    /// A function that returns the table's title.
     pub title: &'a dyn Fn(&ProcessCluster<K>) -> String,
     pub columns: Vec<String>,
     pub cells: &'a RowCellsFn<K>,
-    /// What a node does that is told a word.
+    /// The help text for the `t` key, which writes a line to the selected node's stdin.
     pub send_key_help: &'a str,
 }
 
@@ -64,7 +63,7 @@ async fn event_loop<K: DeserializeOwned + Send + 'static>(
             KeyCode::Char('t') => {
                 sent_count += 1;
                 cluster
-                    .send_line(selected, &format!("word {sent_count}"))
+                    .send_line(selected, &format!("message {sent_count}"))
                     .await?;
             }
             KeyCode::Char(key) => cluster.toggle_fault(selected, key).await?,

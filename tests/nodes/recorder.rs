@@ -1,4 +1,4 @@
-//! [`Notes`]: an actor that writes down each number that it is told.
+//! [`Recorder`]: an actor that appends each number that it receives to a file.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 
-pub(crate) struct Notes {
+pub(crate) struct Recorder {
     pub(crate) file: File,
     pub(crate) last: u64,
 }
 
-#[actor(pub(crate), remote = "tests/notes@1")]
-impl Notes {
+#[actor(pub(crate), remote = "tests/recorder@1")]
+impl Recorder {
     #[message]
-    fn note(&mut self, number: u64) -> ActorResult {
-        // At once, so that it is there whatever becomes of this process.
+    fn record(&mut self, number: u64) -> ActorResult {
+        // The write is unbuffered, so that it survives a kill of this process.
         self.file.write_all(format!("{number}\n").as_bytes())?;
         self.last = number;
         Ok(())
     }
 
-    /// Has another one note the numbers up to this.
+    /// Sends the numbers 1 to `last` to the actor `to`.
     #[message]
-    async fn send_numbers(&mut self, to: ActorRef<NotesMsg>, last: u64) -> ActorResult {
+    async fn send_numbers(&mut self, to: ActorRef<RecorderMsg>, last: u64) -> ActorResult {
         for number in 1..=last {
-            to.note(number).await?;
+            to.record(number).await?;
         }
         Ok(())
     }
@@ -36,7 +36,7 @@ impl Notes {
     }
 }
 
-/// Takes a millisecond for each message.
+/// An actor that takes 1 ms to handle each message.
 pub(crate) struct Slow;
 
 #[actor(pub(crate), remote = "tests/slow@1")]
