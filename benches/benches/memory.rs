@@ -1,7 +1,7 @@
-//! What an idle actor occupies once it has handled one message, in bytes of the resident set.
+//! Measures the resident memory of an idle actor that has handled one message, in bytes.
 //!
-//! A process of its own, in which no actor ends: what is given back to the allocator would be used
-//! again, and what uses it again would seem to occupy nothing.
+//! This bench has its own process and never stops an actor. Otherwise new actors would reuse freed
+//! memory and appear to take none.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn bench(criterion: &mut Criterion<RssMeasurement>) {
     let runtime = BenchRuntime::new();
     let system = System::new("memory");
     let mut group = criterion.benchmark_group("memory");
-    // As short as it gives a few hundred thousand actors, which all are there at the end.
+    // Short runs already spawn a few hundred thousand actors, and all of them stay alive.
     group
         .sampling_mode(SamplingMode::Flat)
         .sample_size(10)
@@ -40,7 +40,7 @@ fn bench(criterion: &mut Criterion<RssMeasurement>) {
     group.finish();
 }
 
-/// By how much the process grows with so many actors.
+/// Spawns one actor per value in `numbers` and returns the growth of the resident set in bytes.
 async fn measure_rss_growth(system: System, numbers: Range<u64>) -> Result<u64, BoxError> {
     let expected = Count::from_range(numbers.clone());
     let before = rss::bytes()?;
@@ -55,7 +55,7 @@ async fn measure_rss_growth(system: System, numbers: Range<u64>) -> Result<u64, 
     Ok(after.saturating_sub(before))
 }
 
-/// Measures bytes instead of time; where criterion says `time`, they are meant.
+/// A Criterion measurement in bytes of resident memory. Criterion still labels it `time`.
 struct RssMeasurement;
 
 impl Measurement for RssMeasurement {
@@ -63,7 +63,7 @@ impl Measurement for RssMeasurement {
     type Value = u64;
 
     fn start(&self) -> u64 {
-        rss::bytes().expect("the process has a resident set")
+        rss::bytes().expect("the resident set size is readable")
     }
 
     fn end(&self, before: u64) -> u64 {

@@ -1,4 +1,4 @@
-//! The simulator of protocol machines: how many steps of a small machine it makes in a second.
+//! Measures the protocol simulator's throughput, in steps per second of a small state machine.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use greenroom_benches::clock;
 use greenroom_machine::Machine;
 use greenroom_sim::{Effect, Link, Node, NodeId, Received, World};
 
-/// Messages under way at once, for each node.
+/// Messages in flight per node.
 const MESSAGES_PER_NODE: u32 = 4;
 
-/// Longer than a message takes, so that a step moves the deadline and few are reached.
+/// Longer than the link delay, so that most steps postpone the deadline and few timeouts fire.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 
 fn main() {
@@ -26,7 +26,7 @@ fn main() {
     criterion.final_summary();
 }
 
-/// How long so many steps take, and a few more.
+/// Runs at least `steps` steps and returns the elapsed time, scaled to exactly `steps`.
 fn run(nodes: u32, steps: u64) -> Duration {
     let delay = Duration::from_millis(1)..Duration::from_millis(9);
     let mut world = World::new(steps, Link::datagram(delay));
@@ -54,7 +54,7 @@ fn run(nodes: u32, steps: u64) -> Duration {
     elapsed.mul_f64(steps as f64 / steps_run as f64)
 }
 
-/// Sends each message on to a node that it picks, and has a deadline that moves with each of them.
+/// A state machine that forwards each message to a random node and resets its idle deadline.
 struct Relay {
     nodes: u32,
     rng_state: u64,
@@ -69,7 +69,7 @@ impl Machine for Relay {
     fn handle(&mut self, now: Duration, input: Received<[u64; 4]>) {
         if let Received::Message { mut message, .. } = input {
             message[0] += 1;
-            // Knuth's generator; its high bits are good enough.
+            // Knuth's linear congruential generator. Its high bits are random enough here.
             self.rng_state = self.rng_state.wrapping_mul(6_364_136_223_846_793_005) + 1;
             let to = (self.rng_state >> 33) as u32 % self.nodes;
             self.to_send = Some((NodeId(to), message));

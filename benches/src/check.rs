@@ -1,20 +1,19 @@
-//! The check that comes before every figure.
+//! Verification of benchmark results.
 
 use std::error::Error;
 
-/// Why there is no figure. A benchmark has nobody who could act on the kind of an error, so its
-/// text is all that is kept.
+/// An error that invalidates a measurement. Benchmarks only print errors, so the type is erased.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// Work that came out wrong has no figure.
+/// Checks that a benchmark produced the expected value. `label` names the value in the error.
 ///
 /// # Errors
 ///
-/// The two numbers differ.
+/// Fails if `actual` differs from `expected`.
 pub fn check_eq(label: &str, actual: u64, expected: u64) -> Result<(), BoxError> {
     if actual == expected {
         Ok(())
     } else {
-        Err(format!("{label}: {actual}, and it should be {expected}").into())
+        Err(format!("{label}: expected {expected}, got {actual}").into())
     }
 }

@@ -1,11 +1,11 @@
-//! The only place of the benchmarks that reads the machine's clock.
+//! The benchmarks' single point of access to the system clock.
 
 use std::time::Instant;
 
 /// Reads the monotonic clock.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a benchmark measures real time; nothing here runs under a paused clock"
+    reason = "benchmarks measure real time and never run under a paused clock"
 )]
 pub fn now() -> Instant {
     Instant::now()

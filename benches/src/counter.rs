@@ -1,4 +1,4 @@
-//! An actor that counts what it is told.
+//! An actor that counts and sums the numbers it receives.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use greenroom::prelude::*;
 
 use crate::check::{BoxError, check_eq};
 
-/// How many numbers there were, and what they add up to.
+/// The count and wrapping sum of a sequence of numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Count {
     messages: u64,
@@ -14,21 +14,21 @@ pub struct Count {
 }
 
 impl Count {
-    /// Counts each of these numbers once.
+    /// Returns the count and sum of `numbers`.
     pub fn from_range(numbers: Range<u64>) -> Self {
         let mut count = Self::default();
         numbers.for_each(|number| count.add(number));
         count
     }
 
-    /// Counts one number.
+    /// Adds `number` to the sum and increments the count.
     #[inline]
     pub fn add(&mut self, number: u64) {
         self.messages += 1;
         self.sum = self.sum.wrapping_add(number);
     }
 
-    /// Adds what others have counted.
+    /// Returns the combined count and sum of `self` and `other`.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         Self {
@@ -37,38 +37,38 @@ impl Count {
         }
     }
 
-    /// How many numbers there were.
+    /// Returns how many numbers were counted.
     pub fn messages(self) -> u64 {
         self.messages
     }
 
-    /// Whether these are the numbers that were sent: none lost, none twice, none changed.
+    /// Checks for lost, duplicated or altered messages by comparing with `expected`.
     ///
     /// # Errors
     ///
-    /// They are not.
+    /// Fails if the count or the sum differs.
     pub fn verify(self, expected: Self) -> Result<(), BoxError> {
         check_eq("handled messages", self.messages, expected.messages)?;
-        check_eq("the sum of the messages", self.sum, expected.sum)
+        check_eq("sum of message values", self.sum, expected.sum)
     }
 }
 
-/// What a [`Counter`] is told and asked.
+/// The messages of a [`Counter`].
 #[derive(Debug)]
 pub enum CounterMsg {
     /// A number to count.
     Add(u64),
-    /// What was counted since this was last asked. Each sender's messages are handled in order, so
-    /// whoever asks after its tells knows by the answer that they are all handled.
+    /// A request to return and reset the count. Messages from one sender are handled in order, so
+    /// the reply confirms that the sender's earlier tells were handled.
     Take(Reply<Count>),
 }
 
-/// Counts and adds up the numbers that it is told.
+/// An actor that counts and sums the numbers it receives.
 #[derive(Debug, Default)]
 pub struct Counter(Count);
 
 impl Counter {
-    /// One that has counted something already.
+    /// Creates a counter that starts at `count`.
     pub fn with_count(count: Count) -> Self {
         Self(count)
     }
@@ -101,18 +101,18 @@ mod tests {
         );
         assert!(
             Count::from_range(0..9).verify(expected).is_err(),
-            "one is lost"
+            "a lost message should be detected"
         );
         assert!(
             expected
                 .merge(Count::from_range(0..1))
                 .verify(expected)
                 .is_err(),
-            "one came twice"
+            "a duplicated message should be detected"
         );
         assert!(
             Count::from_range(1..11).verify(expected).is_err(),
-            "as many, but others"
+            "altered values should be detected"
         );
     }
 }

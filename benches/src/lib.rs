@@ -1,5 +1,5 @@
-//! What the criterion benches share with each other and, in part, with `compare`: two worker
-//! threads, an actor that counts, the clock, the resident set, the check of a result, and charts.
+//! Code shared by the benchmarks: a two-thread runtime, a counting actor, the clock, memory
+//! readings, result verification and SVG helpers.
 
 #[cfg(feature = "transactions")]
 pub mod cases;

@@ -1,15 +1,15 @@
-//! What this process occupies.
+//! Reads the resident set size (RSS) of this process.
 
 use std::fs;
 
 use crate::check::BoxError;
 
-/// This process's resident set: the second field of `/proc/self/statm`, as the kernel gives it in
-/// kilobytes, so that the size of a page need not be known.
+/// Returns the resident set size in bytes. Reads `VmRSS` from `/proc/self/status`, which, unlike
+/// `/proc/self/statm`, does not require knowing the page size.
 ///
 /// # Errors
 ///
-/// There is no such file, or it says something else.
+/// Fails if the file cannot be read or has no valid `VmRSS` line.
 pub fn bytes() -> Result<u64, BoxError> {
     let status = fs::read_to_string("/proc/self/status")?;
     let kilobytes = status

@@ -1,6 +1,6 @@
-//! Charts in SVG, for light and dark pages.
+//! Helpers for SVG charts that support light and dark themes.
 
-/// How wide each chart is.
+/// The width of every chart, in SVG user units.
 pub const WIDTH: f64 = 760.0;
 
 const STYLE: &str = "
@@ -25,7 +25,7 @@ const STYLE: &str = "
   }
 ";
 
-/// A whole chart of this height. `label` says what it shows to those who can't see it.
+/// Wraps `body` in an SVG document of the given `height`. `label` is the text for screen readers.
 #[must_use]
 pub fn document(label: &str, height: f64, body: &str) -> String {
     format!(
@@ -34,7 +34,7 @@ pub fn document(label: &str, height: f64, body: &str) -> String {
     )
 }
 
-/// A line of text. `anchor` is which part of it is at `x`: its `start`, `middle` or `end`.
+/// Returns a `<text>` element with `content` escaped. `anchor` is `start`, `middle` or `end`.
 #[must_use]
 pub fn text(x: f64, y: f64, class: &str, anchor: &str, content: &str) -> String {
     let content = content

@@ -1,4 +1,4 @@
-//! Where the benches run.
+//! The tokio runtime that runs the benchmarks.
 
 use std::future::Future;
 
@@ -10,27 +10,33 @@ use crate::check::BoxError;
 #[derive(Debug)]
 pub struct BenchRuntime(Runtime);
 
+impl Default for BenchRuntime {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl BenchRuntime {
-    /// Starts the threads.
+    /// Starts the runtime.
     ///
     /// # Panics
     ///
-    /// The operating system gives no threads.
+    /// Panics if the runtime cannot be created.
     pub fn new() -> Self {
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
-            .expect("the operating system gives two threads");
+            .expect("the OS can start two worker threads");
         Self(runtime)
     }
 
-    /// Runs a task on the workers to its end; this thread only waits, so that nothing of what is
-    /// measured is sent to or from a third thread.
+    /// Runs `work` to completion on a worker thread. The calling thread only waits, so no measured
+    /// message involves a third thread.
     ///
     /// # Panics
     ///
-    /// The work came out wrong, or panicked: a figure of it would mean nothing.
+    /// Panics if `work` returns an error or panics, since the measurement would be invalid.
     pub fn run<T, F>(&self, work: F) -> T
     where
         T: Send + 'static,
@@ -38,8 +44,8 @@ impl BenchRuntime {
     {
         match self.0.block_on(self.0.spawn(work)) {
             Ok(Ok(value)) => value,
-            Ok(Err(error)) => panic!("the work came out wrong: {error}"),
-            Err(error) => panic!("the work did not end: {error}"),
+            Ok(Err(error)) => panic!("benchmark failed: {error}"),
+            Err(error) => panic!("benchmark task did not complete: {error}"),
         }
     }
 }

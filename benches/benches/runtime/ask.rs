@@ -1,4 +1,4 @@
-//! Asks: one and sixteen tasks ask one actor, each one question at a time.
+//! Ask throughput: 1 or 16 tasks ask one actor, each with one request in flight.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -9,7 +9,6 @@ use greenroom_benches::{BenchRuntime, BoxError, Count, clock};
 
 use crate::split_range;
 
-/// Questions a round.
 const ASKS_PER_ROUND: u64 = 20_000;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -53,7 +52,7 @@ async fn ask(echo: ActorRef<EchoRequest>, numbers: Range<u64>) -> Result<Count, 
     Ok(replies)
 }
 
-/// Answers with what it was asked.
+/// An actor that replies with the number in the request.
 struct Echo;
 
 struct EchoRequest(u64, Reply<u64>);

@@ -1,4 +1,4 @@
-//! Criterion benches of the runtime by itself. Each checks the work that it has timed.
+//! Criterion benchmarks of the actor runtime. Each verifies the result of the work it times.
 
 mod ask;
 mod ping_pong;
@@ -24,7 +24,7 @@ fn main() {
     criterion.final_summary();
 }
 
-/// The numbers up to `count` dealt out to so many tasks, each of which gets a run of them.
+/// Splits `0..count` into `tasks` contiguous ranges of nearly equal length.
 fn split_range(count: u64, tasks: u64) -> impl Iterator<Item = Range<u64>> {
     (0..tasks).map(move |task| count * task / tasks..count * (task + 1) / tasks)
 }

@@ -1,4 +1,4 @@
-//! Two actors tell each other: each message is sent when the one before it is handled.
+//! Ping-pong: two actors exchange messages, with one message in flight at a time.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use criterion::{Criterion, Throughput};
 use greenroom::prelude::*;
 use greenroom_benches::{BenchRuntime, BoxError, Count, check_eq, clock};
 
-/// Messages a round. An even number, so that the last one comes to who began.
+/// Must be even, so that the last message goes to the actor that started the round.
 const MESSAGES_PER_ROUND: u64 = 50_000;
 
-/// A rally takes some milliseconds, more where it is not optimised. What takes this long hangs.
+/// Limit for detecting a hung round. A round normally takes milliseconds, longer in debug builds.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -40,7 +40,7 @@ async fn measure_ping_pong(rounds: u64) -> Result<Duration, BoxError> {
         );
         ping_count.merge(pong_count).verify(expected)?;
         check_eq(
-            "messages of one player",
+            "messages received by one player",
             ping_count.messages(),
             MESSAGES_PER_ROUND / 2,
         )?;
@@ -51,9 +51,9 @@ async fn measure_ping_pong(rounds: u64) -> Result<Duration, BoxError> {
 
 enum PlayerMsg {
     SetPeer(ActorRef<Self>),
-    /// Begins; answered when the last ball has come back.
+    /// Starts a round. The reply is sent when the last ball arrives.
     Start(Reply<()>),
-    /// A ball, and how many come after it.
+    /// A ball, with the number of balls still to be sent.
     Ball(u64),
     Take(Reply<Count>),
 }
@@ -68,7 +68,7 @@ struct Player {
 impl Player {
     async fn send_ball(&self, remaining: u64) -> ActorResult {
         let peer = self.peer.as_ref();
-        let peer = peer.ok_or_else(|| Failure::message("they have not met"))?;
+        let peer = peer.ok_or_else(|| Failure::message("no peer is set"))?;
         peer.tell(PlayerMsg::Ball(remaining)).await?;
         Ok(())
     }
@@ -91,7 +91,7 @@ impl Actor for Player {
                 } else {
                     let on_finish = self.on_finish.take();
                     let on_finish =
-                        on_finish.ok_or_else(|| Failure::message("the last ball went astray"))?;
+                        on_finish.ok_or_else(|| Failure::message("wrong player got last ball"))?;
                     on_finish.send(());
                 }
             }

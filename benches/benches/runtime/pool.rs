@@ -1,4 +1,4 @@
-//! Pools: what each way of choosing a worker costs.
+//! Measures the cost of each pool routing strategy.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use criterion::{Criterion, Throughput};
 use greenroom::prelude::*;
 use greenroom_benches::{BenchRuntime, BoxError, Count, Counter, CounterMsg, clock};
 
-/// Messages a round.
+/// Messages per round.
 const MESSAGES: u64 = 50_000;
 
 const WORKERS: usize = 4;
 
-/// Different keys, many for each worker.
+/// Number of distinct routing keys, enough for many per worker.
 const KEYS: u64 = 64;
 
 pub(crate) fn bench(criterion: &mut Criterion) {

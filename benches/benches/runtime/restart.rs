@@ -1,4 +1,4 @@
-//! Restarts: from a failure to the first answer of the next instance.
+//! Restart latency: the time from a failure to the first reply of the new instance.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use greenroom::prelude::*;
 use greenroom::supervision::{Backoff, Jitter, Strategy};
 use greenroom_benches::{BenchRuntime, BoxError, check_eq, clock};
 
-/// Children where all are restarted for one.
+/// Number of children in the one-for-all benchmark.
 const SIBLINGS: u64 = 10;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -32,13 +32,13 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The first of the children fails each time; all of them must be new ones then.
+/// Fails the first child `failures` times and checks each time that all children restarted.
 async fn measure_restarts(
     strategy: Strategy,
     children: u64,
     failures: u64,
 ) -> Result<Duration, BoxError> {
-    // Without a pause, and without an end: what restarting takes, not what it waits for.
+    // No backoff and no restart limit, so that only the restart itself is measured.
     let strategy = strategy
         .intensity(u32::MAX, Duration::from_secs(1))
         .backoff(Backoff::constant(Duration::ZERO).jitter(Jitter::None));
@@ -52,13 +52,13 @@ async fn measure_restarts(
         };
         actors.push(system.spawn(format!("fragile-{number}"), factory).await?);
     }
-    let first = actors.first().ok_or("there are no children")?;
+    let first = actors.first().ok_or("expected at least one child")?;
     let started = clock::now();
     for failure in 1..=failures {
         first.tell(FailingMsg::Fail).await?;
         for actor in &actors {
             let instance = actor.ask(FailingMsg::Instance).await?;
-            check_eq("the instance that answers", instance, failure + 1)?;
+            check_eq("instance number", instance, failure + 1)?;
         }
     }
     let elapsed = clock::now().duration_since(started);
@@ -80,7 +80,7 @@ impl Actor for Failing {
 
     async fn handle(&mut self, message: FailingMsg, _: &mut Context<Self>) -> ActorResult {
         match message {
-            FailingMsg::Fail => Err(Failure::message("as it was told")),
+            FailingMsg::Fail => Err(Failure::message("injected failure")),
             FailingMsg::Instance(reply) => {
                 reply.send(self.instance);
                 Ok(())

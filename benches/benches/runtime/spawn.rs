@@ -1,4 +1,4 @@
-//! Spawns: an actor until its first answer, and the whole life of one.
+//! Spawn cost: the time to an actor's first reply, and the time from spawn to termination.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("spawn");
     group.throughput(Throughput::Elements(1));
-    group.bench_function("first_answer", |bencher| {
+    group.bench_function("spawn_and_ask", |bencher| {
         bencher.iter_custom(|actors| runtime.run(measure_spawn(actors)));
     });
-    group.bench_function("whole_life", |bencher| {
+    group.bench_function("spawn_and_stop", |bencher| {
         bencher.iter_custom(|actors| runtime.run(measure_spawn_and_stop(actors)));
     });
     group.finish();
 }
 
-/// Actors that stay: each is named, supervised and asked once.
+/// Spawns named, supervised actors and asks each once. The actors keep running.
 async fn measure_spawn(actors: u64) -> Result<Duration, BoxError> {
-    let system = System::new("crowd");
+    let system = System::new("spawn");
     let mut count = Count::default();
     let started = clock::now();
     for number in 0..actors {
@@ -33,9 +33,9 @@ async fn measure_spawn(actors: u64) -> Result<Duration, BoxError> {
     Ok(elapsed)
 }
 
-/// Actors one after the other: each is stopped, and has ended when the next one starts.
+/// Spawns, asks and stops actors one at a time, waiting for each to terminate.
 async fn measure_spawn_and_stop(actors: u64) -> Result<Duration, BoxError> {
-    let system = System::new("lives");
+    let system = System::new("spawn-and-stop");
     let mut count = Count::default();
     let mut stopped = 0;
     let started = clock::now();
@@ -47,7 +47,7 @@ async fn measure_spawn_and_stop(actors: u64) -> Result<Duration, BoxError> {
     }
     let elapsed = clock::now().duration_since(started);
     count.verify(Count::from_range(0..actors))?;
-    check_eq("actors that ended when stopped", stopped, actors)?;
+    check_eq("stopped actors", stopped, actors)?;
     system.shutdown().await?;
     Ok(elapsed)
 }

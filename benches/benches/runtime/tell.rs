@@ -1,4 +1,4 @@
-//! Tells: one, four and sixteen tasks to one actor, and one task to a thousand actors.
+//! Tell throughput: fan-in from 1, 4 or 16 tasks, and fan-out from one task to 1,000 actors.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use greenroom_benches::{BenchRuntime, BoxError, Count, Counter, CounterMsg, cloc
 
 use crate::split_range;
 
-/// Messages a round to one actor: a hundred times its mailbox, so that senders meet a full one.
+/// Messages per fan-in round: about 100 times the mailbox capacity, to exercise backpressure.
 const FAN_IN_MESSAGES: u64 = 100_000;
 
-/// Messages a round to many actors: a thousand for each, so that the question which ends a round
-/// is a small part of it.
+/// Messages per fan-out round: 1,000 per actor, so that the final ask of each actor is a small part
+/// of the measured time.
 const FAN_OUT_MESSAGES: u64 = 1_000_000;
 
 const ACTORS: u64 = 1_000;

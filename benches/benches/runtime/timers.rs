@@ -1,4 +1,4 @@
-//! Timers: set and cancelled, and a thousand that ring together.
+//! Timer cost: setting and canceling timers, and 1,000 timers that fire at the same time.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use greenroom_benches::{BenchRuntime, BoxError, Count, clock};
 
 use crate::split_range;
 
-/// Timers a round, nearly as many as one actor may have.
+/// Timers per round, close to the limit for one actor.
 const TIMERS: u64 = 1_000;
 
-/// Never reached: the timers are cancelled before.
+/// Delay of the timers that are canceled before they fire.
 const LONG_DELAY: Duration = Duration::from_secs(3_600);
 
 /// The shortest delay that is not rounded up.
@@ -27,7 +27,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         bencher.iter_custom(|rounds| runtime.run(measure_set_and_cancel(rounds)));
     });
     for actors in [1, 1_000] {
-        group.bench_function(format!("ring_in_{actors}"), |bencher| {
+        group.bench_function(format!("fire_in_{actors}"), |bencher| {
             bencher.iter_custom(|rounds| runtime.run(measure_firing(rounds, actors)));
         });
     }
@@ -35,8 +35,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 }
 
 async fn measure_set_and_cancel(rounds: u64) -> Result<Duration, BoxError> {
-    let system = System::new("cancelled");
-    let actor = system.spawn("clockwork", TimerActor::default).await?;
+    let system = System::new("timer-cancel");
+    let actor = system.spawn("timers", TimerActor::default).await?;
     let expected = Count::from_range(0..TIMERS);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
@@ -51,10 +51,10 @@ async fn measure_set_and_cancel(rounds: u64) -> Result<Duration, BoxError> {
     Ok(elapsed)
 }
 
-/// The delay is part of the figure: what is above it is the work.
+/// Measures the time until all timers have fired. The result includes `SHORT_DELAY`.
 async fn measure_firing(rounds: u64, actors: u64) -> Result<Duration, BoxError> {
-    let system = System::new("rung");
-    let spawned = (0..actors).map(|n| system.spawn(format!("clockwork-{n}"), TimerActor::default));
+    let system = System::new("timer-fire");
+    let spawned = (0..actors).map(|n| system.spawn(format!("timers-{n}"), TimerActor::default));
     let timer_actors = try_join_all(spawned.map(IntoFuture::into_future)).await?;
     let expected = Count::from_range(0..TIMERS);
     let mut elapsed = Duration::ZERO;
@@ -74,9 +74,9 @@ async fn measure_firing(rounds: u64, actors: u64) -> Result<Duration, BoxError> 
 }
 
 enum TimerActorMsg {
-    /// Sets these timers, cancels them, and answers with those that were there to be cancelled.
+    /// Sets a timer for each key, cancels them all, and replies with the keys that were canceled.
     SetAndCancel(Range<u64>, Reply<Count>),
-    /// Sets these timers, and answers with those that have ticked when there are none left.
+    /// Sets a timer for each key and replies with the keys that fired, once all have fired.
     SetAndWait(Range<u64>, Reply<Count>),
     Tick(u64),
 }
@@ -96,11 +96,11 @@ impl Actor for TimerActor {
                 for key in keys.clone() {
                     ctx.set_timer(key, LONG_DELAY, TimerActorMsg::Tick(key))?;
                 }
-                let mut cancelled = self.fired;
+                let mut canceled = self.fired;
                 for key in keys.filter(|key| ctx.cancel_timer(*key)) {
-                    cancelled.add(key);
+                    canceled.add(key);
                 }
-                reply.send(cancelled);
+                reply.send(canceled);
             }
             TimerActorMsg::SetAndWait(keys, reply) => {
                 self.waiting = Some((keys.end - keys.start, reply));

@@ -1,8 +1,8 @@
-//! Banking: a teller orders transfers between accounts; one that has sent money does nothing else
-//! until it has arrived.
+//! Savina's Banking: a teller orders transfers between accounts. The source account handles no
+//! other message until the destination confirms the deposit.
 //!
-//! Checked: each account holds what the same transfers make of it one after the other, so that the
-//! sum is what it was.
+//! Verifies that each final balance matches a sequential execution of the same transfers, and
+//! therefore that the total is conserved.
 
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, check_eq};
@@ -16,10 +16,10 @@ const ACCOUNTS: usize = 1_000;
 /// Savina's N.
 pub(crate) const TRANSFERS: u64 = 50_000;
 
-/// The most that goes from one account to another; whole coins, where Savina has fractions.
+/// Maximum amount of one transfer. Amounts are integers here and floating-point numbers in Savina.
 const MAX_AMOUNT: usize = 1_000;
 
-/// Enough for all transfers from one account, so that none depends on another.
+/// Large enough for one account to fund every transfer, so that their order does not matter.
 const INITIAL_BALANCE: u64 = TRANSFERS * MAX_AMOUNT as u64;
 
 /// Savina's seed.
@@ -35,8 +35,8 @@ pub(crate) async fn run() -> Result<(), BoxError> {
         accounts.push(system.spawn(format!("account-{number}"), account).await?);
     }
     let teller_accounts = accounts.clone();
-    // Room for all confirmations: they come while the teller still waits for room in accounts,
-    // which would wait for the teller.
+    // The teller's mailbox must hold all confirmations. They arrive while the teller is still
+    // waiting for capacity in the accounts' mailboxes, so a smaller one could deadlock.
     let teller = system
         .spawn("teller", move || Teller::new(teller_accounts.clone()))
         .mailbox(|mailbox| mailbox.capacity(TRANSFERS as usize))
@@ -49,20 +49,19 @@ pub(crate) async fn run() -> Result<(), BoxError> {
 
     let expected = expected_balances();
     check_eq(
-        "expected money",
+        "total of the expected balances",
         expected.iter().sum(),
         INITIAL_BALANCE * ACCOUNTS as u64,
     )?;
     for (account, expected) in accounts.iter().zip(expected) {
         let balance = account.ask(AccountMsg::Balance).await?;
-        check_eq("the balance of an account", balance, expected)?;
+        check_eq("account balance", balance, expected)?;
     }
     system.shutdown().await?;
     Ok(())
 }
 
-/// Money goes from an account to one with a higher number: accounts that wait for each other never
-/// form a circle.
+/// A transfer, always to a higher-numbered account so that accounts cannot wait in a cycle.
 struct Transfer {
     from: usize,
     to: usize,
@@ -79,7 +78,7 @@ fn transfers() -> impl Iterator<Item = Transfer> {
     })
 }
 
-/// The balances to which the transfers lead.
+/// Returns the balances after applying all transfers sequentially.
 fn expected_balances() -> Vec<u64> {
     let mut balances = vec![INITIAL_BALANCE; ACCOUNTS];
     for Transfer { from, to, amount } in transfers() {
@@ -90,7 +89,7 @@ fn expected_balances() -> Vec<u64> {
 }
 
 enum TellerMsg {
-    /// Orders all transfers; answered when all are confirmed, with their number.
+    /// Orders all transfers. The reply is the number of transfers, sent once all are confirmed.
     Start(Reply<u64>),
     Confirmed,
 }
@@ -162,7 +161,7 @@ impl Actor for Account {
             AccountMsg::Send { amount, to, teller } => {
                 let remaining = self.balance.checked_sub(amount);
                 self.balance =
-                    remaining.ok_or_else(|| Failure::message("there was less than that"))?;
+                    remaining.ok_or_else(|| Failure::message("insufficient account balance"))?;
                 let receive = |reply| AccountMsg::Receive(amount, reply);
                 to.ask(receive).timeout(PROGRAM_TIMEOUT).await?;
                 teller.tell(TellerMsg::Confirmed).await?;

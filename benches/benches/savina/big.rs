@@ -1,6 +1,6 @@
-//! Big: every actor pings others by chance, one ping at a time, and answers whoever pings it.
+//! Savina's Big: each actor pings random peers, one ping at a time, and answers incoming pings.
 //!
-//! Checked: each pong came from who was pinged, and all pings were answered.
+//! Verifies that each pong comes from the pinged actor and that every ping is answered.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::random::Random;
 /// Savina's W.
 pub(crate) const ACTORS: u64 = 120;
 
-/// Savina's N, for each actor.
+/// Savina's N: pings sent by each actor.
 pub(crate) const PINGS: u64 = 20_000;
 
 pub(crate) async fn run() -> Result<(), BoxError> {
@@ -37,7 +37,7 @@ pub(crate) async fn run() -> Result<(), BoxError> {
             .into_future()
     });
     let unexpected_pongs: u64 = try_join_all(runs).await?.into_iter().sum();
-    check_eq("pongs from somebody else", unexpected_pongs, 0)?;
+    check_eq("pongs from an unexpected sender", unexpected_pongs, 0)?;
     let mut answered = 0;
     for member in members.iter() {
         answered += member.ask(MemberMsg::AnsweredCount).await?;
@@ -48,11 +48,11 @@ pub(crate) async fn run() -> Result<(), BoxError> {
 }
 
 enum MemberMsg {
-    /// All are told of each other before the first one begins.
+    /// The list of all members. Every member receives it before any member starts.
     SetPeers(Arc<[ActorRef<Self>]>),
-    /// Answered, when all pings have been, with how many pongs came from somebody else.
+    /// Starts pinging. The reply, sent after the last pong, is the number of unexpected pongs.
     Start(Reply<u64>),
-    /// Both bear who sent them.
+    /// A ping. Like `Pong`, it carries the sender's index.
     Ping(usize),
     Pong(usize),
     AnsweredCount(Reply<u64>),
@@ -109,7 +109,7 @@ impl Actor for Member {
             MemberMsg::Ping(sender) => {
                 self.answered += 1;
                 let sender = self.peers.get(sender);
-                let sender = sender.ok_or_else(|| Failure::message("a ping from nobody"))?;
+                let sender = sender.ok_or_else(|| Failure::message("ping from unknown peer"))?;
                 sender.tell(MemberMsg::Pong(self.index)).await?;
             }
             MemberMsg::Pong(sender) => {

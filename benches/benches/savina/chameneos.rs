@@ -1,6 +1,6 @@
-//! Chameneos: creatures meet in pairs at a mall and change colour, until so many pairs have met.
+//! Savina's Chameneos: creatures meet in pairs at a mall and change color, `MEETINGS` times.
 //!
-//! Checked: as many meetings as the mall arranged, seen from both sides.
+//! Verifies that the creatures' meeting counts add up to twice the mall's count.
 
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, check_eq};
@@ -17,21 +17,20 @@ pub(crate) async fn run() -> Result<(), BoxError> {
     let system = System::new("chameneos");
     let mall = system.spawn("mall", Mall::default).await?;
     let visits = mall.ask(MallMsg::Start).timeout(PROGRAM_TIMEOUT).await?;
-    check_eq("visits of creatures, two a meeting", visits, 2 * MEETINGS)?;
+    check_eq("meetings counted by creatures", visits, 2 * MEETINGS)?;
     system.shutdown().await?;
     Ok(())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Colour {
+enum Color {
     Blue,
     Red,
     Yellow,
 }
 
-impl Colour {
-    /// What a creature becomes by meeting another: it stays as it is among its like, and takes the
-    /// third colour otherwise.
+impl Color {
+    /// Returns the color after a meeting: unchanged if both are equal, otherwise the third color.
     fn complement(self, other: Self) -> Self {
         match (self, other) {
             (same, other) if same == other => same,
@@ -43,10 +42,10 @@ impl Colour {
 }
 
 enum MallMsg {
-    /// Lets the creatures in; answered with the sum of what they have met when all have left.
+    /// Spawns the creatures. The reply is the sum of their meeting counts, sent once all have left.
     Start(Reply<u64>),
-    Arrive(Colour, ActorRef<CreatureMsg>),
-    /// A creature leaves, having met so many.
+    Arrive(Color, ActorRef<CreatureMsg>),
+    /// Notice that a creature has left, with its meeting count.
     Leave(u64),
 }
 
@@ -61,12 +60,12 @@ struct Mall {
 
 impl Mall {
     async fn spawn_creatures(&self, ctx: &mut Context<Self>) -> ActorResult {
-        let colours = [Colour::Blue, Colour::Red, Colour::Yellow];
-        for (number, colour) in (0..CREATURES).zip(colours.into_iter().cycle()) {
+        let colors = [Color::Blue, Color::Red, Color::Yellow];
+        for (number, color) in (0..CREATURES).zip(colors.into_iter().cycle()) {
             let mall = ctx.myself();
             let creature = move || Creature {
                 mall: mall.clone(),
-                colour,
+                color,
                 meetings: 0,
             };
             ctx.spawn(format!("creature-{number}"), creature).await?;
@@ -74,12 +73,12 @@ impl Mall {
         Ok(())
     }
 
-    async fn pair_up(&mut self, colour: Colour, creature: ActorRef<CreatureMsg>) -> ActorResult {
+    async fn pair_up(&mut self, color: Color, creature: ActorRef<CreatureMsg>) -> ActorResult {
         if self.meetings == MEETINGS {
             creature.tell(CreatureMsg::Exit).await?;
         } else if let Some(first) = self.waiting.take() {
             self.meetings += 1;
-            first.tell(CreatureMsg::Meet(colour, creature)).await?;
+            first.tell(CreatureMsg::Meet(color, creature)).await?;
         } else {
             self.waiting = Some(creature);
         }
@@ -96,7 +95,7 @@ impl Actor for Mall {
                 self.on_finish = Some(reply);
                 self.spawn_creatures(ctx).await?;
             }
-            MallMsg::Arrive(colour, creature) => self.pair_up(colour, creature).await?,
+            MallMsg::Arrive(color, creature) => self.pair_up(color, creature).await?,
             MallMsg::Leave(meetings) => {
                 self.total_meetings += meetings;
                 self.exited += 1;
@@ -112,22 +111,22 @@ impl Actor for Mall {
 }
 
 enum CreatureMsg {
-    /// Somebody of this colour has come, who does not know yet.
-    Meet(Colour, ActorRef<Self>),
-    /// They have met, and this is the colour to take.
-    ChangeColour(Colour),
+    /// The color and address of a partner, which the recipient must notify of the new color.
+    Meet(Color, ActorRef<Self>),
+    /// The new color after a meeting.
+    ChangeColor(Color),
     Exit,
 }
 
 struct Creature {
     mall: ActorRef<MallMsg>,
-    colour: Colour,
+    color: Color,
     meetings: u64,
 }
 
 impl Creature {
     async fn arrive(&self, myself: ActorRef<CreatureMsg>) -> ActorResult {
-        let arrival = MallMsg::Arrive(self.colour, myself);
+        let arrival = MallMsg::Arrive(self.color, myself);
         self.mall.tell(arrival).await?;
         Ok(())
     }
@@ -142,15 +141,15 @@ impl Actor for Creature {
 
     async fn handle(&mut self, message: CreatureMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            CreatureMsg::Meet(colour, other) => {
+            CreatureMsg::Meet(color, other) => {
                 self.meetings += 1;
-                self.colour = self.colour.complement(colour);
-                other.tell(CreatureMsg::ChangeColour(self.colour)).await?;
+                self.color = self.color.complement(color);
+                other.tell(CreatureMsg::ChangeColor(self.color)).await?;
                 self.arrive(ctx.myself()).await?;
             }
-            CreatureMsg::ChangeColour(colour) => {
+            CreatureMsg::ChangeColor(color) => {
                 self.meetings += 1;
-                self.colour = colour;
+                self.color = color;
                 self.arrive(ctx.myself()).await?;
             }
             CreatureMsg::Exit => {

@@ -1,6 +1,6 @@
-//! ForkJoinCreate: actors are created, each computes a little for its one message and ends.
+//! Savina's ForkJoinCreate: each spawned actor does a small computation for one message and stops.
 //!
-//! Checked: each has ended by itself, which it does only once it has computed.
+//! Verifies that every actor stopped itself, which it does only after the computation.
 
 use std::hint::black_box;
 
@@ -15,7 +15,7 @@ pub(crate) async fn run() -> Result<(), BoxError> {
     let system = System::new("fork-join-create");
     let mut forked = Vec::new();
     for number in 0..ACTORS {
-        // One that fails must not come back, or the join would wait for it.
+        // A failed worker must not restart, or the join below would wait forever.
         let worker = system
             .spawn(format!("worker-{number}"), || Worker)
             .restart(RestartType::Temporary)
@@ -27,12 +27,12 @@ pub(crate) async fn run() -> Result<(), BoxError> {
     for worker in forked {
         joined += u64::from(matches!(worker.terminated().await, StopReason::Finished));
     }
-    check_eq("workers that are done", joined, ACTORS)?;
+    check_eq("finished workers", joined, ACTORS)?;
     system.shutdown().await?;
     Ok(())
 }
 
-/// The sine of this angle is to be squared.
+/// A request to square the sine of an angle.
 struct Compute(f64);
 
 struct Worker;
@@ -43,7 +43,7 @@ impl Actor for Worker {
     async fn handle(&mut self, Compute(angle): Compute, ctx: &mut Context<Self>) -> ActorResult {
         let sine = black_box(angle).sin();
         if sine * sine <= 0.0 {
-            return Err(Failure::message("no square of this sine"));
+            return Err(Failure::message("squared sine is not positive"));
         }
         ctx.stop();
         Ok(())

@@ -1,8 +1,8 @@
-//! Six programs of the Savina suite, with the sizes that its sources have as defaults.
+//! Six programs from the Savina suite, with the default sizes from its source code.
 //!
-//! Shams Imam and Vivek Sarkar: Savina, an actor benchmark suite (AGERE 2014). One iteration is a
-//! whole program: a system is made, actors are spawned, the work is done and its result is
-//! checked, and the system is shut down.
+//! Source: Shams Imam and Vivek Sarkar, "Savina: An Actor Benchmark Suite" (AGERE 2014). One
+//! iteration runs a whole program: it creates a system, spawns the actors, does the work, verifies
+//! the result and shuts the system down.
 
 mod banking;
 mod big;
@@ -17,8 +17,8 @@ use std::time::Duration;
 use criterion::{Criterion, Throughput};
 use greenroom_benches::{BenchRuntime, BoxError};
 
-/// How long an answer at the end of a program may take: seconds at most, but not where it is built
-/// without optimisation on a busy machine. What takes longer hangs.
+/// Limit for detecting a hung program. Programs normally take seconds at most, but much longer in a
+/// debug build on a busy host.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(300);
 
 fn main() {
@@ -53,7 +53,7 @@ fn main() {
     criterion.final_summary();
 }
 
-/// A program, and how many of what it counts it does.
+/// Benchmarks the program `run`, reporting a throughput of `elements` per iteration.
 fn bench_program<F>(criterion: &mut Criterion, name: &str, elements: u64, run: fn() -> F)
 where
     F: Future<Output = Result<(), BoxError>> + Send + 'static,

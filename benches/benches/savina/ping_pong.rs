@@ -1,6 +1,6 @@
-//! PingPong: one actor pings another, which answers each with a pong.
+//! Savina's PingPong: one actor pings another, which answers each ping with a pong.
 //!
-//! Checked: both had as many as were sent.
+//! Verifies that both actors received `PINGS` messages.
 
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, check_eq};
@@ -25,7 +25,7 @@ pub(crate) async fn run() -> Result<(), BoxError> {
 }
 
 enum PingMsg {
-    /// Answered with the pongs when all have come.
+    /// Starts pinging. The reply is the number of pongs, sent once all have arrived.
     Start(Reply<u64>),
     Pong,
 }
@@ -64,7 +64,7 @@ impl Actor for Ping {
 }
 
 enum PongMsg {
-    /// A ping, and who is to be answered, as in Savina.
+    /// A ping that carries the address for the pong, as in Savina.
     Ping(ActorRef<PingMsg>),
     Count(Reply<u64>),
 }

@@ -1,6 +1,6 @@
-//! Savina's pseudo-random numbers, so that the same actors meet as in its other implementations.
+//! Savina's random number generator, which reproduces the message pattern of other implementations.
 
-/// A linear congruential generator of 16 bits, as the suite defines it.
+/// A 16-bit linear congruential generator with the suite's constants.
 #[derive(Debug)]
 pub(crate) struct Random(u64);
 
@@ -9,7 +9,7 @@ impl Random {
         Self(seed)
     }
 
-    /// A number below `end`.
+    /// Returns a number in `0..bound`.
     pub(crate) fn next_below(&mut self, bound: usize) -> usize {
         self.0 = (self.0 * 1_309 + 13_849) & 0xffff;
         self.0 as usize % bound

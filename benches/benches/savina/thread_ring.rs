@@ -1,6 +1,6 @@
-//! ThreadRing: a token goes round a ring of actors.
+//! Savina's ThreadRing: a token is passed around a ring of actors.
 //!
-//! Checked: every number that the token bore was seen once, and it ended where it had to.
+//! Verifies that each hop count was seen once and that the token stopped at the expected actor.
 
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, Count, check_eq};
@@ -29,7 +29,7 @@ pub(crate) async fn run() -> Result<(), BoxError> {
         reply,
     };
     let last = first.ask(token).timeout(PROGRAM_TIMEOUT).await?;
-    check_eq("where the token ended", last, HOPS % ACTORS)?;
+    check_eq("index of the last token holder", last, HOPS % ACTORS)?;
     let mut seen = Count::default();
     for actor in &ring {
         seen = seen.merge(actor.ask(RingActorMsg::Seen).await?);
@@ -41,7 +41,7 @@ pub(crate) async fn run() -> Result<(), BoxError> {
 
 enum RingActorMsg {
     SetNext(ActorRef<Self>),
-    /// Bears the reply too: whoever has it last answers.
+    /// The token. The last actor to hold it replies with its own index.
     Token {
         hops_left: u64,
         reply: Reply<u64>,

@@ -1,4 +1,4 @@
-//! [`Summary`]: how many there were in a second, and how long each took.
+//! Measures the throughput and latency of an operation under concurrent load.
 
 use std::time::Duration;
 
@@ -7,23 +7,25 @@ use hdrhistogram::Histogram;
 
 use crate::{BoxError, clock};
 
-/// What a case comes to in a round.
+/// The result of one round of a case.
 #[derive(Debug, Clone, Copy)]
 pub struct Summary {
-    /// How many there were in a second.
+    /// Throughput in operations per second.
     pub ops_per_sec: f64,
-    /// Half of them took at most so many milliseconds.
+    /// Median latency of a call, in milliseconds.
     pub p50_ms: f64,
-    /// And 99 of 100 so many.
+    /// 99th-percentile latency of a call, in milliseconds.
     pub p99_ms: f64,
 }
 
-/// Lets so many tasks do one thing after the other for this time. Each knows its own number, and
-/// how often it has done it. Each time counts for so many.
+/// Runs `operation` in a loop on `tasks` concurrent tasks for `duration`, at least once per task.
+///
+/// `operation` receives a clone of `state`, the task's index and the task's iteration number. Each
+/// call counts as `ops_per_call` operations in the throughput.
 ///
 /// # Errors
 ///
-/// It could not be done once.
+/// Fails if any call of `operation` fails or panics.
 pub async fn measure<T, F>(
     tasks: usize,
     duration: Duration,
@@ -63,7 +65,7 @@ where
 }
 
 impl Summary {
-    /// The median of each figure.
+    /// Returns the median of each field over `rounds`.
     pub(super) fn median(rounds: &[Self]) -> Self {
         let median = |field: fn(&Self) -> f64| {
             let mut values: Vec<_> = rounds.iter().map(field).collect();

@@ -1,4 +1,4 @@
-//! [`Args::measure`]: what some things cost, with several under way at a time, as a table.
+//! Runs benchmark cases at several concurrency levels and prints the results as a table.
 
 mod measure;
 
@@ -10,43 +10,43 @@ use futures::future::BoxFuture;
 pub use self::measure::{Summary, measure};
 use crate::{BenchRuntime, BoxError};
 
-/// Measures each case in turn, so often.
+/// Measures the throughput and latency of each benchmark case.
 #[derive(Debug, Parser)]
 pub struct Args {
-    /// Only cases whose name has this in it.
+    /// Run only the cases whose name contains this string.
     only: Option<String>,
-    /// For so long each case runs in a round.
+    /// Duration of each case in each round, in seconds.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// The figures are medians of so many rounds.
+    /// Number of rounds. The table shows the medians.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
 }
 
-/// What is measured, and with how many at a time.
+/// A benchmark and the concurrency levels at which to run it.
 #[derive(Debug)]
 pub struct Case {
-    /// What the table calls it.
+    /// The name shown in the table.
     pub name: &'static str,
-    /// How many are under way, in each of its rows.
+    /// The numbers of concurrent operations to measure, one table row each.
     pub in_flight: &'static [usize],
-    /// Does it with so many, for so long.
+    /// A function that runs one round with the given concurrency and duration.
     pub run: fn(usize, Duration) -> BoxFuture<'static, Result<Summary, BoxError>>,
 }
 
 impl Args {
-    /// Whether a case of this name was asked for.
+    /// Returns whether the case called `name` matches the command-line filter.
     pub fn is_selected(&self, name: &str) -> bool {
         self.only
             .as_ref()
             .is_none_or(|filter| name.contains(filter))
     }
 
-    /// Prints what came of those cases that were asked for.
+    /// Runs the selected `cases` and prints a Markdown table of the results.
     ///
     /// # Panics
     ///
-    /// One came out wrong.
+    /// Panics if a case fails.
     pub fn measure(&self, cases: &[Case]) {
         let duration = Duration::from_secs_f64(self.seconds);
         let cases = cases.iter().filter(|case| self.is_selected(case.name));
@@ -59,7 +59,7 @@ impl Args {
                 summaries.push(BenchRuntime::new().run((case.run)(*tasks, duration)));
             }
         }
-        println!("| what | at a time | a second | half within | 99 % within |");
+        println!("| case | in flight | ops/s | p50 | p99 |");
         println!("| --- | --: | --: | --: | --: |");
         for ((case, tasks), summaries) in cases.iter().zip(&rounds) {
             let Summary {

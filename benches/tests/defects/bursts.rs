@@ -1,4 +1,4 @@
-//! Failures that come all at once (F8).
+//! Whether a circuit breaker opens during a burst of failures (F8).
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use crate::support::ServiceDown;
 
 const WINDOW: Duration = Duration::from_secs(10);
 const CALL_INTERVAL: Duration = Duration::from_millis(100);
-/// A window of calls that go well, before the failures.
+/// Successful calls that fill the window before the burst.
 const HEALTHY_CALLS: usize = 101;
-/// So many fail in one millisecond: more than nine in ten of all calls of the window.
+/// Failures within one millisecond. They make up more than 90% of the calls in the window.
 const BURST_SIZE: usize = 1_000;
 
 #[test]
@@ -26,13 +26,13 @@ fn failsafe_stays_closed_during_a_failure_burst() {
             clock.advance(CALL_INTERVAL);
             breaker
                 .call(|| Ok::<_, ServiceDown>(1))
-                .expect("it is closed");
+                .expect("the breaker is closed");
         }
         clock.advance(CALL_INTERVAL);
         for _ in 0..BURST_SIZE {
             assert!(breaker.call(|| Err::<u32, _>(ServiceDown)).is_err());
         }
-        assert!(breaker.is_call_permitted(), "after a thousand failures");
+        assert!(breaker.is_call_permitted(), "should still be closed");
     });
 }
 
@@ -41,10 +41,10 @@ async fn greenroom_opens_during_a_failure_burst() {
     let config = CircuitBreakerConfig::failure_rate(0.5)
         .window(Window::time(WINDOW))
         .min_calls(10);
-    let breaker = CircuitBreaker::new(config, 1).expect("sound settings");
+    let breaker = CircuitBreaker::new(config, 1).expect("the config is valid");
     for _ in 0..HEALTHY_CALLS {
         advance(CALL_INTERVAL).await;
-        let permit = breaker.try_acquire().expect("it is closed");
+        let permit = breaker.try_acquire().expect("the breaker is closed");
         breaker.record(permit, Classification::Success, None);
     }
     advance(CALL_INTERVAL).await;
@@ -56,7 +56,7 @@ async fn greenroom_opens_during_a_failure_burst() {
     });
     assert!(
         failed.count() <= HEALTHY_CALLS,
-        "as many as went well in the window"
+        "should open once failures equal the successes in the window"
     );
     assert_eq!(breaker.state(), BreakerState::Open);
 }

@@ -1,4 +1,4 @@
-//! How many calls try whether the service works again, and what that allocates (F8).
+//! How many trial calls a half-open breaker admits, and whether state transitions allocate (F8).
 
 use std::time::Duration;
 
@@ -28,7 +28,9 @@ fn recloser_admits_unlimited_calls_when_half_open() {
     let breaker = AsyncRecloser::from(recloser());
     for _ in 0..2 {
         let failed = breaker.call(echo(Err(ServiceDown))).now_or_never();
-        failed.expect("it is ready").expect_err("it failed");
+        failed
+            .expect("the call is ready")
+            .expect_err("the call fails");
     }
     wait_for_clock_tick();
     let pending_call = || breaker.call(std::future::pending::<Result<u32, ServiceDown>>());
@@ -68,7 +70,7 @@ fn recloser_allocates_on_every_state_transition() {
     let rounds = 100;
     let allocated = measure(|| {
         for _ in 0..rounds {
-            // Full, over the rate, open; then tried, full, well, closed.
+            // Two failures open the breaker, and two successful trial calls close it again.
             for _ in 0..2 {
                 assert!(breaker.call(|| Err::<u32, _>(ServiceDown)).is_err());
             }
@@ -78,7 +80,7 @@ fn recloser_allocates_on_every_state_transition() {
             }
         }
     });
-    // Three states, and the ring of two of them.
+    // Each cycle allocates three states and two ring buffers.
     assert!(allocated.count_total >= 5 * rounds, "{allocated:?}");
 }
 
@@ -89,7 +91,7 @@ async fn greenroom_does_not_allocate_on_state_transitions() {
         let opens = measure(|| fail(&breaker));
         advance(Duration::from_secs(6)).await;
         let closes = measure(|| {
-            let trial = breaker.try_acquire().expect("it tries");
+            let trial = breaker.try_acquire().expect("the trial call is admitted");
             breaker.record(trial, Classification::Success, None);
         });
         assert_eq!((opens.count_total, closes.count_total), (0, 0));
@@ -100,10 +102,10 @@ fn greenroom(trials: u32) -> CircuitBreaker {
     let config = CircuitBreakerConfig::consecutive_failures(1)
         .open_duration(Duration::from_secs(5))
         .half_open(HalfOpen::Calls(trials));
-    CircuitBreaker::new(config, 1).expect("sound settings")
+    CircuitBreaker::new(config, 1).expect("the config is valid")
 }
 
 fn fail(breaker: &CircuitBreaker) {
-    let permit = breaker.try_acquire().expect("it is closed");
+    let permit = breaker.try_acquire().expect("the breaker is closed");
     breaker.record(permit, Classification::Unknown, None);
 }

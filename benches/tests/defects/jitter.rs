@@ -1,4 +1,4 @@
-//! Whether calls that failed together come back together, in spite of jitter (F6).
+//! Whether calls that fail together also retry together despite jitter (F6).
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use tower::util::rng::HasherRng;
 
 use crate::support::{ServiceDown, echo};
 
-/// Less than a second: of whole ones tower draws jitter in whole seconds, which is none here.
+/// Below one second, because for whole seconds tower rounds the jitter to seconds, here to zero.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const CALLS: usize = 20;
 
-/// How many different waits there are among those of one retry of each call.
+/// Returns the number of distinct values in `delays`.
 fn count_distinct(mut delays: Vec<Duration>) -> usize {
     delays.sort_unstable();
     delays.dedup();
@@ -26,7 +26,7 @@ fn count_distinct(mut delays: Vec<Duration>) -> usize {
 async fn tower_gives_every_call_of_a_service_the_same_jitter() {
     let rng = HasherRng::new();
     let maker = ExponentialBackoffMaker::new(INITIAL_BACKOFF, MAX_BACKOFF, 1.0, rng);
-    let mut maker = maker.expect("sound settings");
+    let mut maker = maker.expect("the config is valid");
     let mut backoffs: Vec<_> = (0..CALLS).map(|_| maker.make_backoff()).collect();
     let now = Instant::now();
     for retry in 0..4 {
@@ -34,7 +34,7 @@ async fn tower_gives_every_call_of_a_service_the_same_jitter() {
         let delays: Vec<_> = backoffs.iter_mut().map(delay_of).collect();
         assert!(
             delays[0] > INITIAL_BACKOFF * 2_u32.pow(retry),
-            "there is jitter"
+            "the delay should include jitter"
         );
         assert_eq!(count_distinct(delays), 1, "retry {retry}");
     }
@@ -50,13 +50,13 @@ async fn greenroom_samples_jitter_independently_for_each_call() {
         .max_attempts(2)
         .no_budget();
     let pipeline = Pipeline::builder("jitter").retry(retry).idempotent();
-    let pipeline = pipeline.build().expect("sound settings");
+    let pipeline = pipeline.build().expect("the config is valid");
     let started = Instant::now();
     let delays = join_all((0..CALLS).map(|_| async {
         let failed = pipeline.call(|| echo(Err(ServiceDown))).await;
         failed.expect_err("the service is down");
         started.elapsed()
     }));
-    // Waits end at milliseconds, so that two may fall together.
+    // Timers have millisecond resolution, so some delays may coincide.
     assert!(count_distinct(delays.await) > CALLS / 2);
 }

@@ -1,4 +1,4 @@
-//! Breakers by key, and what calls through several policies allocate (F9).
+//! Memory growth of per-key breakers, and allocations per call through stacked policies (F9).
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ fn seatbelt_never_evicts_per_key_breakers() {
 async fn greenroom_bounds_per_key_pipelines_by_capacity() {
     let template =
         Pipeline::builder("each").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
-    let keys = KeyedPipeline::<u64>::new(template, CAPACITY).expect("sound settings");
+    let keys = KeyedPipeline::<u64>::new(template, CAPACITY).expect("the config is valid");
     let call = |key| {
         let pipeline = keys.get(&key);
         let result = pipeline.call(|| async { Ok::<_, ServiceDown>(key) });
@@ -97,7 +97,7 @@ async fn greenroom_boxes_nothing_in_a_tower_layer_of_several_policies() {
         .retry(RetryConfig::constant(Duration::from_millis(50)))
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .idempotent();
-    let layer = pipeline.build().expect("sound settings").layer();
+    let layer = pipeline.build().expect("the config is valid").layer();
     let mut service = layer.layer(service_fn(echo));
     let allocated = measure(|| {
         for _ in 0..100 {

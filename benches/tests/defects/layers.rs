@@ -1,4 +1,4 @@
-//! What becomes of policies that are put around each other and around services (F5, F7).
+//! How policies compose with each other and with tower services (F5, F7).
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -53,14 +53,14 @@ async fn tower_resilience_does_not_share_a_breaker_between_services() {
     let layer = CircuitBreakerLayer::builder()
         .consecutive_failures(1)
         .build()
-        .expect("sound settings");
-    // As routers do for each connection.
+        .expect("the config is valid");
+    // Routers apply the layer again for each connection.
     for _ in 0..10 {
         let mut breaker = layer.layer(inner());
         let result = call_when_ready(&mut breaker, Err(ServiceDown)).await;
         assert!(
             matches!(result, Err(CircuitBreakerError::Inner(ServiceDown))),
-            "it was closed"
+            "each new service should start with a closed breaker"
         );
         assert!(breaker.is_open());
     }
@@ -70,20 +70,23 @@ async fn tower_resilience_does_not_share_a_breaker_between_services() {
 async fn greenroom_shares_one_breaker_between_services_of_a_layer() {
     let pipeline =
         Pipeline::builder("one").circuit_breaker(CircuitBreakerConfig::consecutive_failures(1));
-    let layer = pipeline.build().expect("sound settings").layer();
+    let layer = pipeline.build().expect("the config is valid").layer();
     let result = call_when_ready(&mut layer.layer(inner()), Err(ServiceDown)).await;
     assert!(matches!(result, Err(CallError::Inner(ServiceDown, _))));
     let result = call_when_ready(&mut layer.layer(inner()), Err(ServiceDown)).await;
-    assert!(matches!(result, Err(CallError::Rejected(_))), "it is open");
+    assert!(
+        matches!(result, Err(CallError::Rejected(_))),
+        "should be open"
+    );
 }
 
 #[test]
 fn tower_resilience_retry_over_breaker_does_not_implement_service() {
     let breaker = CircuitBreakerLayer::builder()
         .build()
-        .expect("sound settings");
+        .expect("the config is valid");
     let retry = RetryLayer::<Request, u32, ServiceDown>::builder().build();
-    // Compiles, and what it makes can be stored, but not called: the retry is for another error.
+    // This compiles, but the result is not a `Service`: the retry expects a different error type.
     let layered: TowerRetry<CircuitBreaker<Inner, _>, Request, u32, ServiceDown> =
         retry.layer(breaker.layer(inner()));
     drop(layered);
@@ -110,5 +113,5 @@ fn pipeline() -> Pipeline {
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .idempotent()
         .build()
-        .expect("sound settings")
+        .expect("the config is valid")
 }

@@ -1,4 +1,4 @@
-//! Whether the caller's own code runs while the breaker's lock is held (F4).
+//! Whether user callbacks run while the breaker's lock is held (F4).
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -17,11 +17,11 @@ async fn tower_resilience_blocks_other_calls_while_a_listener_runs() {
     let (blocked_flag, callback) = (Arc::clone(&blocked), Arc::clone(&other_call));
     let (layer, _state) = CircuitBreakerLayer::builder()
         .on_success(move |_| {
-            let completes = callback.get().expect("it is set");
+            let completes = callback.get().expect("the callback is set");
             blocked_flag.store(!completes(), Relaxed);
         })
         .build_with_handle()
-        .expect("sound settings");
+        .expect("the config is valid");
     let other_layer = layer.clone();
     let completes = move || {
         let mut breaker = other_layer.layer(service_fn(echo));
@@ -35,7 +35,7 @@ async fn tower_resilience_blocks_other_calls_while_a_listener_runs() {
     assert_eq!(call_when_ready(&mut breaker, Ok(1)).await.ok(), Some(1));
     assert!(
         blocked.load(Relaxed),
-        "the other call waited for the listener"
+        "the other call should block while the listener runs"
     );
 }
 
@@ -43,7 +43,7 @@ async fn tower_resilience_blocks_other_calls_while_a_listener_runs() {
 async fn greenroom_lets_other_calls_through_while_a_classifier_runs() {
     let pipeline =
         Pipeline::builder("other").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
-    let pipeline = pipeline.build().expect("sound settings");
+    let pipeline = pipeline.build().expect("the config is valid");
     let completed = AtomicBool::new(false);
     let classify = |_: &Result<u32, ServiceDown>| {
         let other = pipeline.call(|| echo(Ok(1))).now_or_never();
@@ -55,5 +55,5 @@ async fn greenroom_lets_other_calls_through_while_a_classifier_runs() {
         .classify(classify)
         .call(|| echo(Ok(1)));
     assert_eq!(call.await, Ok(1));
-    assert!(completed.load(Relaxed), "the other call ended meanwhile");
+    assert!(completed.load(Relaxed), "the other call should complete");
 }

@@ -1,5 +1,5 @@
-//! Defects of other libraries of resilience policies, each shown by a test that passes while the
-//! library has it, and beside it a test that greenroom does not. README.md lists them.
+//! Reproductions of defects in other resilience libraries. Each test passes while the library has
+//! the defect, and is paired with a test that greenroom does not have it. README.md lists them.
 
 mod bursts;
 mod half_open;

@@ -1,4 +1,4 @@
-//! What gauges say of a breaker's state (F5).
+//! Whether gauges report a breaker's state correctly (F5).
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ fn tower_resilience_reports_three_states_at_once() {
             .wait_duration_in_open(Duration::ZERO)
             .permitted_calls_in_half_open(1)
             .build()
-            .expect("sound settings");
+            .expect("the config is valid");
         let mut breaker = layer.layer(service_fn(echo));
-        // Opens, tries and fails, tries and closes.
+        // The breaker opens, reopens after a failed trial call, and closes after a successful one.
         for response in [Err(ServiceDown), Err(ServiceDown), Ok(1)] {
             let result = call_when_ready(&mut breaker, response).now_or_never();
-            assert_eq!(result.expect("it is ready").is_ok(), response.is_ok());
+            assert_eq!(result.expect("the call is ready").is_ok(), response.is_ok());
         }
         assert_eq!(breaker.state_sync(), CircuitState::Closed);
     });
@@ -43,7 +43,7 @@ async fn greenroom_reports_only_the_current_state() {
         .open_duration(Duration::from_secs(5))
         .half_open(HalfOpen::Calls(2));
     let pipeline = Pipeline::builder("shop").circuit_breaker(config).build();
-    let pipeline = pipeline.expect("sound settings");
+    let pipeline = pipeline.expect("the config is valid");
     let recorder = DebuggingRecorder::new();
     let state_after = async |response: Result<u32, ServiceDown>| {
         let result = pipeline.call(|| async move { response }).await;
@@ -57,7 +57,7 @@ async fn greenroom_reports_only_the_current_state() {
     assert_eq!(state_after(Ok(1)).await, ["closed"]);
 }
 
-/// The labels `state` of the series of this gauge that say 1.
+/// Returns the sorted `state` labels of the series of `gauge` whose value is 1.
 fn states(recorder: &DebuggingRecorder, gauge: &str) -> Vec<String> {
     let series = recorder.snapshotter().snapshot().into_vec().into_iter();
     let mut states: Vec<_> = series

@@ -1,4 +1,4 @@
-//! What the tests share: calls that end as told, and how to look at them.
+//! Test helpers: a service with scripted results, and functions for polling calls.
 
 use std::fmt;
 use std::future::Future;
@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use greenroom_benches::clock::now;
 use tower::{Service, ServiceExt as _};
 
-/// What a failing call says.
+/// The error of a failing call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ServiceDown;
 
@@ -19,12 +19,12 @@ impl fmt::Display for ServiceDown {
 
 impl std::error::Error for ServiceDown {}
 
-/// A service whose requests say how they end.
+/// Returns `request` as the response, so that the test chooses each call's outcome.
 pub(crate) async fn echo(request: Result<u32, ServiceDown>) -> Result<u32, ServiceDown> {
     request
 }
 
-/// One request, once the service is ready.
+/// Waits until `service` is ready and calls it with `request`.
 pub(crate) async fn call_when_ready<S, Req>(
     service: &mut S,
     request: Req,
@@ -35,13 +35,13 @@ where
     service.ready().await?.call(request).await
 }
 
-/// Lets a call run as far as it comes: whether it now waits for an answer.
+/// Polls `call` once and returns whether it is still pending.
 pub(crate) fn is_pending<F: Future + Unpin>(call: &mut F) -> bool {
     call.now_or_never().is_none()
 }
 
-/// Returns when the standard library's clock has moved on, which takes nanoseconds: for libraries
-/// that read it and can be given no other.
+/// Spins until the real monotonic clock advances, which takes nanoseconds. For libraries whose
+/// clock cannot be replaced.
 pub(crate) fn wait_for_clock_tick() {
     let started = now();
     while now() == started {
@@ -49,20 +49,20 @@ pub(crate) fn wait_for_clock_tick() {
     }
 }
 
-/// Whether a type, without parameters of the place where it is asked, has a trait.
+/// Evaluates to whether a concrete (non-generic) type implements a trait.
 macro_rules! implements {
     ($type:ty: $($bound:tt)+) => {{
-        #[allow(dead_code, reason = "one of the two is taken")]
-        trait No {
-            const IS: bool = false;
+        #[allow(dead_code, reason = "only one of the two constants is selected")]
+        trait Fallback {
+            const IMPLEMENTS: bool = false;
         }
-        impl<T> No for T {}
-        struct Asked<T>(std::marker::PhantomData<T>);
-        #[allow(dead_code, reason = "one of the two is taken")]
-        impl<T: $($bound)+> Asked<T> {
-            const IS: bool = true;
+        impl<T> Fallback for T {}
+        struct Probe<T>(std::marker::PhantomData<T>);
+        #[allow(dead_code, reason = "only one of the two constants is selected")]
+        impl<T: $($bound)+> Probe<T> {
+            const IMPLEMENTS: bool = true;
         }
-        <Asked<$type>>::IS
+        <Probe<$type>>::IMPLEMENTS
     }};
 }
 pub(crate) use implements;

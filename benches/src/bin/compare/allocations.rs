@@ -1,4 +1,4 @@
-//! What an operation allocates, counted apart from its time.
+//! Counts allocations per operation, separately from the timed rounds.
 
 use allocation_counter::{AllocationInfo, measure};
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::Load;
 use crate::systems::RoundFn;
 
-/// Blocks and bytes that each operation allocates.
+/// The number of allocations and of allocated bytes per operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Allocations {
     pub(crate) blocks: f64,
@@ -15,10 +15,10 @@ pub(crate) struct Allocations {
 }
 
 impl Allocations {
-    /// Counts them as the difference between a round and one of twice its length, so that what is
-    /// allocated once does not count. All runs on this thread, which is the one that is counted.
+    /// Counts allocations as the difference between rounds of 4,000 and 2,000 operations, which
+    /// excludes one-time allocations. Runs on the current thread, because counting is per thread.
     pub(crate) fn count(round: &RoundFn) -> Result<Self, BoxError> {
-        let [short, long] = [2_000, 4_000].map(|count| Load::new(count).expect("it is even"));
+        let [short, long] = [2_000, 4_000].map(|count| Load::new(count).expect("count is even"));
         count_round(round, short)?;
         let (short_info, long_info) = (count_round(round, short)?, count_round(round, long)?);
         let calls = (long.count() - short.count()) as f64;
@@ -29,13 +29,13 @@ impl Allocations {
         })
     }
 
-    /// The line that a round's process prints.
+    /// Serializes the counts as the JSON line that a round's child process prints.
     pub(crate) fn to_line(self) -> String {
         let Self { blocks, bytes } = self;
         json!({ "allocs_per_op": blocks, "bytes_per_op": bytes }).to_string()
     }
 
-    /// Reads what [`Allocations::to_line`] wrote.
+    /// Parses the output of [`Allocations::to_line`].
     pub(crate) fn from_line(line: &str) -> Result<Self, BoxError> {
         let value: Value = serde_json::from_str(line)?;
         match (
@@ -43,13 +43,13 @@ impl Allocations {
             value["bytes_per_op"].as_f64(),
         ) {
             (Some(blocks), Some(bytes)) => Ok(Self { blocks, bytes }),
-            _ => Err(format!("not a count of allocations: {line}").into()),
+            _ => Err(format!("invalid allocation counts: {line}").into()),
         }
     }
 }
 
 fn count_round(round: &RoundFn, load: Load) -> Result<AllocationInfo, BoxError> {
-    let mut result: RoundResult = Err("it was not run".into());
+    let mut result: RoundResult = Err("the round did not run".into());
     let info = measure(|| result = run_on_current_thread(round, load));
     result?;
     Ok(info)
@@ -78,9 +78,9 @@ mod tests {
                 Ok(Measurement::time(std::time::Duration::ZERO, load.count()))
             })
         });
-        let allocations = Allocations::count(&round).expect("the round comes out right");
+        let allocations = Allocations::count(&round).expect("the round succeeds");
         assert_eq!((allocations.blocks, allocations.bytes), (1.0, 8.0));
         let parsed = Allocations::from_line(&allocations.to_line());
-        assert_eq!(parsed.expect("the line was just written"), allocations);
+        assert_eq!(parsed.expect("`to_line` output parses"), allocations);
     }
 }

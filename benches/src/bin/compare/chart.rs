@@ -1,4 +1,4 @@
-//! The result as a drawing: bars in SVG, for light and dark pages.
+//! Renders the results as an SVG bar chart for light and dark themes.
 
 use greenroom_benches::svg::{document, text};
 
@@ -15,7 +15,7 @@ const BAR_HEIGHT: f64 = 14.0;
 const HEADER_HEIGHT: f64 = 44.0;
 const FOOTER_LINE_HEIGHT: f64 = 16.0;
 
-/// One panel for each scenario, the best system first.
+/// Renders one panel per scenario, with the best system first.
 pub(crate) fn render(series: &[Series], machine: &str) -> String {
     let mut body = String::new();
     let mut top = MARGIN;
@@ -29,7 +29,7 @@ pub(crate) fn render(series: &[Series], machine: &str) -> String {
         body.push_str(&text(MARGIN, top, "quiet", "start", line));
     }
     let height = top + MARGIN;
-    document("systems compared on the same work", height, &body)
+    document("benchmark results by scenario and system", height, &body)
 }
 
 fn panel(scenario: Scenario, ranked: &[&Series], top: f64) -> String {
@@ -56,16 +56,16 @@ fn panel(scenario: Scenario, ranked: &[&Series], top: f64) -> String {
 
 fn axis_label(metric: Metric) -> &'static str {
     match metric {
-        Metric::TimePerMessage => "million messages a second; longer is better",
-        Metric::TimePerCall => "time for each call; shorter is better",
-        Metric::TimePerCommand => "time for each command; shorter is better",
-        Metric::TimePerElection => "time without a leader; shorter is better",
-        Metric::TimePerActor => "time for each actor; shorter is better",
-        Metric::BytesPerActor => "resident memory for each actor; shorter is better",
+        Metric::TimePerMessage => "million messages per second; higher is better",
+        Metric::TimePerCall => "time per call; lower is better",
+        Metric::TimePerCommand => "time per command; lower is better",
+        Metric::TimePerElection => "time without a leader; lower is better",
+        Metric::TimePerActor => "time per actor; lower is better",
+        Metric::BytesPerActor => "resident memory per actor; lower is better",
     }
 }
 
-/// What a bar shows: messages a second, or else the figure as it was measured.
+/// The values of one bar: throughput for message scenarios, otherwise the measured value.
 struct Bar {
     median: f64,
     min: f64,
@@ -123,5 +123,5 @@ impl Bar {
 
 fn legend(series: &[Series]) -> String {
     let rounds = series.first().map_or(0, |series| series.measurements.len());
-    format!("medians of {rounds} rounds, lines from lowest to highest; pale: channels")
+    format!("medians of {rounds} rounds; lines span min to max; pale bars are plain channels")
 }

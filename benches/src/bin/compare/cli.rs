@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line options.
 
 use std::path::PathBuf;
 
@@ -7,60 +7,61 @@ use clap::Parser;
 use crate::scenario::{Load, Scenario};
 use crate::systems::{self, SystemUnderTest};
 
-/// Compares actor systems and channels on the same work, on this machine.
+/// Benchmarks actor systems, channels and resilience policies on identical workloads.
 ///
-/// Each round of each system is a process of its own; systems take turns, and each round begins
-/// with another one. Only ratios within one run mean anything: the same program can be several
-/// times slower in a bad minute.
+/// Each round runs in its own process. Systems take turns, and the order rotates every round.
+/// Compare results only within one run: the same program can be several times slower on a busy
+/// host.
 #[derive(Parser)]
 #[command(name = "compare")]
 pub(crate) struct Cli {
-    /// What to measure; everything, unless something is named
+    /// Scenarios to run [default: all]
     #[arg(value_enum, value_name = "SCENARIO")]
     pub(crate) scenarios: Vec<Scenario>,
 
-    /// How often each system is measured in each scenario
+    /// Number of rounds per system and scenario
     #[arg(long, value_name = "N", default_value_t = 5,
           value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
 
-    /// How many messages, or actors, a round is, an even number: a quick look whether all systems
-    /// do their work. So few say nothing of speed or memory, so no figures are printed
-    #[arg(long, value_name = "N", value_parser = parse_messages, conflicts_with_all = ["json", "svg"])]
+    /// Run a smoke test with N messages or actors per round (an even number). Verifies the results
+    /// but prints no measurements
+    #[arg(long, value_name = "N", value_parser = parse_messages,
+          conflicts_with_all = ["json", "svg"])]
     pub(crate) messages: Option<Load>,
 
-    /// Run these systems alone (a list with commas)
+    /// Run only these systems (comma-separated)
     #[arg(long, value_name = "SYSTEM", value_delimiter = ',', value_parser = parse_system)]
     only: Vec<&'static SystemUnderTest>,
 
-    /// Leave out these systems (a list with commas)
+    /// Skip these systems (comma-separated)
     #[arg(long, value_name = "SYSTEM", value_delimiter = ',', value_parser = parse_system)]
     without: Vec<&'static SystemUnderTest>,
 
-    /// Print one JSON object a line instead of tables
+    /// Print one JSON object per line instead of tables
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// Also draw a chart
+    /// Also write an SVG chart to FILE
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
 
-    /// Run one round of this system in this process, and print what came of it
+    /// Run one round of this system in the current process and print the measurement
     #[arg(long, value_name = "SYSTEM", hide = true, value_parser = parse_system)]
     pub(crate) one_round: Option<&'static SystemUnderTest>,
 
-    /// Be the other process of a round of this system, until standard input ends
+    /// Act as this system's remote process until standard input is closed
     #[cfg(any(feature = "nodes", feature = "log-nodes"))]
     #[arg(long, value_name = "SYSTEM", hide = true)]
     pub(crate) serve: Option<String>,
 
-    /// In that round, count allocations and not time
+    /// With `--one-round`, count allocations instead of measuring time
     #[arg(long, hide = true, requires = "one_round")]
     pub(crate) count_allocations: bool,
 }
 
 impl Cli {
-    /// The scenarios to run, each once, in their own order.
+    /// Returns the selected scenarios without duplicates, in the order of `Scenario::all`.
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
         let is_selected =
             |scenario: &Scenario| self.scenarios.is_empty() || self.scenarios.contains(scenario);
@@ -71,7 +72,7 @@ impl Cli {
             .collect()
     }
 
-    /// The systems to run, each once, in their own order.
+    /// Returns the selected systems without duplicates, in the order of `systems::ALL`.
     pub(crate) fn systems(&self) -> Vec<&'static SystemUnderTest> {
         let contains = |list: &[&SystemUnderTest], system: &SystemUnderTest| {
             list.iter().any(|listed| listed.name == system.name)
@@ -87,11 +88,11 @@ impl Cli {
 fn parse_system(name: &str) -> Result<&'static SystemUnderTest, String> {
     SystemUnderTest::by_name(name).ok_or_else(|| {
         let known: Vec<&str> = systems::ALL.iter().map(|system| system.name).collect();
-        format!("known systems are {}", known.join(", "))
+        format!("unknown system; expected one of {}", known.join(", "))
     })
 }
 
 fn parse_messages(number: &str) -> Result<Load, String> {
     let load = number.parse().ok().and_then(Load::new);
-    load.ok_or_else(|| "two players share them, so it is an even number".to_owned())
+    load.ok_or_else(|| "must be a positive even number (`pingpong` halves it)".to_owned())
 }

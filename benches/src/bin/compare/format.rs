@@ -1,10 +1,10 @@
-//! How numbers are written for people.
+//! Number formatting for tables and charts.
 
 use crate::allocations::Allocations;
 use crate::scenario::Metric;
 use crate::systems::Capacity;
 
-/// A time or a size with its unit: `285 ns`, `51.2 µs`, `7,360 B`.
+/// Formats nanoseconds or bytes with a unit: `285 ns`, `51.2 µs`, `7,360 B`.
 pub(crate) fn with_unit(value: f64, metric: Metric) -> String {
     match metric {
         Metric::BytesPerActor => format!("{} B", thousands(value.round() as u64)),
@@ -19,7 +19,7 @@ pub(crate) fn with_unit(value: f64, metric: Metric) -> String {
     }
 }
 
-/// Millions a second, from nanoseconds each.
+/// Formats nanoseconds per operation as millions of operations per second.
 pub(crate) fn millions_per_second(ns_per_op: f64) -> String {
     let millions = 1_000.0 / ns_per_op;
     if millions >= 10.0 {
@@ -31,7 +31,7 @@ pub(crate) fn millions_per_second(ns_per_op: f64) -> String {
     }
 }
 
-/// How many times: `2.4×`.
+/// Formats a ratio: `2.40×`.
 pub(crate) fn ratio(ratio: f64) -> String {
     if ratio >= 10.0 {
         format!("{ratio:.1}×")
@@ -40,7 +40,7 @@ pub(crate) fn ratio(ratio: f64) -> String {
     }
 }
 
-/// Blocks and bytes for each operation: `3 (112 B)`, or `0`.
+/// Formats allocations and bytes per operation: `3 (112 B)`, or `0`.
 pub(crate) fn allocations(allocations: Allocations) -> String {
     let Allocations { blocks, bytes } = allocations;
     if blocks == 0.0 {
@@ -49,7 +49,7 @@ pub(crate) fn allocations(allocations: Allocations) -> String {
     format!("{} ({} B)", (blocks * 100.0).round() / 100.0, bytes.round())
 }
 
-/// A mailbox's bound.
+/// Formats a mailbox capacity.
 pub(crate) fn capacity(capacity: Capacity) -> String {
     match capacity {
         Capacity::Messages(count) => thousands(count as u64),
@@ -58,7 +58,7 @@ pub(crate) fn capacity(capacity: Capacity) -> String {
     }
 }
 
-/// Digits in groups of three: `1,000,000`.
+/// Formats a number with thousands separators: `1,000,000`.
 pub(crate) fn thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut formatted = String::new();

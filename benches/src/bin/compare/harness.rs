@@ -1,5 +1,5 @@
-//! The course of each scenario, the same for all systems that run on tokio: what to time, what to
-//! check. A system brings the loops that call its own verbs.
+//! Timing and verification for each scenario, shared by all systems that run on tokio. Each system
+//! supplies the loops that call its own API.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use crate::policy::Tasks;
 use crate::scenario::Load;
 use crate::tally::TallyReceiver;
 
-/// `senders` tasks feed one actor (or channel) through clones of `target`.
+/// Times `senders` tasks that send to one actor or channel through clones of `target`.
 pub(crate) async fn tell<T, F, Fut>(
     load: Load,
     senders: u64,
@@ -34,7 +34,7 @@ where
     totals.finish(started, load, 1).await
 }
 
-/// One task asks for all messages in turn; the last answer is what they add up to.
+/// Times one task that asks sequentially. `query` returns the last reply, the sum of all values.
 pub(crate) async fn ask<T, F, Fut>(load: Load, target: T, query: F) -> RoundResult
 where
     F: FnOnce(T, Range<u64>) -> Fut,
@@ -43,12 +43,12 @@ where
     let started = clock::now();
     let sum = query(target, load.values()).await?;
     let elapsed = clock::now().duration_since(started);
-    check_eq("the last answer", sum, load.sum())?;
+    check_eq("last reply", sum, load.sum())?;
     Ok(Measurement::time(elapsed, load.count()))
 }
 
-/// `tasks` tasks make calls through clones of `target`, and say what the values add up to that came
-/// back, or that were rejected where that is the work.
+/// Times `tasks` tasks that make calls through clones of `target`. `call_all` returns the sum of
+/// the returned values, or of the rejected values in `breaker_open`.
 pub(crate) async fn calls<T, F, Fut>(
     load: Load,
     tasks: Tasks,
@@ -70,12 +70,12 @@ where
         sum += caller.await??;
     }
     let elapsed = clock::now().duration_since(started);
-    check_eq("the sum of the calls", sum, load.sum())?;
+    check_eq("sum of call results", sum, load.sum())?;
     Ok(Measurement::time(elapsed, load.count()))
 }
 
-/// `clients` tasks have commands carried out by a replicated log, each waiting for one after the
-/// other. What each got last is how many had been by then.
+/// Times `clients` tasks that propose commands to a replicated log, each with one in flight.
+/// `write` returns its last response, which is the number of commands applied so far.
 #[cfg(feature = "logs")]
 pub(crate) async fn commit<T, F, Fut>(load: Load, clients: u64, log: T, write: F) -> RoundResult
 where
@@ -93,15 +93,15 @@ where
         applied = client.await??.max(applied);
     }
     let elapsed = clock::now().duration_since(started);
-    check_eq("commands that were carried out", applied, load.count())?;
+    check_eq("applied commands", applied, load.count())?;
     Ok(Measurement::time(elapsed, load.count()))
 }
 
-/// A place for each actor's reference, so that none is dropped before the round is over.
+/// One slot per actor reference, so that no reference is dropped before the round ends.
 pub(crate) type Slots<R> = Vec<Option<R>>;
 
-/// Starts as many actors as there are places, asks each for the number of its place, and returns
-/// the references with the sum of the answers.
+/// Times `populate`, which spawns one actor per slot, asks it with the slot's index, and returns
+/// the filled slots with the sum of the replies.
 pub(crate) async fn spawn<R, F, Fut>(load: Load, populate: F) -> RoundResult
 where
     F: FnOnce(Slots<R>) -> Fut,
@@ -111,13 +111,13 @@ where
     let started = clock::now();
     let (actors, sum) = populate(slots).await?;
     let elapsed = clock::now().duration_since(started);
-    check_eq("the sum of the first answers", sum, load.sum())?;
+    check_eq("sum of first replies", sum, load.sum())?;
     drop(actors);
     Ok(Measurement::time(elapsed, load.count()))
 }
 
-/// As [`spawn`], but weighs the actors. The places are written before the first reading and so do
-/// not count; what a reference points to does.
+/// Measures the resident memory of the actors that `populate` spawns (see [`spawn`]). The slots are
+/// initialized before the first reading, so only the memory they point to is counted.
 pub(crate) async fn memory<R, F, Fut>(load: Load, populate: F) -> RoundResult
 where
     F: FnOnce(Slots<R>) -> Fut,
@@ -127,7 +127,7 @@ where
     let before = rss::bytes()?;
     let (actors, sum) = populate(slots).await?;
     let after = rss::bytes()?;
-    check_eq("the sum of the first answers", sum, load.sum())?;
+    check_eq("sum of first replies", sum, load.sum())?;
     drop(actors);
     Ok(Measurement::memory(
         after.saturating_sub(before),
@@ -136,7 +136,7 @@ where
 }
 
 fn empty_slots<R>(load: Load) -> Slots<R> {
-    let count = usize::try_from(load.count()).expect("a count of actors fits a pointer");
+    let count = usize::try_from(load.count()).expect("the actor count fits in usize");
     let mut slots = Vec::new();
     slots.resize_with(count, || None);
     slots

@@ -1,17 +1,17 @@
-//! What the figures were taken on.
+//! Describes the host that runs the benchmarks.
 
 use std::fs;
 use std::thread;
 
-/// The processor's name, as far as the system tells, how many cores this process may use, and how
-/// busy they were: to be asked for before anything is measured.
+/// Returns the CPU model, the number of available cores and the 1-minute load average. Call it
+/// before measuring, so that the load excludes the benchmarks.
 pub(crate) fn description() -> String {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = info
         .lines()
         .find_map(|line| line.strip_prefix("model name"))
-        .map_or("an unnamed processor", |rest| {
+        .map_or("unknown CPU", |rest| {
             rest.trim_start_matches([' ', '\t', ':'])
         });
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();

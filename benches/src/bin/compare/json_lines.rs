@@ -1,12 +1,12 @@
-//! The result as JSON, one object a line.
+//! Renders the results as JSON Lines.
 
 use serde_json::json;
 
 use crate::measurement::Measurement;
 use crate::series::Series;
 
-/// One line for each system in each scenario. `min` and `max` have the unit of the median beside
-/// them: nanoseconds, or bytes in `memory`.
+/// Renders one line per system and scenario. `min` and `max` have the same unit as the median:
+/// nanoseconds, or bytes for `memory`.
 pub(crate) fn render(series: &[Series]) -> String {
     series.iter().map(|series| line(series) + "\n").collect()
 }
@@ -69,7 +69,7 @@ mod tests {
         let text = render(&[series(time, Some(allocations)), series(memory, None)]);
         let lines: Vec<Value> = text
             .lines()
-            .map(|line| serde_json::from_str(line).expect("an object"))
+            .map(|line| serde_json::from_str(line).expect("each line is valid JSON"))
             .collect();
         let common = |value: f64| {
             json!({

@@ -1,6 +1,6 @@
-//! Runs actor systems and channels beside each other, all on the same work.
+//! Benchmarks greenroom against other libraries on identical workloads.
 //!
-//! `README.md` of this crate says by which rules.
+//! This crate's `README.md` describes the method.
 
 mod allocations;
 mod chart;
@@ -51,13 +51,13 @@ fn run(cli: &Cli) -> Result<(), BoxError> {
         let scenario = cli
             .scenarios
             .first()
-            .ok_or("--one-round wants a scenario")?;
+            .ok_or("--one-round requires a scenario")?;
         return round::run(*scenario, system, cli.messages, cli.count_allocations);
     }
     let machine = host_info::description();
     let series = runner::run(&cli.scenarios(), &cli.systems(), cli.rounds, cli.messages)?;
     if cli.messages.is_some() {
-        println!("all rounds came out right; they were too short for figures");
+        println!("all rounds passed verification; --messages prints no measurements");
         return Ok(());
     }
     if cli.json {

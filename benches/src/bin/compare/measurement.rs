@@ -1,32 +1,31 @@
-//! What one round of one system yields, and how it travels from the round's process.
+//! The result of one round, and its encoding for the pipe from the child process.
 
 use std::time::Duration;
 
 pub(crate) use greenroom_benches::BoxError;
 use serde_json::{Value, json};
 
-/// A round's figure, or why there is none.
+/// A round's measurement, or the error that invalidated it.
 pub(crate) type RoundResult = Result<Measurement, BoxError>;
 
-/// The figure of one round.
+/// The result of one round.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Measurement {
-    /// So many operations took so long.
+    /// The mean time per operation over `ops` operations.
     Time {
         ns_per_op: f64,
         ops: u64,
         percentiles: Option<LatencyPercentiles>,
     },
-    /// Each of so many actors occupies so much.
+    /// The mean resident memory per actor over `actors` actors.
     Memory { bytes_per_actor: f64, actors: u64 },
 }
 
-/// How long single answers were waited for, in nanoseconds: half of them at most so long, 99 of
-/// 100, and 999 of 1,000.
+/// The p50, p99 and p99.9 latencies, in nanoseconds.
 pub(crate) type LatencyPercentiles = [f64; 3];
 
 impl Measurement {
-    /// `ops` operations took `elapsed`.
+    /// Creates a measurement of `ops` operations that took `elapsed` in total.
     pub(crate) fn time(elapsed: Duration, ops: u64) -> Self {
         Self::Time {
             ns_per_op: elapsed.as_nanos() as f64 / ops as f64,
@@ -35,28 +34,23 @@ impl Measurement {
         }
     }
 
-    /// With how long answers were waited for.
+    /// Adds latency percentiles to a time measurement.
     #[cfg(any(feature = "nodes", feature = "log-nodes"))]
     pub(crate) fn with_percentiles(mut self, latencies: LatencyPercentiles) -> Self {
-        if let Self::Time {
-            percentiles: waits, ..
-        } = &mut self
-        {
-            *waits = Some(latencies);
+        if let Self::Time { percentiles, .. } = &mut self {
+            *percentiles = Some(latencies);
         }
         self
     }
 
     pub(crate) fn percentiles(self) -> Option<LatencyPercentiles> {
         match self {
-            Self::Time {
-                percentiles: waits, ..
-            } => waits,
+            Self::Time { percentiles, .. } => percentiles,
             Self::Memory { .. } => None,
         }
     }
 
-    /// `actors` actors occupy `bytes`.
+    /// Creates a measurement of `actors` actors that occupy `bytes` in total.
     pub(crate) fn memory(bytes: u64, actors: u64) -> Self {
         Self::Memory {
             bytes_per_actor: bytes as f64 / actors as f64,
@@ -64,7 +58,7 @@ impl Measurement {
         }
     }
 
-    /// Nanoseconds for an operation, or bytes for an actor.
+    /// Returns nanoseconds per operation or bytes per actor.
     pub(crate) fn value(self) -> f64 {
         match self {
             Self::Time { ns_per_op, .. } => ns_per_op,
@@ -74,7 +68,7 @@ impl Measurement {
         }
     }
 
-    /// How many operations, or actors, the figure was taken over.
+    /// Returns the number of operations or actors measured.
     pub(crate) fn count(self) -> u64 {
         match self {
             Self::Time { ops, .. } => ops,
@@ -82,14 +76,14 @@ impl Measurement {
         }
     }
 
-    /// The line that a round's process prints.
+    /// Serializes the measurement as the JSON line that a round's child process prints.
     pub(crate) fn to_line(self) -> String {
         match self {
             Self::Time {
                 ns_per_op,
                 ops,
-                percentiles: waits,
-            } => json!({ "ns_per_op": ns_per_op, "ops": ops, "waits": waits }),
+                percentiles,
+            } => json!({ "ns_per_op": ns_per_op, "ops": ops, "percentiles": percentiles }),
             Self::Memory {
                 bytes_per_actor,
                 actors,
@@ -100,7 +94,7 @@ impl Measurement {
         .to_string()
     }
 
-    /// Reads what [`Measurement::to_line`] wrote.
+    /// Parses the output of [`Measurement::to_line`].
     pub(crate) fn from_line(line: &str) -> Result<Self, BoxError> {
         let value: Value = serde_json::from_str(line)?;
         let (number, count) = (
@@ -108,7 +102,7 @@ impl Measurement {
             |key: &str| value[key].as_u64(),
         );
         if let (Some(ns_per_op), Some(ops)) = (number("ns_per_op"), count("ops")) {
-            let percentiles = serde_json::from_value(value["waits"].clone())?;
+            let percentiles = serde_json::from_value(value["percentiles"].clone())?;
             Ok(Self::Time {
                 ns_per_op,
                 ops,
@@ -122,7 +116,7 @@ impl Measurement {
                 actors,
             })
         } else {
-            Err(format!("not a measurement: {line}").into())
+            Err(format!("invalid measurement: {line}").into())
         }
     }
 }
@@ -143,7 +137,7 @@ mod tests {
             },
         ] {
             let parsed = Measurement::from_line(&measurement.to_line());
-            assert_eq!(parsed.expect("the line was just written"), measurement);
+            assert_eq!(parsed.expect("`to_line` output parses"), measurement);
         }
         assert!(Measurement::from_line("{}").is_err());
     }

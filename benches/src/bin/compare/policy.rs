@@ -1,27 +1,27 @@
-//! The policies that are measured around a call that is ready at once.
+//! The resilience policy scenarios, which wrap a call that completes immediately.
 
 use std::hint::black_box;
 
 use thiserror::Error;
 
-/// What is put around the call.
+/// The policy that wraps the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Policy {
     /// A closed circuit breaker with a count window.
     Breaker,
-    /// A closed circuit breaker with a time window and, where there is one, a slow-call rate.
+    /// A closed circuit breaker with a time window and, if supported, a slow-call threshold.
     BreakerWindow,
-    /// An open circuit breaker, which rejects.
+    /// An open circuit breaker, which rejects every call.
     BreakerOpen,
-    /// A concurrency limit with room.
+    /// A concurrency limit that is never reached.
     Bulkhead,
-    /// A time-out that does not come.
+    /// A timeout that never expires.
     Timeout,
-    /// A retry that has nothing to repeat.
+    /// A retry policy whose first attempt always succeeds.
     Retry,
-    /// A rate limit that is not reached.
+    /// A rate limit that is never reached.
     RateLimit,
-    /// Time-out, retry, circuit breaker, bulkhead and rate limit together.
+    /// Timeout, retry, circuit breaker, bulkhead and rate limit combined.
     Pipeline5,
 }
 
@@ -37,7 +37,7 @@ impl Policy {
         Self::Pipeline5,
     ];
 
-    /// The names of its scenarios, by [`Tasks`].
+    /// Returns the policy's scenario names, indexed by [`Tasks`].
     pub(crate) const fn names(self) -> [&'static str; 3] {
         match self {
             Self::Breaker => ["breaker", "breaker_2", "breaker_8"],
@@ -51,24 +51,24 @@ impl Policy {
         }
     }
 
-    /// One line that says what is done.
+    /// Returns a one-line description for help text and table headings.
     pub(crate) const fn title(self) -> &'static str {
         match self {
             Self::Breaker => "calls through a closed circuit breaker, count window",
             Self::BreakerWindow => {
                 "calls through a closed circuit breaker, time window, slow calls"
             }
-            Self::BreakerOpen => "calls that an open circuit breaker rejects",
-            Self::Bulkhead => "calls through a concurrency limit with room",
-            Self::Timeout => "calls with a time-out",
-            Self::Retry => "calls that a retry need not repeat",
+            Self::BreakerOpen => "calls rejected by an open circuit breaker",
+            Self::Bulkhead => "calls through a concurrency limit that is not reached",
+            Self::Timeout => "calls with a timeout",
+            Self::Retry => "calls through a retry policy that succeed on the first attempt",
             Self::RateLimit => "calls through a rate limit that is not reached",
-            Self::Pipeline5 => "calls through time-out, retry, breaker, bulkhead and rate limit",
+            Self::Pipeline5 => "calls through timeout, retry, breaker, bulkhead and rate limit",
         }
     }
 }
 
-/// By how many tasks the calls are made, all through one value of the policy.
+/// The number of tasks that make calls through one shared policy instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tasks {
     One,
@@ -88,13 +88,13 @@ impl Tasks {
     }
 }
 
-/// The call: ready at once.
+/// Returns `value` immediately. This is the call that the policies wrap.
 #[inline]
 pub(crate) async fn ready_call(value: u64) -> Result<u64, ServiceDown> {
     Ok(black_box(value))
 }
 
-/// The service is down.
+/// The error of a failing call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the service is down")]
 pub(crate) struct ServiceDown;

@@ -1,4 +1,4 @@
-//! One round of one system: what a process of its own does.
+//! Runs one round of one system. This is the entry point of each child process.
 
 use std::process;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -10,11 +10,11 @@ use crate::measurement::BoxError;
 use crate::scenario::{Load, Scenario};
 use crate::systems::SystemUnderTest;
 
-/// A round that takes longer hangs.
+/// Time after which a round is considered hung.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs the round, with all its work if no other load is given, and prints its measurement on
-/// standard output.
+/// Runs the round and prints its measurement to standard output. `load` overrides the scenario's
+/// default size.
 pub(crate) fn run(
     scenario: Scenario,
     system: &SystemUnderTest,
@@ -23,7 +23,7 @@ pub(crate) fn run(
 ) -> Result<(), BoxError> {
     let benchmark = system
         .benchmark(scenario)
-        .ok_or_else(|| format!("{} takes no part in {scenario}", system.name))?;
+        .ok_or_else(|| format!("{} does not support scenario {scenario}", system.name))?;
     let _watchdog = start_watchdog();
     if count_allocations {
         println!("{}", Allocations::count(&benchmark)?.to_line());
@@ -35,14 +35,14 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Ends the process if the round does not end: from a thread, since a timer in the runtime would
-/// change what its own timers cost.
+/// Exits the process unless the returned sender is dropped within `ROUND_TIMEOUT`. Uses a thread,
+/// because an extra tokio timer would change the cost of the timers being measured.
 fn start_watchdog() -> Sender<()> {
     let (done_tx, done_rx) = channel();
     thread::spawn(move || {
         if done_rx.recv_timeout(ROUND_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             eprintln!(
-                "compare: a round took longer than {} s",
+                "compare: round timed out after {} s; exiting",
                 ROUND_TIMEOUT.as_secs()
             );
             process::exit(1);

@@ -1,4 +1,4 @@
-//! All rounds: each system in turn, each time in a process of its own, in an order that rotates.
+//! Runs all rounds, each in its own child process, rotating the order of the systems.
 
 use std::env;
 use std::process::{Command, Stdio};
@@ -10,12 +10,12 @@ use crate::scenario::{Load, Scenario};
 use crate::series::Series;
 use crate::systems::SystemUnderTest;
 
-/// Runs the scenarios one after another. Says on standard error how far it is.
+/// Runs the scenarios sequentially and reports progress on standard error.
 ///
 /// # Errors
 ///
-/// The first round that fails ends everything: a system that loses a message has no figure to
-/// stand beside the others'.
+/// Aborts on the first failed round, because the result of a system that loses messages is not
+/// comparable.
 pub(crate) fn run(
     scenarios: &[Scenario],
     systems: &[&'static SystemUnderTest],
@@ -42,7 +42,7 @@ pub(crate) fn run(
                 let measurement = measure_round(scenario, series.system, load)?;
                 series.measurements.push(measurement);
                 let summary = if load.is_some() {
-                    "right".to_owned()
+                    "ok".to_owned()
                 } else {
                     format::with_unit(measurement.value(), scenario.metric())
                 };
@@ -60,12 +60,12 @@ pub(crate) fn run(
     Ok(results)
 }
 
-/// Those that can run here; the others are named with the reason.
+/// Returns the systems that can run on this host, and prints why the others are skipped.
 fn available(systems: &[&'static SystemUnderTest]) -> Vec<&'static SystemUnderTest> {
     let can_run = |system: &&'static SystemUnderTest| match (system.available)() {
         Ok(()) => true,
         Err(reason) => {
-            eprintln!("{} is left out: {reason}", system.name);
+            eprintln!("skipping {}: {reason}", system.name);
             false
         }
     };
@@ -84,7 +84,7 @@ fn measure_round(
     Measurement::from_line(&run_child_process(scenario, system, &options)?)
 }
 
-/// What a call allocates, counted in a process apart from those that are timed.
+/// Counts allocations per call in a separate, untimed child process.
 fn count_allocations(
     scenario: Scenario,
     system: &SystemUnderTest,
@@ -93,7 +93,7 @@ fn count_allocations(
     Allocations::from_line(&run_child_process(scenario, system, &options)?)
 }
 
-/// Runs one round in a process of its own, and returns the line that it printed.
+/// Runs one round in a child process and returns the line that it printed.
 fn run_child_process(
     scenario: Scenario,
     system: &SystemUnderTest,
@@ -108,7 +108,7 @@ fn run_child_process(
     if !output.status.success() {
         let name = system.name;
         return Err(format!(
-            "a round of {name} in {scenario} ended with {}",
+            "round of {name} in scenario {scenario} failed with {}",
             output.status
         )
         .into());

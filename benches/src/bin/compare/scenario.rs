@@ -1,4 +1,4 @@
-//! What is measured: the scenarios, and how much work each of them is.
+//! The benchmark scenarios and their sizes.
 
 use std::fmt;
 
@@ -7,48 +7,48 @@ use clap::builder::PossibleValue;
 
 use crate::policy::{Policy, Tasks};
 
-/// One kind of work that every system does in the same way.
+/// A workload that every participating system runs in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scenario {
     /// One task tells one actor.
     Tell1To1,
     /// Four tasks tell one actor.
     Tell4To1,
-    /// One task asks one actor, one question at a time.
+    /// One task asks one actor, with one request in flight.
     Ask,
-    /// As `Ask`, without a time-out where a system can do without one.
+    /// Like `Ask`, but without a timeout if the system allows that.
     AskUntimed,
-    /// Two actors tell each other, each message sent when the one before it is handled.
+    /// Two actors exchange messages, with one message in flight.
     PingPong,
-    /// Actors are started one after another, and each is asked once.
+    /// Actors are spawned sequentially, and each is asked once.
     Spawn,
-    /// What an idle actor occupies once it has handled one message.
+    /// Resident memory of an idle actor that has handled one message.
     Memory,
     /// One task tells an actor in another process.
     RemoteTell,
-    /// As `RemoteTell`, with a text of 1,000 characters.
+    /// Like `RemoteTell`, with a 1,000-character string in each message.
     RemoteTell1k,
-    /// One task asks an actor in another process, one question at a time.
+    /// One task asks an actor in another process, with one request in flight.
     RemoteAsk,
-    /// As `RemoteAsk`, with 64 questions at a time.
+    /// Like `RemoteAsk`, with 64 requests in flight.
     RemoteAsk64,
-    /// One task has commands carried out by a replicated log of three nodes in one process.
+    /// One task proposes commands to a three-node replicated log in one process.
     Raft1,
-    /// As `Raft1`, with 64 tasks.
+    /// Like `Raft1`, with 64 tasks.
     Raft64,
-    /// As `Raft1`, with 1,024 tasks.
+    /// Like `Raft1`, with 1,024 tasks.
     Raft1024,
-    /// As `Raft1`, where each node writes to a file of its own.
+    /// Like `Raft1`, with each node writing to its own file.
     RaftFsync,
-    /// As `RaftFsync`, with 64 tasks.
+    /// Like `RaftFsync`, with 64 tasks.
     RaftFsync64,
-    /// As `Raft1`, where each node is a process, and they talk over TLS.
+    /// Like `Raft1`, with one process per node, connected over TLS.
     RaftTls,
-    /// As `RaftTls`, with 64 tasks.
+    /// Like `RaftTls`, with 64 tasks.
     RaftTls64,
-    /// A log is without a leader, since that has died.
+    /// Time to elect a new leader after the leader is killed.
     Failover,
-    /// Tasks make calls through one policy, or several.
+    /// Tasks make calls through one or more resilience policies.
     Calls(Policy, Tasks),
 }
 
@@ -62,7 +62,7 @@ const ACTOR_SCENARIOS: [Scenario; 7] = [
     Scenario::Memory,
 ];
 
-/// Those between processes, where they are built.
+/// The cross-process scenarios. Empty without the `nodes` feature.
 const REMOTE_SCENARIOS: &[Scenario] = match cfg!(feature = "nodes") {
     true => &[
         Scenario::RemoteTell,
@@ -73,7 +73,7 @@ const REMOTE_SCENARIOS: &[Scenario] = match cfg!(feature = "nodes") {
     false => &[],
 };
 
-/// Those of replicated logs, where they are built.
+/// The replicated-log scenarios that the `logs` and `log-nodes` features enable.
 const LOG_SCENARIOS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature = "log-nodes")) {
     (_, true) => &[
         Scenario::Raft1,
@@ -95,7 +95,7 @@ const LOG_SCENARIOS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature =
     (false, false) => &[],
 };
 
-/// All but the calls.
+/// Number of scenarios other than `Scenario::Calls`.
 const NON_POLICY_COUNT: usize =
     ACTOR_SCENARIOS.len() + REMOTE_SCENARIOS.len() + LOG_SCENARIOS.len();
 
@@ -128,42 +128,42 @@ impl ValueEnum for Scenario {
     }
 }
 
-/// What a scenario's figures are.
+/// The quantity that a scenario measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Metric {
-    /// Nanoseconds for each message; a table also shows messages a second.
+    /// Nanoseconds per message. Tables also show the throughput.
     TimePerMessage,
-    /// Nanoseconds for each call; a table also shows calls a second.
+    /// Nanoseconds per call. Tables also show the throughput.
     TimePerCall,
-    /// Nanoseconds for each command; a table also shows commands a second.
+    /// Nanoseconds per command. Tables also show the throughput.
     TimePerCommand,
-    /// Nanoseconds until there is a leader again.
+    /// Nanoseconds until a new leader is elected.
     TimePerElection,
-    /// Nanoseconds for each actor.
+    /// Nanoseconds per actor.
     TimePerActor,
-    /// Bytes for each actor.
+    /// Bytes per actor.
     BytesPerActor,
 }
 
 impl Scenario {
-    /// Whether the actor is in another process.
+    /// Returns whether the actor runs in another process.
     #[cfg(test)]
     pub(crate) fn is_remote(self) -> bool {
         REMOTE_SCENARIOS.contains(&self)
     }
 
-    /// Whether it is of replicated logs.
+    /// Returns whether this is a replicated-log scenario.
     #[cfg(test)]
     pub(crate) fn is_log(self) -> bool {
         LOG_SCENARIOS.contains(&self)
     }
 
-    /// Every scenario, in the order in which they run.
+    /// Returns all scenarios in execution order.
     pub(crate) fn all() -> &'static [Self] {
         &ALL
     }
 
-    /// The name on the command line and in the output.
+    /// Returns the name used on the command line and in the output.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Tell1To1 => "tell_1to1",
@@ -189,33 +189,33 @@ impl Scenario {
         }
     }
 
-    /// One line that says what is done.
+    /// Returns a one-line description for help text and table headings.
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Tell1To1 => "one task tells one actor",
             Self::Tell4To1 => "four tasks tell one actor",
-            Self::Ask => "one task asks one actor, one question at a time",
-            Self::AskUntimed => "as `ask`, without a time-out where that can be left out",
-            Self::PingPong => "two actors tell each other",
-            Self::Spawn => "an actor is started and asked once",
+            Self::Ask => "one task asks one actor, one request in flight",
+            Self::AskUntimed => "like `ask`, without a timeout where it is optional",
+            Self::PingPong => "two actors exchange messages",
+            Self::Spawn => "spawn an actor and ask it once",
             Self::Memory => "an idle actor that has handled one message",
             Self::RemoteTell => "one task tells an actor in another process",
-            Self::RemoteTell1k => "as `remote_tell`, with a text of 1,000 characters",
-            Self::RemoteAsk => "one task asks an actor in another process, one question at a time",
-            Self::RemoteAsk64 => "as `remote_ask`, with 64 questions at a time",
-            Self::Raft1 => "one task has commands carried out by a log of three nodes",
-            Self::Raft64 => "as `raft_1`, with 64 tasks",
-            Self::Raft1024 => "as `raft_1`, with 1,024 tasks",
-            Self::RaftFsync => "as `raft_1`, with a file for each node",
-            Self::RaftFsync64 => "as `raft_fsync`, with 64 tasks",
-            Self::RaftTls => "as `raft_1`, with a process for each node, over TLS",
-            Self::RaftTls64 => "as `raft_tls`, with 64 tasks",
-            Self::Failover => "the leader of three nodes dies, and another one takes over",
+            Self::RemoteTell1k => "like `remote_tell`, with a 1,000-character string",
+            Self::RemoteAsk => "one task asks an actor in another process, one request in flight",
+            Self::RemoteAsk64 => "like `remote_ask`, with 64 requests in flight",
+            Self::Raft1 => "one task proposes commands to a three-node replicated log",
+            Self::Raft64 => "like `raft_1`, with 64 tasks",
+            Self::Raft1024 => "like `raft_1`, with 1,024 tasks",
+            Self::RaftFsync => "like `raft_1`, with one file per node",
+            Self::RaftFsync64 => "like `raft_fsync`, with 64 tasks",
+            Self::RaftTls => "like `raft_1`, with one process per node, over TLS",
+            Self::RaftTls64 => "like `raft_tls`, with 64 tasks",
+            Self::Failover => "time to elect a new leader in a three-node cluster",
             Self::Calls(policy, _) => policy.title(),
         }
     }
 
-    /// What its figures are.
+    /// Returns the quantity that this scenario measures.
     pub(crate) fn metric(self) -> Metric {
         match self {
             Self::Tell1To1
@@ -241,7 +241,7 @@ impl Scenario {
         }
     }
 
-    /// How much work one round is, for a system whose memory is measured over `crowd` actors.
+    /// Returns the default size of one round. `memory_actors` is the size for `Memory`.
     pub(crate) fn load(self, memory_actors: u64) -> Load {
         Load(match self {
             Self::Tell1To1 | Self::Tell4To1 | Self::Calls(..) => 2_000_000,
@@ -269,38 +269,38 @@ impl fmt::Display for Scenario {
     }
 }
 
-/// The work of one round: the messages `0..count`, or as many actors.
+/// The size of one round: the messages `0..count`, or `count` actors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Load(u64);
 
 impl Load {
-    /// So many, if each of the two players of `pingpong` can have its half.
+    /// Returns `None` unless `count` is positive and even. `pingpong` splits it between two actors.
     pub(crate) fn new(count: u64) -> Option<Self> {
         (count > 0 && count.is_multiple_of(2)).then_some(Self(count))
     }
 
-    /// This, or so many where it is more: for what could not do all of it in a round's time.
+    /// Limits the load to `count`, for systems too slow to run a full round in reasonable time.
     #[cfg(feature = "compare")]
     pub(crate) fn capped_at(self, count: u64) -> Self {
         Self(self.0.min(count))
     }
 
-    /// How many messages, or actors.
+    /// Returns the number of messages or actors.
     pub(crate) fn count(self) -> u64 {
         self.0
     }
 
-    /// The messages, each of which carries its own number.
+    /// Returns the message values. Each message carries its own index.
     pub(crate) fn values(self) -> std::ops::Range<u64> {
         0..self.0
     }
 
-    /// The messages dealt out to `senders`, each of which gets a run of them.
+    /// Splits the message values into `senders` contiguous ranges.
     pub(crate) fn split(self, senders: u64) -> impl Iterator<Item = std::ops::Range<u64>> {
         (0..senders).map(move |n| self.0 * n / senders..self.0 * (n + 1) / senders)
     }
 
-    /// What the numbers of all messages add up to.
+    /// Returns the sum of all message values.
     pub(crate) fn sum(self) -> u64 {
         self.0 * self.0.saturating_sub(1) / 2
     }

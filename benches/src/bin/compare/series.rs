@@ -1,4 +1,4 @@
-//! The rounds of one system in one scenario, and what they say together.
+//! Statistics over the rounds of one system in one scenario.
 
 use crate::allocations::Allocations;
 use crate::measurement::{LatencyPercentiles, Measurement};
@@ -9,14 +9,14 @@ use crate::systems::{GREENROOM, SystemKind, SystemUnderTest};
 pub(crate) struct Series {
     pub(crate) scenario: Scenario,
     pub(crate) system: &'static SystemUnderTest,
-    /// At least one, in the order of the rounds.
+    /// One measurement per round, in order. Never empty.
     pub(crate) measurements: Vec<Measurement>,
-    /// What each operation allocates, where that is counted.
+    /// Allocations per operation. Counted only in policy scenarios.
     pub(crate) allocations: Option<Allocations>,
 }
 
 impl Series {
-    /// The middle one, or the mean of the two in the middle.
+    /// Returns the median, averaging the two middle values if the number of rounds is even.
     pub(crate) fn median(&self) -> f64 {
         let sorted = self.sorted();
         let middle = sorted.len() / 2;
@@ -35,7 +35,7 @@ impl Series {
         self.sorted()[self.measurements.len() - 1]
     }
 
-    /// The medians of how long answers were waited for.
+    /// Returns the median of each latency percentile over all rounds, if latencies were recorded.
     pub(crate) fn percentiles(&self) -> Option<LatencyPercentiles> {
         let rounds = self
             .measurements
@@ -49,7 +49,7 @@ impl Series {
         }))
     }
 
-    /// How many operations, or actors, each round was.
+    /// Returns the number of operations or actors per round.
     pub(crate) fn count(&self) -> u64 {
         self.measurements[0].count()
     }
@@ -58,7 +58,7 @@ impl Series {
         self.system.name == GREENROOM
     }
 
-    /// Greenroom is not its own peer, whichever of its ways was taken.
+    /// Returns `false` for greenroom and its variants, such as `greenroom_limiter`.
     fn is_competitor(&self) -> bool {
         !self.system.name.starts_with(GREENROOM)
     }
@@ -70,14 +70,14 @@ impl Series {
     }
 }
 
-/// The series of one scenario, best first: less time or memory is better.
+/// Returns the series of `scenario`, sorted by median with the lowest (best) first.
 pub(crate) fn ranking(series: &[Series], scenario: Scenario) -> Vec<&Series> {
     let mut ranked: Vec<&Series> = series.iter().filter(|s| s.scenario == scenario).collect();
     ranked.sort_by(|a, b| a.median().total_cmp(&b.median()));
     ranked
 }
 
-/// The best peer of a kind.
+/// Returns the best system of `kind` other than greenroom.
 pub(crate) fn best_competitor<'a>(ranked: &[&'a Series], kind: SystemKind) -> Option<&'a Series> {
     ranked
         .iter()
@@ -85,12 +85,12 @@ pub(crate) fn best_competitor<'a>(ranked: &[&'a Series], kind: SystemKind) -> Op
         .copied()
 }
 
-/// Greenroom's own series.
+/// Returns greenroom's series.
 pub(crate) fn greenroom<'a>(ranked: &[&'a Series]) -> Option<&'a Series> {
     ranked.iter().find(|series| series.is_greenroom()).copied()
 }
 
-/// The scenarios that have series, in order.
+/// Returns the scenarios that have results, in execution order.
 pub(crate) fn scenarios(series: &[Series]) -> Vec<Scenario> {
     let measured = |scenario: &Scenario| series.iter().any(|s| s.scenario == *scenario);
     Scenario::all().iter().copied().filter(measured).collect()

@@ -1,4 +1,4 @@
-//! The result as tables: Markdown that is aligned, so that it reads in a terminal too.
+//! Renders the results as Markdown tables, aligned so that they are also readable in a terminal.
 
 use std::fmt::Write as _;
 
@@ -7,11 +7,11 @@ use crate::scenario::{Metric, Scenario};
 use crate::series::{self, Series};
 use crate::systems::{SystemKind, WORKER_THREADS};
 
-/// One table for each scenario, then how the systems were set up.
+/// Renders one table per scenario, followed by each system's setup.
 pub(crate) fn render(series: &[Series], machine: &str, rounds: u32) -> String {
     let mut text = format!(
-        "{machine}. {WORKER_THREADS} worker threads; medians of {rounds} rounds, each a process of its \
-         own.\n",
+        "{machine}. {WORKER_THREADS} worker threads; medians of {rounds} rounds, each in its own \
+         process.\n",
     );
     for scenario in series::scenarios(series) {
         text.push_str(&section(scenario, &series::ranking(series, scenario)));
@@ -22,8 +22,8 @@ pub(crate) fn render(series: &[Series], machine: &str, rounds: u32) -> String {
 }
 
 const LEGEND: &str = "
-Ratios are of medians, and more is better: how fast (in `memory`: how small) a system is beside the
-best peer, 1.00× being just as good. The column `greenroom` says how many times better greenroom is.
+Ratios compare medians, and higher is better. `vs best` is a system's speed (in `memory`: density)
+relative to the best competitor of that kind. `speedup` is greenroom's advantage over that system.
 
 ";
 
@@ -40,7 +40,7 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
             } else {
                 write!(text, "| {cell:>width$} ")
             };
-            written.expect("a string takes all that is written to it");
+            written.expect("writing to a `String` cannot fail");
         }
         text.push_str("|\n");
     };
@@ -69,7 +69,7 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
     text
 }
 
-/// A column; one that has nothing to say in any line is left out.
+/// A table column. Columns whose cells are all empty are omitted.
 struct Column {
     header: &'static str,
     cells: Vec<String>,
@@ -111,8 +111,8 @@ fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
         column("median", &|series| {
             format::with_unit(series.median(), metric)
         }),
-        column("lowest", &|series| format::with_unit(series.min(), metric)),
-        column("highest", &|series| format::with_unit(series.max(), metric)),
+        column("min", &|series| format::with_unit(series.min(), metric)),
+        column("max", &|series| format::with_unit(series.max(), metric)),
         column("M/s", &|series| match metric {
             Metric::TimePerMessage | Metric::TimePerCall | Metric::TimePerCommand => {
                 format::millions_per_second(series.median())
@@ -128,12 +128,12 @@ fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
             let allocations = series.allocations;
             allocations.map(format::allocations).unwrap_or_default()
         }),
-        ratio_to_best("to best actors", SystemKind::Actors),
-        ratio_to_best("to best channel", SystemKind::Channel),
-        ratio_to_best("to best peer", SystemKind::Policies),
-        ratio_to_best("to best node", SystemKind::Remote),
-        ratio_to_best("to best log", SystemKind::ReplicatedLog),
-        column("greenroom", &|series| match greenroom_median {
+        ratio_to_best("vs best actor", SystemKind::Actors),
+        ratio_to_best("vs best channel", SystemKind::Channel),
+        ratio_to_best("vs best policy", SystemKind::Policies),
+        ratio_to_best("vs best remote", SystemKind::Remote),
+        ratio_to_best("vs best log", SystemKind::ReplicatedLog),
+        column("speedup", &|series| match greenroom_median {
             Some(greenroom_median) if !series.is_greenroom() => {
                 format::ratio(series.median() / greenroom_median)
             }

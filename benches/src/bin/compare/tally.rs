@@ -1,4 +1,4 @@
-//! What the handlers of every system do with a message: count it, and add its number up.
+//! The work that every system's handler does: counting messages and summing their values.
 
 use std::time::Instant;
 
@@ -8,9 +8,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::measurement::{Measurement, RoundResult};
 use crate::scenario::Load;
 
-/// The state of an actor that is told: stops the clock at the last message.
+/// The state of an actor that receives tells. Records the time at which the last message arrives.
 ///
-/// It can be cloned, since a supervisor may want to make its actor again.
+/// Implements `Clone` so that a supervisor can recreate the actor.
 #[derive(Debug, Clone)]
 pub(crate) struct Tally {
     expected: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts up to `expected` messages, and what will hear of it.
+    /// Creates a tally that reports to the returned receiver after `expected` messages.
     pub(crate) fn new(expected: u64) -> (Self, TallyReceiver) {
         let (report, reports) = unbounded_channel();
         (
@@ -32,7 +32,7 @@ impl Tally {
         )
     }
 
-    /// Counts one message, and reports if it was the last.
+    /// Counts one message, and sends the report if it was the last.
     #[inline]
     pub(crate) fn record(&mut self, value: u64) {
         self.counter.add(value);
@@ -43,12 +43,12 @@ impl Tally {
             };
             self.report
                 .send(report)
-                .expect("whoever waits for the total outlives the actors");
+                .expect("the report receiver outlives the actors");
         }
     }
 }
 
-/// The state of an actor that is asked, as small as it can be.
+/// The minimal state of an actor that receives asks.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counter {
     pub(crate) messages: u64,
@@ -56,7 +56,7 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// Counts one message; what all messages so far add up to is the answer to an ask.
+    /// Counts one message and returns the running sum, which is the reply to an ask.
     #[inline]
     pub(crate) fn add(&mut self, value: u64) -> u64 {
         self.messages += 1;
@@ -65,19 +65,20 @@ impl Counter {
     }
 }
 
-/// What a [`Tally`] came to.
+/// The final totals of a [`Tally`].
 #[derive(Debug, Clone, Copy)]
 struct TallyReport {
     finished: Instant,
     counter: Counter,
 }
 
-/// Where the [`Total`]s of a round arrive.
+/// The receiver of a round's [`TallyReport`]s.
 #[derive(Debug)]
 pub(crate) struct TallyReceiver(UnboundedReceiver<TallyReport>);
 
 impl TallyReceiver {
-    /// Waits for the totals of `actors` and checks that together they are the whole load.
+    /// Waits for `actors` reports, verifies that they add up to `load`, and returns the time from
+    /// `started` to the last message.
     pub(crate) async fn finish(
         mut self,
         started: Instant,
@@ -91,13 +92,13 @@ impl TallyReceiver {
                 .0
                 .recv()
                 .await
-                .ok_or("the actors ended before the last message")?;
+                .ok_or("the actors stopped before handling the last message")?;
             finished = finished.max(report.finished);
             combined.messages += report.counter.messages;
             combined.sum = combined.sum.wrapping_add(report.counter.sum);
         }
         check_eq("handled messages", combined.messages, load.count())?;
-        check_eq("the sum of the messages", combined.sum, load.sum())?;
+        check_eq("sum of message values", combined.sum, load.sum())?;
         Ok(Measurement::time(
             finished.duration_since(started),
             load.count(),
@@ -126,11 +127,11 @@ mod tests {
         assert!(run_round(load.values()).is_ok());
         assert!(
             run_round(load.values().map(|value| value.max(1))).is_err(),
-            "one value is wrong"
+            "a wrong value should fail the round"
         );
         assert!(
             run_round(load.values().skip(1)).is_err(),
-            "one message is lost"
+            "a lost message should fail the round"
         );
     }
 

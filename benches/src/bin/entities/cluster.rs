@@ -1,4 +1,4 @@
-//! [`Cluster`]: two nodes of one process, with accounts that are spread over them.
+//! A two-node cluster in one process, with sharded counter entities.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig
 use greenroom_protocols_core::sharding::shard_of;
 use tokio::time::sleep;
 
-/// Counts what it is told.
+/// An entity that sums the numbers it receives.
 #[derive(Default)]
 pub struct Counter(u64);
 
@@ -25,7 +25,7 @@ impl Counter {
     }
 }
 
-/// Two nodes that reach each other over TCP. The first one keeps the log.
+/// Two nodes connected over TCP. The first hosts the shard coordinator's log.
 pub struct Cluster {
     pub sharding: [Sharding; 2],
     pub counters: [Entities<u64, CounterMsg>; 2],
@@ -35,7 +35,7 @@ pub struct Cluster {
 const NODE_NAMES: [&str; 2] = ["one", "two"];
 
 impl Cluster {
-    /// Starts both, and waits until each has its half of so many shards.
+    /// Starts both nodes and waits until each owns at least a third of the `shard_count` shards.
     pub async fn start(shard_count: u32) -> Result<Self, BoxError> {
         let config = ShardingConfig {
             shard_count,
@@ -81,7 +81,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// How many shards a node has, as the first one knows.
+    /// Returns the number of shards that node `name` owns, according to the first node.
     pub fn owned_shards(&self, name: &str) -> usize {
         let owners = self.sharding[0].owners();
         owners
@@ -91,7 +91,7 @@ impl Cluster {
             .count()
     }
 
-    /// Counters that are at this node.
+    /// Returns the entity keys whose shards are owned by the node with index `node`.
     pub fn keys_on(&self, node: usize) -> impl Iterator<Item = u64> {
         let (owners, shard_count) = (self.sharding[0].owners(), self.shard_count);
         (0..).filter(move |key: &u64| {

@@ -1,4 +1,4 @@
-//! Events, each of which is kept before its ask is answered.
+//! Event-sourcing benchmarks. Each event is persisted before the ask is answered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ async fn spawn_accounts(
     Ok(system.entities("accounts", account).await?)
 }
 
-/// Each task has something happen to an account of its own.
+/// Measures deposits, with each task using its own account.
 async fn measure_deposits(
     tasks: usize,
     duration: Duration,
@@ -67,7 +67,7 @@ async fn measure_deposits(
 ) -> Result<Summary, BoxError> {
     let deposit = async |accounts: Entities<u64, AccountMsg>, task: usize, iteration| {
         let balance = accounts.get(&(task as u64))?.deposit(1).await?;
-        check_eq("a balance", balance, iteration + 1)
+        check_eq("account balance", balance, iteration + 1)
     };
     measure(tasks, duration, 1, accounts, deposit).await
 }
@@ -94,7 +94,7 @@ pub async fn in_file(tasks: usize, duration: Duration) -> Result<Summary, BoxErr
     with_local_store(tasks, duration, storage).await
 }
 
-/// Three replicas of one process, which share a disk.
+/// Measures deposits with three replicas that share one process and one file.
 pub async fn in_replicated_log(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
     let storage = RedbStorage::open(dir.path().join("events"))?;
@@ -118,7 +118,7 @@ pub async fn in_replicated_log(tasks: usize, duration: Duration) -> Result<Summa
 }
 
 pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
-    let server = Server::start().ok_or("this needs a PostgreSQL server")?;
+    let server = Server::start().ok_or("this benchmark requires PostgreSQL")?;
     let (system, address) = (System::new("bench"), server.connection_string());
     let postgres = Postgres::new(&address)?;
     let store = PostgresEventStore::open(&system, "accounts", &postgres);
@@ -126,7 +126,7 @@ pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, Bo
     measure_deposits(tasks, duration, accounts).await
 }
 
-/// Accounts that read 99 events each time that they are asked.
+/// Measures asks that first make the account replay 99 events.
 pub async fn recovery(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
     let storage = RedbStorage::open(dir.path().join("events"))?;
@@ -143,11 +143,11 @@ pub async fn recovery(tasks: usize, duration: Duration) -> Result<Summary, BoxEr
     try_join_all(fill).await?;
     let recover = async |accounts: Entities<u64, AccountMsg>, task: usize, _| {
         let account = accounts.get(&(task as u64))?;
-        // The next one has to read all of them.
+        // Kill the entity so that the next ask has to replay its events.
         account.kill();
         account.terminated().await;
         let account = accounts.get(&(task as u64))?;
-        check_eq("a balance", account.balance().await?, 99)
+        check_eq("account balance", account.balance().await?, 99)
     };
     measure(tasks, duration, 1, accounts, recover).await
 }

@@ -1,7 +1,7 @@
-//! What entities cost: messages to those that are here, elsewhere and asleep, events that are kept,
-//! moves, memory.
+//! Benchmarks entities: local and remote asks, activation, event sourcing, shard handoff and memory
+//! use.
 //!
-//! `README.md` of this crate has the figures and says what they are of.
+//! This crate's `README.md` has the method and results.
 
 mod cluster;
 mod event_sourcing;
@@ -14,27 +14,27 @@ use greenroom_benches::cases::{Args, Case};
 
 const CASES: &[Case] = &[
     Case {
-        name: "asks, of one node",
+        name: "ask, unsharded",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(single_node::hot(tasks, duration)),
     },
     Case {
-        name: "asks, spread over nodes, and this one has it",
+        name: "ask, local shard",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(sharded::hot(0, tasks, duration)),
     },
     Case {
-        name: "asks, and another node has it",
+        name: "ask, remote shard",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(sharded::hot(1, tasks, duration)),
     },
     Case {
-        name: "first asks, of one node",
+        name: "first ask, unsharded",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(single_node::cold(tasks, duration)),
     },
     Case {
-        name: "first asks, and another node has it",
+        name: "first ask, remote shard",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(sharded::cold(1, tasks, duration)),
     },
@@ -44,27 +44,27 @@ const CASES: &[Case] = &[
         run: |tasks, duration| Box::pin(event_sourcing::in_memory(tasks, duration)),
     },
     Case {
-        name: "events, in a file",
+        name: "events, on disk",
         in_flight: &[1, 64, 1_024],
         run: |tasks, duration| Box::pin(event_sourcing::in_file(tasks, duration)),
     },
     Case {
-        name: "events, in a log of three replicas",
+        name: "events, three-replica log",
         in_flight: &[1, 64, 1_024],
         run: |tasks, duration| Box::pin(event_sourcing::in_replicated_log(tasks, duration)),
     },
     Case {
-        name: "events, in PostgreSQL",
+        name: "events, PostgreSQL",
         in_flight: &[1, 64, 1_024],
         run: |tasks, duration| Box::pin(event_sourcing::in_postgres(tasks, duration)),
     },
     Case {
-        name: "first asks, after 99 events",
+        name: "first ask, replaying 99 events",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(event_sourcing::recovery(tasks, duration)),
     },
     Case {
-        name: "moves of 1,000 shards without entities",
+        name: "handoff of 1,000 empty shards",
         in_flight: &[1],
         run: |_, _| Box::pin(sharded::handoff()),
     },
@@ -72,10 +72,10 @@ const CASES: &[Case] = &[
 
 fn main() {
     let args = Args::parse();
-    // First, while nothing was given back that could be taken again.
+    // Measure memory first, before other cases leave freed memory that could be reused.
     if args.is_selected("memory") {
         let (active, passivated) = BenchRuntime::new().run(single_node::memory());
-        println!("an entity takes {active} bytes, and one that sleeps {passivated}\n");
+        println!("memory per entity: {active} bytes active, {passivated} bytes passivated\n");
     }
     args.measure(CASES);
 }

@@ -1,4 +1,4 @@
-//! Entities that are spread over two nodes.
+//! Benchmarks of entities that are sharded across two nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, CounterCalls, CounterMsg};
 use crate::single_node::measure_asks;
 use greenroom_benches::cases::{Summary, measure};
 
-/// Each task asks one that it has a reference to, from the first node, and that is at this one.
+/// Measures asks from the first node to entities on `owner_node`, through cached references.
 pub async fn hot(owner_node: usize, tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let cluster = Cluster::start(256).await?;
     let keys = cluster.keys_on(owner_node).take(tasks);
@@ -18,26 +18,26 @@ pub async fn hot(owner_node: usize, tasks: usize, duration: Duration) -> Result<
     measure_asks(Arc::new(refs?), tasks, duration).await
 }
 
-/// Each ask is the first one of its counter.
+/// Measures asks from the first node that each activate a new entity on `owner_node`.
 pub async fn cold(
     owner_node: usize,
     tasks: usize,
     duration: Duration,
 ) -> Result<Summary, BoxError> {
     let cluster = Cluster::start(256).await?;
-    // More than there is time for.
+    // More keys than a round can use.
     let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(owner_node).take(1_000_000).collect());
     let state = (cluster.counters[0].clone(), keys);
     let add = async |(counters, keys): (Entities<u64, CounterMsg>, Arc<Vec<u64>>),
                      task: usize,
                      iteration: u64| {
         let key = keys[(iteration as usize * 64 + task) % keys.len()];
-        check_eq("a count", counters.get(&key)?.add(1).await?, 1)
+        check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
     };
     measure(tasks, duration, 1, state, add).await
 }
 
-/// One of the two nodes leaves, and the other one gets all of its shards.
+/// Measures the time for one node to leave and hand off all its shards to the other.
 pub async fn handoff() -> Result<Summary, BoxError> {
     let cluster = Cluster::start(2_000).await?;
     let moved = cluster.owned_shards("two") as f64;
@@ -45,7 +45,7 @@ pub async fn handoff() -> Result<Summary, BoxError> {
     cluster.sharding[1].leave().await;
     let elapsed_secs = started.elapsed().as_secs_f64();
     check_eq(
-        "shards that have not moved",
+        "shards still owned by the departed node",
         cluster.owned_shards("two") as u64,
         0,
     )?;

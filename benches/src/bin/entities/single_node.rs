@@ -1,4 +1,4 @@
-//! Entities of one node.
+//! Benchmarks of unsharded entities on a single node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,30 +20,30 @@ async fn spawn_counters(passivate_after: Duration) -> Result<Entities<u64, Count
         .await?)
 }
 
-/// Each task asks one that it has a reference to.
+/// Measures asks through cached entity references.
 pub async fn hot(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let counters = spawn_counters(Duration::from_secs(60)).await?;
     let refs: Result<Vec<_>, _> = (0..tasks as u64).map(|key| counters.get(&key)).collect();
     measure_asks(Arc::new(refs?), tasks, duration).await
 }
 
-/// Each task adds to a counter of its own, and looks at what came of it.
+/// Measures asks in which each task increments its own counter and verifies the reply.
 pub async fn measure_asks(
     refs: Arc<Vec<ActorRef<CounterMsg>>>,
     tasks: usize,
     duration: Duration,
 ) -> Result<Summary, BoxError> {
     let add = async |refs: Arc<Vec<ActorRef<CounterMsg>>>, task: usize, iteration| {
-        check_eq("a count", refs[task].add(1).await?, iteration + 1)
+        check_eq("counter value", refs[task].add(1).await?, iteration + 1)
     };
     measure(tasks, duration, 1, refs, add).await
 }
 
-/// Each ask is the first one of its counter.
+/// Measures asks that each activate a new entity.
 pub async fn cold(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let add = async |counters: Entities<u64, CounterMsg>, task: usize, iteration: u64| {
         let key = iteration << 16 | task as u64;
-        check_eq("a count", counters.get(&key)?.add(1).await?, 1)
+        check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
     };
     measure(
         tasks,
@@ -55,7 +55,7 @@ pub async fn cold(tasks: usize, duration: Duration) -> Result<Summary, BoxError>
     .await
 }
 
-/// How many bytes an entity takes, and one without an instance that somebody refers to.
+/// Returns the bytes per active entity and per passivated entity that is still referenced.
 pub async fn memory() -> Result<(u64, u64), BoxError> {
     const COUNT: u64 = 200_000;
     let counters = spawn_counters(Duration::from_millis(400)).await?;
@@ -63,14 +63,15 @@ pub async fn memory() -> Result<(u64, u64), BoxError> {
     let mut refs = Vec::with_capacity(COUNT as usize);
     for key in 0..COUNT {
         let counter = counters.get(&key)?;
-        check_eq("a count", counter.add(1).await?, 1)?;
+        check_eq("counter value", counter.add(1).await?, 1)?;
         refs.push(counter);
     }
     let active = (rss::bytes()? - before) / COUNT;
     while counters.active_count() > 0 {
         sleep(Duration::from_millis(10)).await;
     }
-    // What the instances had is given back only in part, so others are made that never had any.
+    // Passivation returns only part of the memory to the OS, so measure new entities that were
+    // never activated.
     let before = rss::bytes()?;
     for key in COUNT..2 * COUNT {
         refs.push(counters.get(&key)?);

@@ -1,4 +1,4 @@
-//! The result as drawings: how news spread, and who is taken for down by mistake.
+//! SVG charts of dissemination time and false-positive rates.
 
 use std::fmt::Write as _;
 
@@ -16,12 +16,12 @@ const RIGHT: f64 = WIDTH - 190.0;
 const TOP: f64 = 50.0;
 const BOTTOM: f64 = 300.0;
 
-/// Where the names of scenarios end, and where the longest bar does.
+/// The x coordinates of the right edge of the scenario labels and of the longest bar.
 const LABELS_RIGHT: f64 = 290.0;
 const BARS_RIGHT: f64 = WIDTH - 60.0;
 const BAR_HEIGHT: f64 = 10.0;
 
-/// Rounds until all have heard an announcement, by the number of nodes on a logarithmic axis.
+/// Draws the gossip rounds until a broadcast reaches all nodes, by cluster size on a log axis.
 pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
     let points_of = |system| {
         let scaling = scaling
@@ -45,7 +45,7 @@ pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
         ("actors", "foca", points_of(Foca::NAME)),
         (
             "channel",
-            "memberlist, by its formula",
+            "memberlist (model)",
             points_by(|size| memberlist_rounds(size, FULL_CONVERGENCE)),
         ),
         (
@@ -64,8 +64,7 @@ pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
     let x = |size: u32| LEFT + (RIGHT - LEFT) * (f64::from(size).log10() - 1.0) / (decades - 1.0);
     let y = |rounds: f64| BOTTOM - (BOTTOM - TOP) * rounds / max_rounds;
 
-    let title =
-        "Rounds of 200 ms until all have heard an announcement, by the number of nodes; streams";
+    let title = "Gossip rounds (200 ms) until a broadcast reaches all nodes, by cluster size (TCP)";
     let mut body = text(16.0, 24.0, "title", "start", title);
     for rounds in (0..=max_rounds as u32).step_by(2).map(f64::from) {
         let y = y(rounds);
@@ -102,9 +101,9 @@ pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
     document(title, BOTTOM + 34.0, &body)
 }
 
-/// How often members without trouble of their own are taken for down, by what is wrong.
+/// Draws the rate at which healthy members are declared down, for each fault scenario.
 pub(crate) fn false_positives(results: &[FalsePositives]) -> String {
-    let title = "Healthy members taken for down, in an hour of a member's; shorter is better";
+    let title = "Healthy members declared down per member-hour; lower is better";
     let mut body = text(16.0, 24.0, "title", "start", title);
     let rates = results.iter().map(|result| per_member_hour(result.healthy));
     let max_rate = rates.fold(f64::MIN_POSITIVE, f64::max);

@@ -1,4 +1,4 @@
-//! [`Cluster`]: nodes that know each other, in the simulator.
+//! A simulated cluster in which every node knows all members.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,28 +9,28 @@ use crate::host::{Host, HostInput};
 use crate::link::LinkKind;
 use crate::systems::{Input, MembershipProtocol, Observation};
 
-/// The time between two probes of a node, in both systems.
+/// The interval between a node's probes, in both implementations.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time between two rounds in which a node tells what is new, in both systems.
+/// The interval between gossip rounds, in both implementations.
 pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What is not noticed by then never is.
+/// Time after which a failure counts as never detected.
 pub(crate) const DETECTION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Messages, and their bytes.
+/// A message count and a byte count.
 pub(crate) type Traffic = [f64; 2];
 
-/// Nodes that know each other, as after a long time.
+/// A simulated cluster whose membership has already converged.
 pub(crate) struct SimCluster<S: MembershipProtocol> {
     pub(crate) world: World<Host<S>>,
     pub(crate) size: u32,
-    /// What the nodes have found out, and when.
+    /// The observations so far, each with its time and the observing node.
     pub(crate) observations: Vec<(Duration, NodeId, Observation)>,
 }
 
 impl<S: MembershipProtocol> SimCluster<S> {
-    /// So many nodes, which have begun at different times within a period.
+    /// Creates `size` nodes and staggers their starts over one probe interval.
     pub(crate) fn new(seed: u64, size: u32, kind: LinkKind, loss: f64) -> Self {
         let mut world: World<Host<S>> = World::new(seed, kind.link(loss));
         let members = Rc::new(S::member_list(size));
@@ -50,14 +50,14 @@ impl<S: MembershipProtocol> SimCluster<S> {
         }
     }
 
-    /// Lets time go on.
+    /// Advances simulated time by `duration` and collects the observations.
     pub(crate) fn run(&mut self, duration: Duration) {
         self.world.run(duration);
         self.observations.extend(self.world.take_events());
     }
 
-    /// Lets a member fail, and time go on until so many others take it for down. The seconds until
-    /// each of them did, the first one first.
+    /// Injects `fault` and runs until `detectors` nodes have declared `member` down, or until
+    /// `DETECTION_TIMEOUT`. Returns the detection times in seconds, in ascending order.
     pub(crate) fn fail_and_detect(
         &mut self,
         member: NodeId,
@@ -86,13 +86,13 @@ impl<S: MembershipProtocol> SimCluster<S> {
         }
     }
 
-    /// Lets a node tell all others this number.
+    /// Makes `node` broadcast `number` to all other members.
     pub(crate) fn broadcast(&mut self, node: NodeId, number: u32) {
         self.world
             .input(node, HostInput::Input(Input::Broadcast(number)));
     }
 
-    /// Lets time go on, and tells what a node has sent in it, in the mean.
+    /// Runs for `duration` and returns the mean traffic sent per node.
     pub(crate) fn measure_traffic(&mut self, duration: Duration) -> Traffic {
         let sent = |world: &World<Host<S>>| {
             let sent = world.nodes().map(|(_, host)| host.sent);

@@ -1,4 +1,4 @@
-//! [`Mistakes`]: members that were up, and were taken for down.
+//! Measures failure detector false positives: live members that are declared down.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,53 +13,53 @@ use crate::link::LinkKind;
 use crate::scaling::{medians, time_to_reach};
 use crate::systems::MembershipProtocol;
 
-/// What goes wrong in a cluster whose members are all up.
+/// A fault in a cluster whose members are all alive.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum FaultScenario {
     Healthy,
-    /// This part of the messages is lost; over streams, each of them holds up all that follow.
+    /// Loss of this fraction of packets. On a stream, each loss delays all later messages.
     Loss(f64),
-    /// So many members stop again and again, as without a processor: messages and timers wait.
+    /// Repeated process pauses on this many members, which delay both messages and timers.
     Pauses(u32),
-    /// The messages of so many members wait again and again, in both directions, and their timers
-    /// don't: what the paper on Lifeguard calls slow.
+    /// Repeated delays of all messages to and from this many members, whose timers keep running.
+    /// The Lifeguard paper calls such members slow.
     Delays(u32),
-    /// Nobody hears a member, which hears all.
+    /// A one-way partition in which one member can receive but not send.
     OutboundBlocked,
-    /// A member hears nobody, and all hear it.
+    /// A one-way partition in which one member can send but not receive.
     InboundBlocked,
 }
 
-/// Who was taken for down.
+/// The results of one implementation in one fault scenario.
 #[derive(Debug, Clone)]
 pub(crate) struct FalsePositives {
     pub(crate) system: &'static str,
     pub(crate) kind: LinkKind,
     pub(crate) scenario: FaultScenario,
-    /// Lives of members without trouble of their own that were over for another one like them, and
-    /// the hours of all these members.
+    /// The number of healthy member generations that another healthy member declared down, and the
+    /// member-hours observed.
     pub(crate) healthy: CountOverHours,
-    /// The same, of members in trouble.
+    /// The same for degraded (paused or delayed) members.
     pub(crate) degraded: CountOverHours,
-    /// Seconds until half of the members know of a crash, or of the cut: the median of all runs.
+    /// Median time in seconds until half of the members detect the crash or partition.
     pub(crate) detection_secs: f64,
 }
 
-/// How often something was, in so many hours of members.
+/// An event count and the member-hours over which it was observed.
 pub(crate) type CountOverHours = (usize, f64);
 
-/// Members in each of these clusters, as in the paper on Lifeguard.
+/// The cluster size, as in the Lifeguard paper.
 pub(crate) const MEMBERS: u32 = 128;
 
-/// A slow member is slow for so long,
+/// Minimum and maximum length of a degraded member's slow period.
 pub(crate) const SLOW_DURATION: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 
-/// and then well for so long.
+/// Minimum and maximum time between slow periods.
 pub(crate) const HEALTHY_DURATION: [Duration; 2] =
     [Duration::from_millis(100), Duration::from_secs(5)];
 
 impl FaultScenario {
-    /// How many members are in trouble of their own: the first ones.
+    /// Returns the number of degraded members. They have the lowest node ids.
     const fn degraded_members(self) -> u32 {
         match self {
             Self::Pauses(members) | Self::Delays(members) => members,
@@ -67,7 +67,7 @@ impl FaultScenario {
         }
     }
 
-    /// What goes on as long as the cluster does, and ends by itself again and again.
+    /// Returns the scenario's recurring, temporary faults for a run of `duration`.
     fn schedule(self, seed: u64, duration: Duration) -> Schedule {
         match self {
             Self::Pauses(members) => slow_member_schedule(members, seed, duration, Fault::Pause),
@@ -78,7 +78,7 @@ impl FaultScenario {
         }
     }
 
-    /// What all are to notice, and of whom.
+    /// Returns the member that really fails, and the fault that the others must detect.
     fn failure(self) -> (NodeId, Fault) {
         let last = NodeId(MEMBERS - 1);
         let fault = match self {
@@ -90,7 +90,7 @@ impl FaultScenario {
     }
 }
 
-/// When the first members are slow.
+/// Schedules random slow periods for the first `members` nodes.
 fn slow_member_schedule(
     members: u32,
     seed: u64,
@@ -118,10 +118,11 @@ fn slow_member_schedule(
     faults.into_iter().collect()
 }
 
-/// What went wrong at the beginning has its consequences after that.
+/// Time for the faults to take effect before counting starts.
 const WARM_UP: Duration = Duration::from_secs(20);
 
-/// Lets clusters run for so long each, with a crash or a cut in each of them, and counts.
+/// Counts false positives over `runs` clusters. Each has one real crash or partition, and then runs
+/// for `duration`.
 pub(crate) fn measure<S: MembershipProtocol>(
     kind: LinkKind,
     scenario: FaultScenario,
@@ -176,12 +177,12 @@ pub(crate) fn measure<S: MembershipProtocol>(
 impl fmt::Display for FaultScenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Healthy => f.write_str("healthy"),
-            Self::Loss(fraction) => write!(f, "{:.0} % lost", fraction * 100.0),
-            Self::Pauses(members) => write!(f, "{members} stop again and again"),
-            Self::Delays(members) => write!(f, "messages of {members} wait again and again"),
-            Self::OutboundBlocked => f.write_str("1 member that nobody hears"),
-            Self::InboundBlocked => f.write_str("1 member that hears nobody"),
+            Self::Healthy => f.write_str("no faults"),
+            Self::Loss(fraction) => write!(f, "{:.0}% packet loss", fraction * 100.0),
+            Self::Pauses(members) => write!(f, "process pauses on {members}"),
+            Self::Delays(members) => write!(f, "message delays on {members}"),
+            Self::OutboundBlocked => f.write_str("1 member cannot send"),
+            Self::InboundBlocked => f.write_str("1 member cannot receive"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`Host`]: what is around a membership at a node of the simulator.
+//! Runs a membership protocol on a simulator node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,23 +9,24 @@ use greenroom_sim::{Effect, Node, NodeId, Received};
 use crate::link::LinkKind;
 use crate::systems::{Input, MembershipProtocol, Observation, Output};
 
-/// A membership at a node of the simulator: opens the streams that it sends over, and counts.
+/// A simulator node that wraps a membership protocol, opens its streams and counts its traffic.
 pub(crate) struct Host<S: MembershipProtocol> {
     system: S,
     kind: LinkKind,
     streams: BTreeMap<NodeId, Stream<S::Packet>>,
     effects: VecDeque<Effect<S::Packet, Observation>>,
-    /// Messages, and their bytes.
+    /// The number of messages and of bytes sent.
     pub(crate) sent: [u64; 2],
 }
 
 enum Stream<P> {
     Open,
-    /// With what waits for it.
+    /// A stream that is still connecting, with the packets queued for it.
     Opening(Vec<P>),
 }
 
-/// The most messages that wait for a stream, as in greenroom: the next ones say more.
+/// Maximum packets queued for a connecting stream, as in greenroom. Further packets are dropped,
+/// since later gossip supersedes them.
 const MAX_PENDING_PACKETS: usize = 8;
 
 impl<S: MembershipProtocol> Host<S> {
@@ -102,7 +103,7 @@ impl<S: MembershipProtocol> Machine for Host<S> {
     }
 }
 
-/// What happens to a node.
+/// A protocol input or a connection event.
 pub(crate) enum HostInput<P> {
     Input(Input<P>),
     Opened(NodeId),
@@ -120,7 +121,7 @@ impl<S: MembershipProtocol> Node for Host<S> {
             Received::Opened(peer) => HostInput::Opened(peer),
             Received::Closed(peer) => HostInput::Reset(peer),
             Received::Persisted(_) | Received::PersistFailed(_) => {
-                unreachable!("memberships persist nothing")
+                unreachable!("membership protocols do not persist state")
             }
         }
     }

@@ -1,4 +1,4 @@
-//! [`Kind`]: the two kinds of links, and what trouble is to each.
+//! The simulated link types and how packet loss affects each.
 
 use std::fmt;
 use std::ops::Range;
@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use greenroom_sim::Link;
 
-/// How messages travel.
+/// The simulated transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LinkKind {
-    /// In order and without loss, over a connection that has to be opened: TCP, as greenroom ships.
+    /// Reliable, ordered and connection-oriented, like TCP. This is greenroom's real transport.
     Stream,
-    /// Each for itself, and some are lost: UDP.
+    /// Unreliable and unordered, like UDP.
     Datagram,
 }
 
-/// From one node to another: those of a data centre, some of them busy.
+/// One-way latency, modeled on a data center with some busy hosts.
 pub(crate) const DELAY: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(10);
 
-/// What a lost packet costs a stream: the least time after which Linux sends again, or that and
-/// twice as much.
+/// The delay that a lost packet causes on a stream: from Linux's minimum retransmission timeout to
+/// three times that (a second retransmission after backoff).
 pub(crate) const STALL: Range<Duration> = Duration::from_millis(200)..Duration::from_millis(600);
 
 impl LinkKind {
-    /// Links of which this part of the messages is lost, or holds up all that follow.
+    /// Returns a link on which a fraction `loss` of messages is dropped or stalls the stream.
     pub(crate) fn link(self, loss: f64) -> Link {
         match self {
             Self::Datagram => Link::datagram(DELAY).loss(loss),

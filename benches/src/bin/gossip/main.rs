@@ -1,6 +1,6 @@
-//! Measures membership by gossip in the simulator: greenroom's, and that of `foca` beside it.
+//! Compares greenroom's gossip membership protocol with `foca` in the simulator.
 //!
-//! `docs/gossip.md` has the result, and says what was measured.
+//! `docs/gossip.md` has the method and results.
 
 mod chart;
 mod cluster;
@@ -22,14 +22,14 @@ use greenroom_benches::BoxError;
 
 use crate::plan::{Plan, Results};
 
-/// Where the page is, and the charts that it shows.
+/// The directory that contains `gossip.md` and its charts.
 const DOCS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 const HELP: &str = "\
-Measures greenroom's gossip in the simulator, and foca's beside it, and writes what it finds into
-docs/gossip.md. It takes some ten minutes on two cores, and 8 GB of memory.
+Measures greenroom's and foca's gossip in the simulator and writes the results to docs/gossip.md.
+Takes about 15 minutes on two cores and needs 8 GB of memory.
 
-  --quick   measures less, for under a minute, and prints the tables instead";
+  --quick   run a reduced set in under a minute and print the tables instead";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -55,9 +55,12 @@ fn main() -> ExitCode {
 
 fn charts(results: &Results) -> [(&'static str, String); 2] {
     [
-        ("gossip-news.svg", chart::dissemination(&results.scaling)),
         (
-            "gossip-mistakes.svg",
+            "gossip-dissemination.svg",
+            chart::dissemination(&results.scaling),
+        ),
+        (
+            "gossip-false-positives.svg",
             chart::false_positives(&results.false_positives),
         ),
     ]

@@ -1,4 +1,4 @@
-//! [`Plan`]: what is measured, and for how long.
+//! The set of measurements to run, and their durations.
 
 use std::time::Duration;
 
@@ -8,35 +8,35 @@ use crate::link::LinkKind;
 use crate::scaling::{self, ScalingResult};
 use crate::systems::{Foca, Greenroom, MembershipProtocol};
 
-/// What is measured.
+/// The measurements to run.
 pub(crate) struct Plan {
-    /// Sizes of clusters, with the number of runs.
+    /// Cluster sizes, each with its number of runs.
     pub(crate) sizes: Vec<(u32, u32)>,
-    /// What goes wrong, over which links, and for how many minutes in each run.
+    /// Fault scenarios, each with its link type and simulated minutes per run.
     pub(crate) scenarios: Vec<(FaultScenario, LinkKind, u64)>,
-    /// Runs with each of them.
+    /// Number of runs per fault scenario.
     pub(crate) runs: u32,
 }
 
-/// All that was measured.
+/// The results of a plan.
 pub(crate) struct Results {
     pub(crate) scaling: Vec<ScalingResult>,
     pub(crate) false_positives: Vec<FalsePositives>,
 }
 
-/// The largest cluster of foca's: to begin one, it looks through all members for each of them.
+/// The largest foca cluster. Initializing a foca node takes time quadratic in the cluster size.
 const MAX_FOCA_NODES: u32 = 3_000;
 
-/// The largest cluster whose nodes send datagrams too.
+/// The largest cluster that is also measured with datagrams.
 const MAX_DATAGRAM_NODES: u32 = 1_000;
 
 impl Plan {
-    /// What the page shows: some ten minutes on two cores.
+    /// Returns the plan behind `docs/gossip.md`, which takes about 15 minutes on two cores.
     pub(crate) fn full() -> Self {
         use FaultScenario::{Delays, Healthy, InboundBlocked, Loss, OutboundBlocked, Pauses};
         use LinkKind::{Datagram, Stream};
         Self {
-            // The largest beside small ones, which hardly add to its memory.
+            // The largest runs concurrently with small ones, which barely affect its memory use.
             sizes: vec![
                 (10_000, 1),
                 (10, 25),
@@ -70,7 +70,7 @@ impl Plan {
         }
     }
 
-    /// Whether all of it works, in under a minute.
+    /// Returns a smoke-test plan that takes under a minute.
     pub(crate) fn quick() -> Self {
         let mut plan = Self::full();
         plan.sizes = vec![(300, 1), (30, 3)];
@@ -81,7 +81,7 @@ impl Plan {
         plan
     }
 
-    /// Measures it all.
+    /// Runs all measurements.
     pub(crate) fn measure(&self) -> Results {
         let mut scaling_jobs = Vec::new();
         for (size, runs) in self.sizes.iter().copied() {
@@ -107,7 +107,7 @@ impl Plan {
 }
 
 fn scaling_job<S: MembershipProtocol>(kind: LinkKind, size: u32, runs: u32) -> Job<ScalingResult> {
-    let name = format!("{}, {size} nodes, {kind}s, {runs} times", S::NAME);
+    let name = format!("{}, {size} nodes, {kind}s, {runs} runs", S::NAME);
     (
         name,
         Box::new(move || scaling::measure::<S>(kind, size, runs)),
@@ -121,7 +121,7 @@ fn false_positive_job<S: MembershipProtocol>(
     duration: Duration,
 ) -> Job<FalsePositives> {
     let name = format!(
-        "{}, {scenario}, {kind}s, {runs} times {duration:?}",
+        "{}, {scenario}, {kind}s, {runs} runs of {duration:?}",
         S::NAME
     );
     (

@@ -1,11 +1,11 @@
-//! What others have published of memberlist, by HashiCorp.
+//! HashiCorp's published convergence model for memberlist.
 
-/// Rounds until this part of a cluster has heard something, by the formula behind the page on
-/// Serf's convergence, for three nodes told in each round and no loss:
+/// Returns the gossip rounds until a broadcast reaches `fraction` of `nodes`, with a fanout of 3
+/// and no packet loss. Uses the formula of Serf's convergence simulator:
 /// <https://www.serf.io/docs/internals/simulator.html>
 pub(crate) fn memberlist_rounds(nodes: u32, fraction: f64) -> f64 {
     (f64::from(nodes + 1) * fraction / (1.0 - fraction)).ln() / 1.5
 }
 
-/// What that page takes for all.
+/// The fraction of nodes that Serf's simulator treats as full convergence.
 pub(crate) const FULL_CONVERGENCE: f64 = 0.9999;

@@ -1,4 +1,4 @@
-//! The result as tables in Markdown, which take their places in a page.
+//! Renders the results as Markdown tables and inserts them into `docs/gossip.md`.
 
 use crate::false_positives::{CountOverHours, FalsePositives};
 use crate::plan::Results;
@@ -6,35 +6,35 @@ use crate::published::{FULL_CONVERGENCE, memberlist_rounds};
 use crate::scaling::{BROADCASTS_PER_RUN, ScalingResult};
 use crate::systems::{Foca, Greenroom, MembershipProtocol};
 
-/// Puts each table where the page has its name, between `<!-- name -->` and `<!-- /name -->`.
+/// Replaces the text between `<!-- name -->` and `<!-- /name -->` in `page` with each table.
 ///
 /// # Errors
 ///
-/// The name that the page does not have.
+/// Fails if `page` lacks the markers for a table.
 pub(crate) fn insert_tables(page: &str, results: &Results) -> Result<String, String> {
     let mut page = page.to_owned();
     for (name, content) in tables(results) {
         let (start_marker, end_marker) =
             (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));
         let positions = page.find(&start_marker).zip(page.find(&end_marker));
-        let (from, to) = positions.ok_or_else(|| format!("the page has no place for {name:?}"))?;
+        let (from, to) = positions.ok_or_else(|| format!("gossip.md has no {name:?} markers"))?;
         page.replace_range(from + start_marker.len()..to, &content);
     }
     Ok(page)
 }
 
-/// All tables, by name.
+/// Returns all tables with their marker names.
 pub(crate) fn tables(results: &Results) -> [(&'static str, String); 5] {
     [
-        ("news", dissemination(&results.scaling)),
+        ("dissemination", dissemination(&results.scaling)),
         ("crash", crash_detection(&results.scaling)),
         ("traffic", traffic(&results.scaling)),
-        ("mistakes", false_positives(&results.false_positives)),
-        ("largest", memory(&results.scaling)),
+        ("false-positives", false_positives(&results.false_positives)),
+        ("memory", memory(&results.scaling)),
     ]
 }
 
-/// One row for each kind of link and each size, with what was measured of both systems.
+/// Renders one row per link type and cluster size. `cells` gets greenroom's and foca's results.
 fn by_size(
     scaling: &[ScalingResult],
     header: &[&str],
@@ -62,7 +62,7 @@ fn by_size(
 
 fn dissemination(scaling: &[ScalingResult]) -> String {
     let header = [
-        "runs",
+        "broadcasts",
         "greenroom: half",
         "all",
         "foca: half",
@@ -94,10 +94,10 @@ fn crash_detection(scaling: &[ScalingResult]) -> String {
 
 fn traffic(scaling: &[ScalingResult]) -> String {
     let header = [
-        "greenroom: a quiet second",
-        "an announcement",
-        "foca: a quiet second",
-        "an announcement",
+        "greenroom: idle, per second",
+        "per broadcast",
+        "foca: idle, per second",
+        "per broadcast",
     ];
     let sent = |[messages, bytes]: [f64; 2]| format!("{messages:.1} ({bytes:.0} B)");
     by_size(scaling, &header, |_, greenroom, foca| {
@@ -116,16 +116,18 @@ fn memory(scaling: &[ScalingResult]) -> String {
     let greenroom = scaling
         .iter()
         .filter(|result| result.system == Greenroom::NAME);
-    greenroom.max_by_key(|result| result.size).map_or_else(String::new, |result| {
-        let (size, memory) = (f64::from(result.size), result.memory as f64);
-        format!(
-            "{} nodes, each of which knows all others, take {:.1} GiB: {:.0} bytes for each member \
-             at each node, with all that the simulator has.\n",
-            thousands(result.size),
-            memory / f64::from(1 << 30),
-            memory / size.powi(2)
-        )
-    })
+    greenroom
+        .max_by_key(|result| result.size)
+        .map_or_else(String::new, |result| {
+            let (size, memory) = (f64::from(result.size), result.memory as f64);
+            format!(
+                "A cluster of {} nodes with full membership lists uses {:.1} GiB: {:.0} bytes per \
+             member per node, including simulator overhead.\n",
+                thousands(result.size),
+                memory / f64::from(1 << 30),
+                memory / size.powi(2)
+            )
+        })
 }
 
 fn false_positives(results: &[FalsePositives]) -> String {
@@ -149,19 +151,19 @@ fn false_positives(results: &[FalsePositives]) -> String {
     });
     let header = [
         "link",
-        "what is wrong",
-        "hours",
+        "fault",
+        "member-hours",
         "greenroom: healthy",
-        "slow",
-        "notices after",
+        "degraded",
+        "detection (s)",
         "foca: healthy",
-        "slow",
-        "notices after",
+        "degraded",
+        "detection (s)",
     ];
     table(&header, rows)
 }
 
-/// Greenroom's figures, each with foca's beside it.
+/// Pairs each greenroom result with the corresponding foca result.
 pub(crate) fn pairs(results: &[FalsePositives]) -> impl Iterator<Item = [&FalsePositives; 2]> {
     let results_of = |system| results.iter().filter(move |result| result.system == system);
     results_of(Greenroom::NAME)
@@ -169,7 +171,7 @@ pub(crate) fn pairs(results: &[FalsePositives]) -> impl Iterator<Item = [&FalseP
         .map(Into::into)
 }
 
-/// How often something has happened in an hour of a member's.
+/// Returns the number of events per member-hour.
 pub(crate) fn per_member_hour((count, hours): CountOverHours) -> f64 {
     count as f64 / hours
 }

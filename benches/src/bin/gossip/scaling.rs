@@ -1,4 +1,4 @@
-//! [`ScalingResult`]: what depends on how many nodes there are.
+//! Measures how traffic, dissemination time and failure detection scale with cluster size.
 
 use std::time::Duration;
 
@@ -9,34 +9,34 @@ use crate::cluster::{GOSSIP_INTERVAL, SimCluster, Traffic};
 use crate::link::LinkKind;
 use crate::systems::{MembershipProtocol, Observation};
 
-/// What was measured of clusters of one size: medians over all runs.
+/// The results for one cluster size, as medians over all runs.
 #[derive(Debug, Clone)]
 pub(crate) struct ScalingResult {
     pub(crate) system: &'static str,
     pub(crate) kind: LinkKind,
     pub(crate) size: u32,
     pub(crate) runs: u32,
-    /// What a node sends in a second in which nothing happens.
+    /// Traffic sent per node per second in an idle cluster.
     pub(crate) idle_traffic: Traffic,
-    /// What a node sends more for an announcement.
+    /// Additional traffic sent per node for one broadcast.
     pub(crate) broadcast_traffic: Traffic,
-    /// Rounds until half of the nodes have heard an announcement, and until all have. What never
-    /// happens takes for ever, here and below.
+    /// Gossip rounds until a broadcast reaches half of the nodes and all nodes. Infinite if it
+    /// never does.
     pub(crate) dissemination_rounds: [f64; 2],
-    /// Seconds from a crash until the first node takes the member for down, and until all do.
+    /// Seconds from a crash until the first node and all nodes declare the member down. Infinite if
+    /// they never do.
     pub(crate) detection_secs: [f64; 2],
-    /// What the first cluster occupies when it has begun, in bytes. It is right for the largest one
-    /// alone, beside which others are small.
+    /// Resident memory of the first run's cluster after startup, in bytes. Accurate only for the
+    /// largest size, because concurrent jobs share the process.
     pub(crate) memory: u64,
 }
 
-/// After which an announcement is over, with all that is sent for it.
+/// Time after which a broadcast generates no more traffic.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Announcements in each run.
 pub(crate) const BROADCASTS_PER_RUN: u32 = 3;
 
-/// Measures clusters of one size, in so many runs.
+/// Measures `runs` clusters of `size` nodes.
 pub(crate) fn measure<S: MembershipProtocol>(
     kind: LinkKind,
     size: u32,
@@ -51,7 +51,7 @@ pub(crate) fn measure<S: MembershipProtocol>(
         if seed == 0 {
             memory = rss::bytes().unwrap_or(0).saturating_sub(before);
         }
-        // What was sent to begin with is over then.
+        // Let the startup traffic die down.
         cluster.run(SETTLE_TIME);
         let baseline = cluster.measure_traffic(SETTLE_TIME);
         idle.push(baseline.map(|sent| sent / SETTLE_TIME.as_secs_f64()));
@@ -77,7 +77,7 @@ pub(crate) fn measure<S: MembershipProtocol>(
     }
 }
 
-/// What an announcement costs, and the rounds until half have heard it, and until all have.
+/// Sends one broadcast. Returns the traffic and the rounds until it reached half and all nodes.
 fn measure_broadcast<S: MembershipProtocol>(
     cluster: &mut SimCluster<S>,
     number: u32,
@@ -100,13 +100,13 @@ fn measure_broadcast<S: MembershipProtocol>(
     )
 }
 
-/// When so many were reached, of these times.
+/// Returns the `count`-th of the sorted `times`, or infinity if there are fewer.
 pub(crate) fn time_to_reach(times: &[f64], count: u32) -> f64 {
     let time = times.get(count as usize - 1);
     time.copied().unwrap_or(f64::INFINITY)
 }
 
-/// The median of each column.
+/// Returns the median of each column.
 pub(crate) fn medians<const N: usize>(rows: &[[f64; N]]) -> [f64; N] {
     std::array::from_fn(|column| {
         let mut values: Vec<f64> = rows.iter().map(|row| row[column]).collect();

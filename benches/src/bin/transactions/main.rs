@@ -1,6 +1,6 @@
-//! How many sagas and transactions greenroom gets done, beside steno and plain PostgreSQL.
+//! Benchmarks sagas and two-phase commit against steno and plain PostgreSQL.
 //!
-//! `README.md` of this crate has the figures and says what they are of.
+//! This crate's `README.md` has the method and results.
 
 mod sagas;
 mod steno;
@@ -21,7 +21,7 @@ const CASES: &[Case] = &[
         run: |tasks, duration| Box::pin(steno::in_memory(tasks, duration)),
     },
     Case {
-        name: "saga steps, in a file",
+        name: "saga steps, on disk",
         in_flight: &[1, 16, 256],
         run: |tasks, duration| Box::pin(sagas::in_file(tasks, duration)),
     },
@@ -31,7 +31,7 @@ const CASES: &[Case] = &[
         run: |tasks, duration| Box::pin(two_phase::in_memory(tasks, duration)),
     },
     Case {
-        name: "two-phase, in files",
+        name: "two-phase, on disk",
         in_flight: &[1, 16, 64],
         run: |tasks, duration| Box::pin(two_phase::in_files(tasks, duration)),
     },
@@ -41,7 +41,7 @@ const CASES: &[Case] = &[
         run: |tasks, duration| Box::pin(two_phase::in_postgres(tasks, duration)),
     },
     Case {
-        name: "plain PostgreSQL, one after the other",
+        name: "plain PostgreSQL, not atomic",
         in_flight: &[1, 16, 64],
         run: |tasks, duration| Box::pin(two_phase::without_two_phase_commit(tasks, duration)),
     },

@@ -1,4 +1,4 @@
-//! Sagas of four steps, each of which is done at once.
+//! Benchmarks sagas of four steps, each of which completes immediately.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use greenroom_protocols::saga::{
 
 use greenroom_benches::cases::{Summary, measure};
 
-/// One after the other.
+/// The step names, in execution order.
 pub const STEPS: [&str; 4] = ["hotel", "flight", "car", "payment"];
 
 pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
@@ -45,7 +45,7 @@ async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<
             .run(format!("{task}/{iteration}"), iteration)
             .await?;
         check_eq(
-            "a saga's end",
+            "completed sagas",
             u64::from(outcome == SagaOutcome::Completed),
             1,
         )

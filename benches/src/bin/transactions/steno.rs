@@ -1,4 +1,4 @@
-//! The same sagas by steno, with the store that it has: in memory.
+//! Runs the same sagas on steno, with its built-in in-memory store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Steno {
         let saga = saga.await.map_err(|error| error.to_string())?;
         let started = self.executor.saga_start(id).await;
         started.map_err(|error| error.to_string())?;
-        check_eq("a saga's end", u64::from(saga.await.kind.is_ok()), 1)
+        check_eq("completed sagas", u64::from(saga.await.kind.is_ok()), 1)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Transactions of two participants, each of which adds one to a number. No two tasks need the same
-//! one.
+//! Benchmarks transactions that increment a row at each of two participants. Each task uses its own
+//! row, so transactions never conflict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use greenroom_benches::cases::{Summary, measure};
 
 const PARTICIPANTS: [&str; 2] = ["north", "south"];
 
-/// Adds one to the number of a task.
+/// An operation that increments the row of the given task.
 #[derive(Serialize, Deserialize)]
 struct Add(i64);
 
@@ -51,7 +51,7 @@ pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxE
     in_tables(&system, tasks, duration, journals).await
 }
 
-/// With a file for each participant, and one for the coordinator.
+/// Measures transactions with one file per participant and one for the coordinator.
 pub async fn in_files(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
     let open = async |name: &str| -> Result<Journal, BoxError> {
@@ -105,9 +105,9 @@ async fn connect(address: String) -> Result<Client, tokio_postgres::Error> {
     Ok(client)
 }
 
-/// A server with two databases, and where they are.
+/// Starts a server with two databases and returns it with their connection strings.
 async fn start_databases() -> Result<(Server, [String; 2]), BoxError> {
-    let server = Server::start().ok_or("this needs a PostgreSQL server")?;
+    let server = Server::start().ok_or("this benchmark requires PostgreSQL")?;
     let client = connect(server.connection_string()).await?;
     let mut addresses = PARTICIPANTS.map(str::to_owned);
     for address in &mut addresses {
@@ -141,8 +141,8 @@ pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, Bo
     measure(tasks, duration, 1, coordinator, commit).await
 }
 
-/// The same in both databases, with nothing that holds them together: a crash in between leaves one
-/// without the other. As many connections as greenroom has.
+/// Measures the same updates without atomicity: a crash between them updates only one database.
+/// Uses as many connections as greenroom does.
 pub async fn without_two_phase_commit(
     tasks: usize,
     duration: Duration,

@@ -1,5 +1,5 @@
-//! actix: actors bound to the thread of an arbiter; here two arbiters, one for the actor and one
-//! for those that send to it.
+//! Adapter for actix, whose actors are pinned to an arbiter's thread. The actor and its senders run
+//! in two separate arbiters.
 
 use std::ops::Range;
 
@@ -22,9 +22,9 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "actix",
     kind: SystemKind::Actors,
     capacity: || Capacity::Unbounded,
-    setup: "`do_send`, its only tell that neither fails nor awaits the handler, and which its \
-            mailbox's bound does not hold; `send(m).timeout(5 s).await`; supervised, no names; \
-            sender and actor in two arbiters, one for spawn and memory",
+    setup: "`do_send`, the only tell that neither fails nor awaits the handler (it ignores the \
+            mailbox capacity); `send(m).timeout(5 s).await`; supervised, unnamed; sender and \
+            actor in separate arbiters, except in `spawn` and `memory`",
     memory_actors: MEMORY_ACTORS,
     available: always_available,
     block_on: block_on_actix,
@@ -54,10 +54,10 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     policies: &[],
 };
 
-/// So many messages that each wake another thread: that takes up to fifty microseconds.
+/// Load limit for scenarios in which each message wakes another thread, taking up to 50 µs.
 const MAX_CROSS_THREAD_MESSAGES: u64 = 100_000;
 
-/// The main thread waits; the arbiters' threads do the work.
+/// Runs `benchmark` in an actix system. The arbiters' threads do the work while this one waits.
 fn block_on_actix(benchmark: BoxFuture<'static, RoundResult>) -> RoundResult {
     Actix::new().block_on(benchmark)
 }
@@ -141,7 +141,7 @@ async fn spawn_adders(
     Ok((slots, sum))
 }
 
-/// Runs a future in an arbiter's thread and waits for what it yields.
+/// Spawns `work` on the arbiter's thread and returns a future of its result.
 fn run_on<T: Send + 'static>(
     arbiter: &Arbiter,
     work: impl Future<Output = Result<T, BoxError>> + Send + 'static,

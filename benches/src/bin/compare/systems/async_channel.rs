@@ -1,4 +1,4 @@
-//! async-channel: a bounded queue without locks, for many senders and receivers.
+//! Adapter for async-channel, a bounded lock-free MPMC channel.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! backon: retries around a closure.
+//! Adapter for backon, a retry library.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! crossfire: a queue without locks, its variant for many senders and one receiver.
+//! Adapter for the MPSC variant of crossfire, a lock-free channel.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
             .map_or(Capacity::Unbounded, Capacity::Messages)
     },
     setup: "`mpsc::bounded_async`, `send(m).await`, a task that loops on `recv().await`; \
-            `detect_backoff_cfg()` first, as its documentation says",
+            `detect_backoff_cfg()` is called first, as its documentation recommends",
     memory_actors: MEMORY_ACTORS,
     available: always_available,
     block_on: block_on_tokio,

@@ -1,4 +1,4 @@
-//! failsafe: a circuit breaker with a success rate as a moving average, behind a lock.
+//! Adapter for failsafe, a lock-based circuit breaker with a moving-average success rate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`success_rate_over_time_window(0.5, 10, 10 s)`; `breaker_open` \
-            after 10 failures in a row",
+            after 10 consecutive failures",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -77,7 +77,7 @@ where
     for value in values {
         match breaker.call(ready_call(value)).await {
             Err(Error::Rejected) => sum += value,
-            other => return Err(format!("not rejected: {other:?}").into()),
+            other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }
     Ok(sum)

@@ -1,5 +1,5 @@
-//! governor: a rate limit by the generic cell rate algorithm, in one atomic; on its own clock, and
-//! on the one that tokio reads.
+//! Adapter for governor, a GCRA rate limiter whose state is a single atomic. Measured with its
+//! default clock and with the standard library's clock, which tokio uses.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "governor",
     kind: SystemKind::Policies,
     capacity: || Capacity::None,
-    setup: "`check()` before each call, its quanta clock",
+    setup: "`check()` before each call, default quanta clock",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -31,7 +31,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     })],
 };
 
-/// The clock of the standard library, which can't be read from the processor's counter alone.
+/// governor with the standard library's clock, which costs more than a read of the CPU counter.
 pub(crate) const STD_CLOCK_SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "governor_std",
     setup: "`check()` before each call, `MonotonicClock`",
@@ -48,7 +48,7 @@ where
     C: Clock + Send + Sync + 'static,
     C::Instant: Send + Sync,
 {
-    let rate = NonZeroU32::new(1_000_000_000).expect("it is not zero");
+    let rate = NonZeroU32::new(1_000_000_000).expect("the rate is nonzero");
     let limiter = RateLimiter::direct_with_clock(Quota::per_second(rate), clock);
     harness::calls(load, tasks, Arc::new(limiter), call_all).await
 }
@@ -56,7 +56,7 @@ where
 async fn call_all<C: Clock>(limiter: Arc<Limiter<C>>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        limiter.check().map_err(|_| "the limit is reached")?;
+        limiter.check().map_err(|_| "rate limit exceeded")?;
         sum += ready_call(value).await?;
     }
     Ok(sum)

@@ -1,4 +1,4 @@
-//! greenroom: an enum of messages in a bounded mailbox, names, supervision with restart.
+//! Adapter for greenroom: message enums, bounded mailboxes, names and supervision with restart.
 
 use std::ops::Range;
 
@@ -22,11 +22,10 @@ use crate::tally::{Counter, Tally};
 pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: GREENROOM,
     kind: SystemKind::Actors,
-    // What a mailbox has by default; nothing here sets another.
+    // The default mailbox capacity, which this adapter never overrides.
     capacity: || Capacity::Messages(CAPACITY),
-    setup: "`tell(m).await`, `ask(f).await`, both with the time-out of 5 s that they have by \
-            default; a default system, named and supervised actors, their default mailbox, start \
-            awaited",
+    setup: "`tell(m).await` and `ask(f).await` with the default 5 s timeout; default system and \
+            mailboxes; named, supervised, startup awaited",
     memory_actors: 1_000_000,
     available: always_available,
     block_on: block_on_tokio,
@@ -34,7 +33,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
         (Scenario::Ask, |load| Box::pin(ask(load))),
-        // It has none without.
+        // Every greenroom ask has a timeout.
         (Scenario::AskUntimed, |load| Box::pin(ask(load))),
         (Scenario::PingPong, |load| Box::pin(ping_pong(load))),
         (Scenario::Spawn, |load| Box::pin(spawn(load))),

@@ -1,4 +1,4 @@
-//! kameo: a type for each message, bounded mailboxes, supervision with restart.
+//! Adapter for kameo: one type per message, bounded mailboxes and supervision with restart.
 
 use std::ops::Range;
 
@@ -27,7 +27,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
             .map_or(Capacity::Unbounded, Capacity::Messages)
     },
     setup: "`tell(m).send().await`, `ask(m).reply_timeout(5 s).send().await`; registered by name, \
-            supervised by a parent, start-up awaited",
+            supervised by a parent, startup awaited",
     memory_actors: MEMORY_ACTORS,
     available: always_available,
     block_on: block_on_tokio,
@@ -126,8 +126,8 @@ async fn populate(
     Ok((slots, sum))
 }
 
-/// Starts an actor with all that a greenroom actor has by default: a parent that restarts it, a
-/// name, and the certainty that it has started.
+/// Spawns an actor with the equivalent of greenroom's defaults: a supervising parent, a name and
+/// awaited startup.
 async fn start<A>(
     parent: &ActorRef<Parent>,
     name: String,
@@ -139,7 +139,7 @@ where
     let actor = A::supervise_with(parent, factory)
         .spawn_with_mailbox(mailbox::bounded(CAPACITY))
         .await;
-    // With remote actors names are of all nodes, and this one is alone.
+    // With kameo's `remote` feature the registry is cluster-wide, and this node has no cluster.
     #[cfg(feature = "kameo-nodes")]
     drop(name);
     #[cfg(not(feature = "kameo-nodes"))]

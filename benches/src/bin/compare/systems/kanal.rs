@@ -1,4 +1,4 @@
-//! kanal: a queue behind a lock, with hand-over to whoever waits.
+//! Adapter for kanal, a lock-based channel with direct handoff to a waiting task.
 
 use std::ops::Range;
 

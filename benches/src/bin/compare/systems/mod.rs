@@ -1,4 +1,4 @@
-//! The systems that are compared: one file each, and the table of them.
+//! The systems under test, with one adapter module each, and the list of all systems.
 
 use futures::future::BoxFuture;
 
@@ -47,7 +47,7 @@ mod tower_resilience;
 #[cfg(feature = "compare")]
 mod xtra;
 
-/// Every system, in the order in which the first round takes them.
+/// All systems, in the order of the first round.
 pub(crate) const ALL: &[SystemUnderTest] = &[
     greenroom::SYSTEM,
     #[cfg(feature = "compare")]
@@ -103,85 +103,85 @@ pub(crate) const ALL: &[SystemUnderTest] = &[
     replicated_log::journals::SYSTEM,
 ];
 
-/// The system that the others are peers of.
+/// The name of the system that all others are compared with.
 pub(crate) const GREENROOM: &str = "greenroom";
 
-/// The capacity that mailboxes and channels are given, where they take one.
+/// The capacity of every mailbox and channel that accepts one.
 pub(crate) const CAPACITY: usize = 1_024;
 
-/// The time-out of an ask, where there is one to arm.
+/// The timeout for asks and for the timeout policies.
 pub(crate) const CALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Worker threads of the runtime that a system runs on.
+/// Number of worker threads in each system's runtime.
 pub(crate) const WORKER_THREADS: usize = 2;
 
-/// Actors over which the memory of a peer is measured.
+/// Number of actors that competitors spawn in the `memory` scenario.
 pub(crate) const MEMORY_ACTORS: u64 = 100_000;
 
-/// One system, and what it is measured in.
+/// A benchmarked system and the scenarios that it supports.
 pub(crate) struct SystemUnderTest {
-    /// Its crate's name, or the runtime's.
+    /// The name of the crate or runtime.
     pub(crate) name: &'static str,
     pub(crate) kind: SystemKind,
-    /// The mailbox's capacity that is in force, read back from the system where it tells.
+    /// A function that returns the effective mailbox capacity, queried from the system if possible.
     pub(crate) capacity: fn() -> Capacity,
-    /// How it is set up: verbs, time-out.
+    /// A description of the API calls and timeouts used, printed below the tables.
     pub(crate) setup: &'static str,
-    /// Actors over which its memory is measured.
+    /// Number of actors to spawn in the `memory` scenario.
     pub(crate) memory_actors: u64,
-    /// Whether it can run on this machine, or why not.
+    /// A check that returns the reason if the system cannot run on this host.
     pub(crate) available: fn() -> Result<(), String>,
-    /// Runs a cell to its end, on the threads that the system wants.
+    /// A function that runs a round to completion on the runtime that the system requires.
     pub(crate) block_on: fn(BoxFuture<'static, RoundResult>) -> RoundResult,
-    /// What it is measured in.
+    /// The supported scenarios, other than policies.
     pub(crate) benchmarks: &'static [(Scenario, BenchmarkFn)],
-    /// Policies that it is measured in by one task alone.
+    /// Policies that are measured with one task only.
     pub(crate) single_task_only: &'static [Policy],
-    /// The policies that it has.
+    /// The supported policies.
     pub(crate) policies: &'static [(Policy, PolicyBenchmarkFn)],
 }
 
-/// One round of one scenario in one system.
+/// A function that runs one round of a scenario.
 pub(crate) type BenchmarkFn = fn(Load) -> BoxFuture<'static, RoundResult>;
 
-/// One round of calls through a policy of one system, by so many tasks.
+/// A function that runs one round of policy calls with the given number of tasks.
 pub(crate) type PolicyBenchmarkFn = fn(Load, Tasks) -> BoxFuture<'static, RoundResult>;
 
-/// A round that is about to begin.
+/// A benchmark with every parameter bound except the load.
 pub(crate) type RoundFn = Box<dyn Fn(Load) -> BoxFuture<'static, RoundResult>>;
 
-/// What a system is, since an actor does more than a channel.
+/// The category of a system. Ratios are per category, since an actor does more than a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SystemKind {
     /// Actors with their own state, lifecycle and replies.
     Actors,
-    /// A bare channel with a task at its end.
+    /// A plain channel drained by one task.
     Channel,
-    /// Something in another process.
+    /// An actor or server in another process.
     Remote,
-    /// Policies around calls.
+    /// Resilience policies that wrap calls.
     Policies,
     /// Replicated logs.
     ReplicatedLog,
 }
 
-/// How much a mailbox holds before a sender waits.
+/// The number of messages that a mailbox holds before senders wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Capacity {
     Messages(usize),
-    /// The verb never waits.
+    /// Sending never waits.
     Unbounded,
-    /// There is no mailbox.
+    /// The system has no mailbox.
     None,
 }
 
 impl SystemUnderTest {
-    /// The system of that name.
+    /// Returns the system called `name`.
     pub(crate) fn by_name(name: &str) -> Option<&'static Self> {
         ALL.iter().find(|system| system.name == name)
     }
 
-    /// The cell for a scenario, if the system takes part in it.
+    /// Returns the benchmark for `scenario`, or `None` if the system does not support it.
     pub(crate) fn benchmark(&self, scenario: Scenario) -> Option<RoundFn> {
         if let Scenario::Calls(policy, tasks) = scenario {
             if tasks != Tasks::One && self.single_task_only.contains(&policy) {
@@ -201,7 +201,7 @@ impl SystemUnderTest {
     }
 }
 
-/// Be another process of a round of this system.
+/// Runs the remote process of a multi-process round of `system`.
 #[cfg(any(feature = "nodes", feature = "log-nodes"))]
 pub(crate) async fn serve(system: &str) -> Result<(), crate::measurement::BoxError> {
     match system {
@@ -210,17 +210,17 @@ pub(crate) async fn serve(system: &str) -> Result<(), crate::measurement::BoxErr
         #[cfg(feature = "nodes")]
         system => remote::serve(system).await,
         #[cfg(not(feature = "nodes"))]
-        _ => Err("it has no other process".into()),
+        _ => Err("this system has no remote process".into()),
     }
 }
 
-/// The `available` of a system that is compiled in.
+/// Implements `SystemUnderTest::available` for systems that are compiled in.
 pub(crate) fn always_available() -> Result<(), String> {
     Ok(())
 }
 
-/// The host of everything that runs on tokio. The cell is a task of its own, since the thread that
-/// enters the runtime would be a third beside the workers.
+/// Runs `benchmark` on a new tokio runtime. It is spawned as a task, because running it on the
+/// calling thread would add a third thread to the two workers.
 pub(crate) fn block_on_tokio(benchmark: BoxFuture<'static, RoundResult>) -> RoundResult {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
@@ -235,7 +235,7 @@ pub(crate) fn block_on_tokio(benchmark: BoxFuture<'static, RoundResult>) -> Roun
 mod tests {
     use super::*;
 
-    /// A cell that is missing would be left out of every table without a word.
+    /// A missing benchmark would otherwise be silently omitted from the tables.
     #[test]
     fn systems_have_unique_names_and_all_benchmarks_of_their_kind() {
         for (index, system) in ALL.iter().enumerate() {
@@ -262,7 +262,7 @@ mod tests {
                     .count();
                 let is_tell = matches!(scenario, Scenario::Tell1To1 | Scenario::Tell4To1);
                 let expected = match system.kind {
-                    // Which logs have a network or a disk, they say.
+                    // Log systems may support any subset of the log scenarios.
                     SystemKind::ReplicatedLog => benchmarks.min(usize::from(scenario.is_log())),
                     _ if scenario.is_log() => usize::from(system.name == GREENROOM),
                     SystemKind::Remote => usize::from(scenario.is_remote()),

@@ -1,5 +1,5 @@
-//! The policies of greenroom, each as a pipeline of one, and five together; the rate limit also
-//! without a pipeline.
+//! Adapter for greenroom's resilience policies: single-policy pipelines, a five-policy pipeline and
+//! the standalone rate limiter.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ pub(super) const BENCHMARKS: &[(Policy, PolicyBenchmarkFn)] = &[
     }),
 ];
 
-/// The rate limit asked before the call, as governor's is.
+/// The standalone rate limiter, checked before each call in the same way as governor.
 pub(crate) const LIMITER_SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "greenroom_limiter",
     kind: SystemKind::Policies,
@@ -99,7 +99,7 @@ fn retry() -> RetryConfig {
     RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1))
 }
 
-/// More than can be called.
+/// Returns a limit that the benchmark cannot reach.
 fn rate_limit() -> RateLimiterConfig {
     RateLimiterConfig::per_second(1_000_000_000)
 }
@@ -140,7 +140,7 @@ async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
     let pipeline = pipeline.build()?;
     for _ in 0..10 {
         let result = pipeline.call(async || Err::<u64, _>(ServiceDown)).await;
-        drop(result.expect_err("it is down"));
+        drop(result.expect_err("the call always fails"));
     }
     harness::calls(load, tasks, pipeline, call_all_rejected).await
 }
@@ -154,7 +154,7 @@ async fn call_all_rejected(pipeline: Pipeline, values: Range<u64>) -> Result<u64
             {
                 sum += value;
             }
-            other => return Err(format!("not rejected: {other:?}").into()),
+            other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }
     Ok(sum)

@@ -1,4 +1,4 @@
-//! ractor: an enum of messages, one unbounded queue, supervision by notice.
+//! Adapter for ractor: message enums, an unbounded mailbox and supervision events.
 
 use std::ops::Range;
 
@@ -166,7 +166,7 @@ struct Adder;
 
 struct Add(u64, RpcReplyPort<u64>);
 
-// With ractor_cluster each type of message has to say that it stays in its process.
+// With ractor_cluster enabled, local-only message types must implement `Message` explicitly.
 #[cfg(feature = "nodes")]
 impl ::ractor::Message for Add {}
 

@@ -1,4 +1,4 @@
-//! recloser: a circuit breaker with a count window in a ring of atomics.
+//! Adapter for recloser, a circuit breaker whose count window is a ring buffer of atomics.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -72,13 +72,13 @@ async fn call_all_rejected(
     for value in values {
         match breaker.call(ready_call(value)).await {
             Err(Error::Rejected) => sum += value,
-            other => return Err(format!("not rejected: {other:?}").into()),
+            other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }
     Ok(sum)
 }
 
-/// Its error is none of the standard library's.
+/// Converts recloser's error, which does not implement `std::error::Error`.
 fn to_box_error(error: &Error<ServiceDown>) -> BoxError {
     format!("{error:?}").into()
 }

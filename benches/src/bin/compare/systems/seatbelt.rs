@@ -1,4 +1,5 @@
-//! seatbelt: middleware of Microsoft's oxidizer, on its own service trait.
+//! Adapter for seatbelt, the resilience middleware of Microsoft's Oxidizer project. It uses its own
+//! service trait.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,11 +21,11 @@ use crate::scenario::Load;
 
 type CallResult = Result<u64, ServiceDown>;
 
-// The types of its layers say what is set already, so that they can't be named here.
+// These are macros because the layers' typestate builder types cannot be named here.
 macro_rules! breaker {
     ($context:expr) => {
         Breaker::layer("breaker", &$context)
-            .recovery_with(|answer, _| recovery(answer))
+            .recovery_with(|result, _| recovery(result))
             .rejected_input(|_, _| Err(ServiceDown))
             .min_throughput(10)
             .failure_threshold(0.5)
@@ -37,7 +38,7 @@ macro_rules! retry {
     ($context:expr) => {
         Retry::layer("retry", &$context)
             .clone_input()
-            .recovery_with(|answer, _| recovery(answer))
+            .recovery_with(|result, _| recovery(result))
     };
 }
 
@@ -53,8 +54,8 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "seatbelt",
     kind: SystemKind::Policies,
     capacity: || Capacity::None,
-    setup: "`execute(v).await`, no telemetry; a time window without slow-call rate; \
-            `pipeline5` is its three: retry, breaker, time-out",
+    setup: "`execute(v).await`, no telemetry; time window without a slow-call threshold; \
+            `pipeline5` uses the three policies it has: retry, breaker and timeout",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -151,7 +152,7 @@ where
     for value in values {
         match service.execute(value).await {
             Err(ServiceDown) => sum += value,
-            Ok(_) => return Err("not rejected".into()),
+            Ok(_) => return Err("expected a rejection, but the call succeeded".into()),
         }
     }
     Ok(sum)

@@ -1,4 +1,4 @@
-//! tachyonix: a bounded queue without locks, for many senders and one receiver.
+//! Adapter for tachyonix, a bounded lock-free MPSC channel.
 
 use std::ops::Range;
 
@@ -29,7 +29,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     policies: &[],
 };
 
-/// It does not tell its capacity, so a channel is filled.
+/// Measures the capacity by filling a channel, because tachyonix does not report it.
 fn capacity() -> Capacity {
     let (sender, _receiver) = channel::<u64>(CAPACITY);
     Capacity::Messages(

@@ -1,4 +1,4 @@
-//! throttle-net: limits, breakers and retries without a pipeline.
+//! Adapter for throttle-net, which has limiters, breakers and retries but no pipeline.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`Throttle::acquire`, `Bulkhead::call`, `Retry::run`; `CircuitBreaker::call` around a \
-            limiter that admits everybody, a window of 100",
+            limiter that admits every call, with a window of 100 calls",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -65,7 +65,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     ],
 };
 
-/// Its breaker is made around a limiter.
+/// A limiter that admits every call. throttle-net's breaker must wrap a limiter.
 struct Unlimited;
 
 impl Limiter for Unlimited {
@@ -116,7 +116,7 @@ async fn call_all_rejected(
     for value in values {
         match breaker.call(|| ready_call(value)).await {
             Err(CallError::Rejected(_)) => sum += value,
-            other => return Err(format!("not rejected: {other:?}").into()),
+            other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }
     Ok(sum)

@@ -1,4 +1,4 @@
-//! tokio's own mpsc channel: what ractor, kameo and many hand-written actors are built on.
+//! Adapter for tokio's MPSC channel, on which ractor, kameo and many handwritten actors are built.
 
 use std::ops::Range;
 

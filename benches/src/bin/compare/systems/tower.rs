@@ -1,4 +1,4 @@
-//! tower: its own layers, which have no circuit breaker.
+//! Adapter for tower's built-in middleware, which has no circuit breaker.
 
 use std::future::{Ready, ready};
 use std::ops::Range;
@@ -19,8 +19,8 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "tower",
     kind: SystemKind::Policies,
     capacity: || Capacity::None,
-    setup: "`ready().await?.call(v).await`; `ConcurrencyLimit` of 64; a retry \
-            policy that repeats an `Err` twice; its rate limit can't be cloned",
+    setup: "`ready().await?.call(v).await`; `ConcurrencyLimit` of 64; up to two retries on `Err`; \
+            no rate limit, because tower's cannot be cloned",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -61,7 +61,7 @@ where
     Ok(sum)
 }
 
-/// Repeats what failed, so often.
+/// A retry policy that holds the number of retries left.
 #[derive(Clone)]
 struct LimitedRetries(u32);
 

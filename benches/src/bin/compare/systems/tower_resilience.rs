@@ -1,4 +1,4 @@
-//! tower-resilience: resilience4j's policies as tower layers.
+//! Adapter for tower-resilience, which provides resilience4j-style policies as tower layers.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -23,13 +23,13 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "tower_resilience",
     kind: SystemKind::Policies,
     capacity: || Capacity::None,
-    setup: "`ready().await?.call(v).await`, no listeners; `breaker_window` with 20,000 calls, as \
-            each looks at all calls of the window",
+    setup: "`ready().await?.call(v).await`, no listeners; only 20,000 calls in `breaker_window`, \
+            because each call scans the whole window",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
     benchmarks: &[],
-    // Several tasks at its open breaker sometimes wait for ever, none of them woken.
+    // Concurrent calls to its open breaker sometimes hang, with no task ever woken.
     single_task_only: &[Policy::BreakerOpen],
     policies: &[
         (Policy::Breaker, |load, tasks| {
@@ -127,7 +127,7 @@ where
         let ready = service.ready().await.map_err(Into::into)?;
         match ready.call(value).await {
             Err(_) => sum += value,
-            Ok(_) => return Err("not rejected".into()),
+            Ok(_) => return Err("expected a rejection, but the call succeeded".into()),
         }
     }
     Ok(sum)

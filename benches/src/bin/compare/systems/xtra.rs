@@ -1,4 +1,4 @@
-//! xtra: a type for each message, bounded mailboxes, neither names nor supervision.
+//! Adapter for xtra: one type per message and bounded mailboxes, without names or supervision.
 
 use std::ops::Range;
 
@@ -24,8 +24,8 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
             .capacity()
             .map_or(Capacity::Unbounded, Capacity::Messages)
     },
-    setup: "`send(m).detach().await`; asks by `send(m).await`, which has no time-out of its own, \
-            in tokio's `timeout` of 5 s; no names, no supervision",
+    setup: "`send(m).detach().await`; ask is `send(m).await`, which has no timeout, wrapped in a \
+            5 s tokio `timeout`; unnamed, unsupervised",
     memory_actors: MEMORY_ACTORS,
     available: always_available,
     block_on: block_on_tokio,
@@ -55,7 +55,7 @@ async fn tell(load: Load, senders: u64) -> RoundResult {
 
 async fn send_all(sink: Address<Sink>, values: Range<u64>) -> Result<(), BoxError> {
     for value in values {
-        // What `detach` yields once the message is queued is the way to its reply, not wanted here.
+        // Once the message is queued, `detach` yields a future for the reply, which is not needed.
         drop(sink.send(value).detach().await?);
     }
     Ok(())

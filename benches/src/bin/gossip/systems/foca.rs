@@ -1,4 +1,4 @@
-//! [`Foca`]: the crate of that name.
+//! Adapter for the `foca` crate, a SWIM implementation.
 
 use std::array::TryFromSliceError;
 use std::cell::Cell;
@@ -23,13 +23,12 @@ use serde::{Deserialize, Serialize};
 use super::{Input, MembershipProtocol, Observation, Output, address, node_at};
 use crate::link::LinkKind;
 
-/// foca with what its authors advise for a data centre and this number of nodes
-/// (`Config::new_lan`), and an identity as in its examples: nodes that were taken for down come
-/// back by themselves.
+/// A foca node with the recommended LAN configuration for the cluster size (`Config::new_lan`). As
+/// in foca's examples, the identity is renewable, so a node that is declared down rejoins.
 pub(crate) struct Foca {
     foca: foca::Foca<Id, PostcardCodec, ChaCha8Rng, BroadcastTracker>,
     runtime: AccumulatingRuntime<Id>,
-    /// What is due when, in the order that foca needs; the number makes it one order.
+    /// Pending timers in the order that foca requires. The sequence number breaks ties.
     timers: BinaryHeap<Reverse<(Duration, Timer<Id>, u64)>>,
     timer_seq: u64,
     size: u32,
@@ -42,7 +41,7 @@ struct Id {
     generation: u64,
 }
 
-/// When all nodes have begun, in seconds since 1970, as in foca's examples.
+/// The start time of all nodes in seconds since the Unix epoch, as in foca's examples.
 const INITIAL_GENERATION: u64 = 1_790_000_000;
 
 impl Id {
@@ -74,14 +73,14 @@ impl Identity for Id {
     }
 }
 
-/// What was announced, so that each announcement is heard once. There are few.
+/// Deduplicates broadcasts. The set is never pruned, because a run has only a few broadcasts.
 struct BroadcastTracker {
     seen: BTreeSet<BroadcastId>,
-    /// Whether another node has announced something since this was looked at.
+    /// Whether a new broadcast has arrived from another node since the flag was last taken.
     received: Rc<Cell<bool>>,
 }
 
-/// Who announces, and which of the announcements it is.
+/// The origin's IP address followed by the broadcast number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct BroadcastId([u8; 8]);
 
@@ -117,9 +116,9 @@ impl MembershipProtocol for Foca {
         size
     }
 
-    /// Packets are short enough for datagrams on both kinds of links: so its authors set it up.
+    /// Creates a node. foca's recommended packet size fits a datagram and is used on both links.
     fn new(size: &u32, node: NodeId, _kind: LinkKind, seed: u64) -> Self {
-        let config = Config::new_lan(NonZeroU32::new(*size).expect("a cluster has nodes"));
+        let config = Config::new_lan(NonZeroU32::new(*size).expect("the size is nonzero"));
         let (id, rng) = (Id::from_node(node), ChaCha8Rng::seed_from_u64(seed));
         let received = Rc::default();
         let tracker = BroadcastTracker {
@@ -155,8 +154,8 @@ impl Foca {
         }
     }
 
-    /// Notes when it wants to be woken. Errors tell of packets that came too late or are wrong, and
-    /// are to be ignored.
+    /// Queues the timers that foca requested. Errors indicate late or invalid packets and can be
+    /// ignored.
     fn schedule_timers(&mut self, now: Duration, _result: Result<(), foca::Error>) {
         while let Some((delay, timer)) = self.runtime.to_schedule() {
             self.timer_seq += 1;

@@ -1,4 +1,4 @@
-//! [`Greenroom`]: greenroom's gossip.
+//! Adapter for greenroom's gossip state machine.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -18,17 +18,18 @@ use crate::link::LinkKind;
 
 type Address = SocketAddrV4;
 
-/// Greenroom's gossip, with its defaults.
+/// A greenroom gossip node with the default configuration.
 pub(crate) struct Greenroom {
     gossip: Gossip<Address>,
-    /// The life in which it has told something last.
+    /// The local member's id as of the last `Rejoining` event, or its initial id.
     last_id: MemberId,
 }
 
-/// News for datagrams, which hold 1,400 bytes with the rest of a message.
+/// Limit on piggybacked updates, so that a whole message fits in a 1,400-byte datagram.
 const DATAGRAM_PIGGYBACK_BYTES: usize = 1_200;
 
-/// When all nodes have begun, in milliseconds since 1970: as long on its way as it would be.
+/// The start time in milliseconds since the Unix epoch. A realistic value gives a realistic encoded
+/// size.
 const START_TIME_MILLIS: u64 = 1_790_000_000_000;
 
 impl MembershipProtocol for Greenroom {
@@ -41,7 +42,7 @@ impl MembershipProtocol for Greenroom {
         let member = |number| {
             let name = format!("node-{number:05}");
             let id = MemberId {
-                name: name.parse().expect("letters, digits and a hyphen"),
+                name: name.parse().expect("the node name is valid"),
                 generation: NodeGeneration::new(START_TIME_MILLIS, 0, nonces.next_u64()),
             };
             let (address, metadata) = (address(NodeId(number)), Metadata::default());
@@ -66,7 +67,7 @@ impl MembershipProtocol for Greenroom {
         };
         let id = local_member.id.clone();
         let gossip = Gossip::new(local_member, config, ChaCha8Rng::seed_from_u64(seed));
-        let gossip = gossip.expect("the defaults work");
+        let gossip = gossip.expect("the configuration is valid");
         Self {
             gossip: gossip.with_members(members.iter().cloned()),
             last_id: id,
@@ -75,11 +76,12 @@ impl MembershipProtocol for Greenroom {
 }
 
 impl Greenroom {
-    /// What others than the machine have to know of an event.
+    /// Converts a gossip event to an observation, if it is relevant to the measurements.
     fn observe(&mut self, event: Event<Address>) -> Option<Observation> {
         match event {
             Event::BroadcastReceived(..) => Some(Observation::BroadcastReceived),
-            // Who begins another life parts with all others: that says nothing of them.
+            // A node that rejoins as a new generation reports all its peers as down. That is not a
+            // failure detection.
             Event::Down(_) if self.last_id != self.gossip.local_member().id => None,
             Event::Down(members) => {
                 let to_id = |member: &Arc<Member<_>>| {
@@ -109,7 +111,7 @@ impl Machine for Greenroom {
             },
             Input::Broadcast(number) => {
                 let payload = BroadcastPayload::new(number.to_be_bytes());
-                GossipInput::Broadcast(payload.expect("it is short"))
+                GossipInput::Broadcast(payload.expect("4 bytes fit in a payload"))
             }
         };
         self.gossip.handle(now, input);

@@ -1,4 +1,4 @@
-//! [`System`]: what the measurements need of a membership, and who has one.
+//! The common interface of the membership protocols under test, and its implementations.
 
 mod foca;
 mod greenroom;
@@ -13,56 +13,56 @@ pub(crate) use self::foca::Foca;
 pub(crate) use self::greenroom::Greenroom;
 use crate::link::LinkKind;
 
-/// Membership of a cluster, as one machine for each node.
+/// A membership protocol, implemented as one state machine per node.
 pub(crate) trait MembershipProtocol:
     Machine<Input = Input<Self::Packet>, Output = Output<Self::Packet>> + 'static
 {
-    /// What it is called in tables.
+    /// The name shown in tables.
     const NAME: &'static str;
 
-    /// What travels between its nodes.
+    /// The message type exchanged between nodes.
     type Packet: Clone + Hash;
 
-    /// What the nodes of a cluster share, so that it is there once.
+    /// The initial member list, shared by all nodes to save memory.
     type MemberList: 'static;
 
-    /// All nodes of a cluster of this size.
+    /// Creates the member list for a cluster of `size` nodes.
     fn member_list(size: u32) -> Self::MemberList;
 
-    /// A node that knows all others once it [starts](Input::Start).
+    /// Creates a node that knows all members once it receives [`Input::Start`].
     fn new(members: &Self::MemberList, node: NodeId, kind: LinkKind, seed: u64) -> Self;
 }
 
-/// What happens to a node.
+/// An input to a node.
 pub(crate) enum Input<P> {
     Start,
     Received(NodeId, P),
-    /// All others are to hear this number.
+    /// A request to broadcast this number to all other members.
     Broadcast(u32),
 }
 
-/// What a node does.
+/// An output of a node.
 pub(crate) enum Output<P> {
     Send {
         to: NodeId,
         packet: P,
-        /// How long it is on its way.
+        /// The encoded size of the packet.
         bytes: usize,
     },
     Observation(Observation),
 }
 
-/// What a node has found out.
+/// An event that a node reports to the benchmark.
 #[derive(Debug, Hash)]
 pub(crate) enum Observation {
-    /// What was [announced](Input::Announce).
+    /// Receipt of a [broadcast](Input::Broadcast).
     BroadcastReceived,
-    /// These lives of nodes are over.
+    /// Members that were declared down, as node id and generation.
     Down(Vec<(NodeId, u64)>),
 }
 
 impl Observation {
-    /// Lives of nodes that are over.
+    /// Returns the node id and generation of each member declared down.
     pub(crate) fn down_members(&self) -> &[(NodeId, u64)] {
         match self {
             Self::Down(members) => members,
@@ -71,12 +71,12 @@ impl Observation {
     }
 }
 
-/// Where a node is reached: both systems send addresses of this size.
+/// Returns the address of `node`. Both implementations use it, so address sizes are equal.
 fn address(node: NodeId) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::from(BASE_ADDRESS + node.0), 4_100)
 }
 
-/// The node at this address.
+/// Returns the node that has `address`.
 fn node_at(address: SocketAddrV4) -> NodeId {
     NodeId(u32::from(*address.ip()) - BASE_ADDRESS)
 }

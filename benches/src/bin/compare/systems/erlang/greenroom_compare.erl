@@ -1,19 +1,19 @@
-%% One round of one scenario in Erlang: the same messages, the same counting, the same checks as the
-%% handlers of the other systems. Plain processes, which are the fastest that Erlang has; a
-%% gen_server does more for each message. Each is registered under a name, linked to a parent that
-%% traps exits, and known to have started before anything is sent to it.
+%% Runs one round of one scenario in Erlang, with the same messages, counting and verification as
+%% the other systems. Uses plain processes, Erlang's fastest option; a gen_server does more work per
+%% message. Each local process is registered under a name, linked to a parent that traps exits, and
+%% confirmed to have started before it is sent any message.
 -module(greenroom_compare).
 -export([main/1]).
 
--define(TIME_OUT, 5000).
+-define(TIMEOUT, 5000).
 
 main([Scenario, Count]) ->
     process_flag(trap_exit, true),
     Load = list_to_integer(Count),
     try round(Scenario, Load) of
         {time, Nanoseconds} -> done("time ~b ~b~n", [Nanoseconds, Load], 0);
-        {time, Nanoseconds, Waits} ->
-            done("time ~b ~b ~b ~b ~b~n", [Nanoseconds, Load | Waits], 0);
+        {time, Nanoseconds, Latencies} ->
+            done("time ~b ~b ~b ~b ~b~n", [Nanoseconds, Load | Latencies], 0);
         {memory, Bytes} -> done("memory ~b ~b~n", [Bytes, Load], 0)
     catch
         _:Reason -> done("failed ~p~n", [Reason], 1)
@@ -25,10 +25,10 @@ done(Format, Values, Status) ->
 
 round("tell_1to1", Load) -> tell(Load, 1);
 round("tell_4to1", Load) -> tell(Load, 4);
-round("ask", Load) -> ask(Load, ?TIME_OUT);
+round("ask", Load) -> ask(Load, ?TIMEOUT);
 round("ask_untimed", Load) -> ask(Load, infinity);
 round("pingpong", Load) -> pingpong(Load);
-round("spawn", Load) -> spawning(Load);
+round("spawn", Load) -> spawn_bench(Load);
 round("memory", Load) -> memory(Load);
 round("remote_tell", Load) -> remote_tell(Load, []);
 round("remote_tell_1k", Load) -> remote_tell(Load, lists:duplicate(1000, $x));
@@ -40,14 +40,14 @@ tell(Load, Senders) ->
     Sink = start(sink, fun() -> sink(Load, 0, 0, Root) end),
     Started = now_ns(),
     [spawn_link(fun() ->
-         feed(Sink, Load * N div Senders, Load * (N + 1) div Senders)
+         send_all(Sink, Load * N div Senders, Load * (N + 1) div Senders)
      end) || N <- lists:seq(0, Senders - 1)],
-    settle(Started, Load, 1).
+    collect_result(Started, Load, 1).
 
-feed(_, End, End) -> ok;
-feed(Sink, Value, End) ->
+send_all(_, End, End) -> ok;
+send_all(Sink, Value, End) ->
     Sink ! Value,
-    feed(Sink, Value + 1, End).
+    send_all(Sink, Value + 1, End).
 
 sink(Expected, Expected, Sum, Root) ->
     Root ! {total, now_ns(), Expected, Sum},
@@ -55,22 +55,22 @@ sink(Expected, Expected, Sum, Root) ->
 sink(Expected, Seen, Sum, Root) ->
     receive Value -> sink(Expected, Seen + 1, Sum + Value, Root) end.
 
-ask(Load, TimeOut) ->
+ask(Load, Timeout) ->
     Adder = start(adder, fun() -> adder(0, 0) end),
     Started = now_ns(),
-    Sum = questions(Adder, 0, Load, TimeOut, 0),
+    Sum = ask_all(Adder, 0, Load, Timeout, 0),
     Finished = now_ns(),
     Sum = sum(Load),
     {time, Finished - Started}.
 
-questions(_, End, End, _, Sum) -> Sum;
-questions(Adder, Value, End, TimeOut, _) ->
-    questions(Adder, Value + 1, End, TimeOut, question(Adder, Value, TimeOut)).
+ask_all(_, End, End, _, Sum) -> Sum;
+ask_all(Adder, Value, End, Timeout, _) ->
+    ask_all(Adder, Value + 1, End, Timeout, ask_one(Adder, Value, Timeout)).
 
-question(Adder, Value, TimeOut) ->
+ask_one(Adder, Value, Timeout) ->
     Tag = make_ref(),
     Adder ! {add, Value, self(), Tag},
-    receive {Tag, Sum} -> Sum after TimeOut -> exit(time_out) end.
+    receive {Tag, Sum} -> Sum after Timeout -> exit(timeout) end.
 
 adder(Seen, Sum) ->
     receive
@@ -79,72 +79,73 @@ adder(Seen, Sum) ->
             adder(Seen + 1, Sum + Value)
     end.
 
-%% Another virtual machine, which ends with this one.
-there() ->
+%% Starts a peer node in a second VM, which exits with this one.
+start_peer() ->
     Cookie = atom_to_list(erlang:get_cookie()),
-    Folder = filename:dirname(code:which(?MODULE)),
+    Dir = filename:dirname(code:which(?MODULE)),
     {ok, _, Node} = peer:start_link(#{
         name => peer:random_name(),
-        args => ["+S", "2:2", "-setcookie", Cookie, "-pa", Folder]
+        args => ["+S", "2:2", "-setcookie", Cookie, "-pa", Dir]
     }),
     Node.
 
 remote_tell(Load, Text) ->
     Root = self(),
     Body = list_to_binary(Text),
-    Sink = spawn_link(there(), fun() -> far_sink(Load, 0, 0, Root) end),
+    Sink = spawn_link(start_peer(), fun() -> remote_sink(Load, 0, 0, Root) end),
     Started = now_ns(),
-    far_feed(Sink, Body, 0, Load),
-    %% The clock of the other machine is another one.
+    remote_send_all(Sink, Body, 0, Load),
+    %% Read the clock here, because monotonic times from different VMs are not comparable.
     receive {total, Seen, Sum} -> ok end,
     Finished = now_ns(),
     Load = Seen,
     Sum = sum(Load),
     {time, Finished - Started}.
 
-far_feed(_, _, End, End) -> ok;
-far_feed(Sink, Body, Value, End) ->
+remote_send_all(_, _, End, End) -> ok;
+remote_send_all(Sink, Body, Value, End) ->
     Sink ! {Value, Body},
-    far_feed(Sink, Body, Value + 1, End).
+    remote_send_all(Sink, Body, Value + 1, End).
 
-far_sink(Expected, Expected, Sum, Root) -> Root ! {total, Expected, Sum};
-far_sink(Expected, Seen, Sum, Root) ->
-    receive {Value, _} -> far_sink(Expected, Seen + 1, Sum + Value, Root) end.
+remote_sink(Expected, Expected, Sum, Root) -> Root ! {total, Expected, Sum};
+remote_sink(Expected, Seen, Sum, Root) ->
+    receive {Value, _} -> remote_sink(Expected, Seen + 1, Sum + Value, Root) end.
 
 remote_ask(Load, Askers) ->
     Root = self(),
-    Adder = spawn_link(there(), fun() -> adder(0, 0) end),
+    Adder = spawn_link(start_peer(), fun() -> adder(0, 0) end),
     Started = now_ns(),
     [spawn_link(fun() ->
-         Waits = waits(Adder, Load * N div Askers, Load * (N + 1) div Askers, []),
-         Root ! {waits, Waits}
+         Latencies = latencies(Adder, Load * N div Askers, Load * (N + 1) div Askers, []),
+         Root ! {latencies, Latencies}
      end) || N <- lists:seq(0, Askers - 1)],
-    All = lists:append([receive {waits, Waits} -> Waits end || _ <- lists:seq(1, Askers)]),
+    All = lists:append(
+        [receive {latencies, Latencies} -> Latencies end || _ <- lists:seq(1, Askers)]),
     Finished = now_ns(),
-    %% A last question that adds nothing tells the sum.
-    Sum = question(Adder, 0, ?TIME_OUT),
+    %% Read the final sum by adding zero.
+    Sum = ask_one(Adder, 0, ?TIMEOUT),
     Sum = sum(Load),
     Load = length(All),
     Sorted = list_to_tuple(lists:sort(All)),
-    At = fun(Share) -> element(max(1, ceil(Load * Share)), Sorted) end,
+    At = fun(Quantile) -> element(max(1, ceil(Load * Quantile)), Sorted) end,
     {time, Finished - Started, [At(0.5), At(0.99), At(0.999)]}.
 
-waits(_, End, End, Waits) -> Waits;
-waits(Adder, Value, End, Waits) ->
-    Asked = now_ns(),
-    question(Adder, Value, ?TIME_OUT),
-    waits(Adder, Value + 1, End, [now_ns() - Asked | Waits]).
+latencies(_, End, End, Latencies) -> Latencies;
+latencies(Adder, Value, End, Latencies) ->
+    SentAt = now_ns(),
+    ask_one(Adder, Value, ?TIMEOUT),
+    latencies(Adder, Value + 1, End, [now_ns() - SentAt | Latencies]).
 
 pingpong(Load) ->
     Root = self(),
-    Player = fun() -> receive {meet, Other} -> player(Other, Load, 0, 0, Root) end end,
+    Player = fun() -> receive {set_peer, Other} -> player(Other, Load, 0, 0, Root) end end,
     Ping = start(ping, Player),
     Pong = start(pong, Player),
-    Ping ! {meet, Pong},
-    Pong ! {meet, Ping},
+    Ping ! {set_peer, Pong},
+    Pong ! {set_peer, Ping},
     Started = now_ns(),
     Ping ! 0,
-    settle(Started, Load, 2).
+    collect_result(Started, Load, 2).
 
 player(Other, Load, Seen, Sum, Root) ->
     receive
@@ -158,7 +159,7 @@ player(Other, Load, Seen, Sum, Root) ->
             player(Other, Load, Seen + 1, Sum + Value, Root)
     end.
 
-spawning(Load) ->
+spawn_bench(Load) ->
     Started = now_ns(),
     Sum = populate(0, Load, 0),
     Finished = now_ns(),
@@ -176,7 +177,7 @@ populate(End, End, Sum) -> Sum;
 populate(Number, End, Sum) ->
     Name = list_to_atom("adder-" ++ integer_to_list(Number)),
     Adder = start(Name, fun() -> adder(0, 0) end),
-    populate(Number + 1, End, Sum + question(Adder, Number, ?TIME_OUT)).
+    populate(Number + 1, End, Sum + ask_one(Adder, Number, ?TIMEOUT)).
 
 start(Name, Body) ->
     Parent = self(),
@@ -187,8 +188,8 @@ start(Name, Body) ->
     end),
     receive {started, Pid} -> Pid end.
 
-%% Waits for the totals of so many processes, which together must be the whole load.
-settle(Started, Load, Processes) ->
+%% Collects the totals of `Processes` processes and verifies that they add up to `Load`.
+collect_result(Started, Load, Processes) ->
     {Finished, Seen, Sum} = totals(Processes, Started, 0, 0),
     Load = Seen,
     Sum = sum(Load),
@@ -197,8 +198,8 @@ settle(Started, Load, Processes) ->
 totals(0, Finished, Seen, Sum) -> {Finished, Seen, Sum};
 totals(Processes, Finished, Seen, Sum) ->
     receive
-        {total, At, ItsSeen, ItsSum} ->
-            totals(Processes - 1, max(Finished, At), Seen + ItsSeen, Sum + ItsSum)
+        {total, At, ProcSeen, ProcSum} ->
+            totals(Processes - 1, max(Finished, At), Seen + ProcSeen, Sum + ProcSum)
     end.
 
 sum(Load) -> Load * (Load - 1) div 2.

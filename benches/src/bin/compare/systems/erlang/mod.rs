@@ -1,4 +1,4 @@
-//! Erlang: a virtual machine of its own, started for each round, if this machine has one.
+//! Adapter for Erlang. Starts a new VM for each round, if Erlang is installed.
 
 use std::env;
 use std::fs;
@@ -10,18 +10,18 @@ use super::{Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, WORKER_THREADS
 use crate::measurement::{BoxError, Measurement, RoundResult};
 use crate::scenario::{Load, Scenario};
 
-/// What the virtual machine runs.
+/// The Erlang implementation of the scenarios.
 const SOURCE: &str = include_str!("greenroom_compare.erl");
 
-/// The script's module. OTP has modules of its own whose names it must not take.
+/// The Erlang module name, chosen not to collide with OTP's modules.
 const MODULE: &str = "greenroom_compare";
 
 pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "erlang",
     kind: SystemKind::Actors,
     capacity: || Capacity::Unbounded,
-    setup: "plain processes, `!`; asks by a reference and `receive ... after 5000`; registered, \
-            linked to a parent that traps exits, start awaited; two schedulers",
+    setup: "plain processes, `!`; ask uses a reference and `receive ... after 5000`; registered, \
+            linked to a parent that traps exits, startup awaited; two schedulers",
     memory_actors: MEMORY_ACTORS,
     available,
     block_on: block_on_tokio,
@@ -48,12 +48,12 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     policies: &[],
 };
 
-/// Two virtual machines, as nodes that know each other.
+/// Two Erlang VMs connected as distributed nodes.
 #[cfg(feature = "nodes")]
 pub(crate) const REMOTE_SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "erlang_nodes",
     kind: SystemKind::Remote,
-    setup: "distribution over plain TCP; plain processes, `!`; two schedulers in each machine",
+    setup: "distribution over plain TCP; plain processes, `!`; two schedulers per VM",
     benchmarks: &[
         (Scenario::RemoteTell, |load| {
             Box::pin(run(Scenario::RemoteTell, load))
@@ -109,11 +109,11 @@ async fn run(scenario: Scenario, load: Load) -> RoundResult {
             Ok(Measurement::time(time, count.parse()?).with_percentiles(percentiles))
         }
         ["memory", bytes, count] => Ok(Measurement::memory(bytes.parse()?, count.parse()?)),
-        _ => Err(format!("Erlang printed: {stdout}").into()),
+        _ => Err(format!("unexpected output from Erlang: {stdout}").into()),
     }
 }
 
-/// Makes the machine a node, where there is to be another one.
+/// Returns the arguments that start the VM as a distributed node, for remote scenarios only.
 fn node_args(scenario: Scenario) -> Vec<String> {
     let name = format!("compare-{}", process::id());
     match scenario.name().starts_with("remote") {
@@ -124,7 +124,7 @@ fn node_args(scenario: Scenario) -> Vec<String> {
     }
 }
 
-/// Runs a program to its end and returns what it printed.
+/// Runs `command` to completion and returns its standard output.
 fn run_command(command: &mut Command) -> Result<String, BoxError> {
     let output = command.output()?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -132,11 +132,11 @@ fn run_command(command: &mut Command) -> Result<String, BoxError> {
         Ok(stdout)
     } else {
         let stderr = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{command:?} ended with {}: {stdout}{stderr}", output.status).into())
+        Err(format!("{command:?} failed ({}): {stdout}{stderr}", output.status).into())
     }
 }
 
-/// A folder for the compiled script, gone with the round.
+/// A temporary directory for the compiled module, removed on drop.
 struct ScratchDir(PathBuf);
 
 impl ScratchDir {
@@ -151,7 +151,7 @@ impl Drop for ScratchDir {
     fn drop(&mut self) {
         let dir: &Path = &self.0;
         if let Err(error) = fs::remove_dir_all(dir) {
-            eprintln!("{} is left behind: {error}", dir.display());
+            eprintln!("cannot remove {}: {error}", dir.display());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! greenroom: a reference to an actor of another node, over TCP with mutual TLS.
+//! Adapter for greenroom's remote actors, over TCP with mutual TLS.
 
 use std::future::pending;
 use std::ops::Range;
@@ -41,23 +41,23 @@ impl Adder {
 }
 
 pub(super) async fn serve(identity: TlsIdentity) -> Result<(), BoxError> {
-    let system = Greenroom::new("there");
+    let system = Greenroom::new("server");
     let adder = system.spawn("adder", Adder::default).await?;
-    let node = Node::builder("there", "127.0.0.1:0").tls(identity);
+    let node = Node::builder("server", "127.0.0.1:0").tls(identity);
     let node = node.start(&system).await?;
     node.publish("adder", &adder);
     println!("{}", node.address());
     pending().await
 }
 
-/// Does the work on an actor of another process, which ends with it.
+/// Times `work` against an actor in a child process, and kills the process afterwards.
 async fn with_adder<Fut: Future<Output = Result<Total, BoxError>>>(
     load: Load,
     work: impl FnOnce(ActorRef<AdderMsg>) -> Fut,
 ) -> RoundResult {
     let server = ServerProcess::spawn("greenroom")?;
-    let system = Greenroom::new("here");
-    let node = Node::builder("here", "127.0.0.1:0").tls(identity(&server));
+    let system = Greenroom::new("client");
+    let node = Node::builder("client", "127.0.0.1:0").tls(identity(&server));
     let node = node.start(&system).await?;
     let peer = node.connect(server.address.clone()).await?;
     let adder = peer.lookup("adder").await?;

@@ -1,4 +1,4 @@
-//! kameo's remote actors: over libp2p, found by a distributed hash table.
+//! Adapter for kameo's remote actors, which use libp2p and a distributed hash table for lookup.
 
 use std::future::pending;
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     kind: SystemKind::Remote,
     capacity: || Capacity::Messages(64),
     setup: "libp2p over TCP with noise and yamux; `tell(..).send_ack().await`, which \
-            waits for each to arrive; a twentieth of the tells",
+            waits for each acknowledgment; at most 50,000 tells",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -98,7 +98,7 @@ impl Message<GetTotal> for Adder {
     }
 }
 
-/// A node that has said where it listens.
+/// Starts a libp2p swarm and returns it with its listen address.
 async fn start_swarm() -> Result<(Swarm<Behaviour>, Multiaddr), BoxError> {
     let (tcp, noise) = (tcp::Config::default().nodelay(true), noise::Config::new);
     let mut swarm = SwarmBuilder::with_new_identity()
@@ -113,12 +113,12 @@ async fn start_swarm() -> Result<(Swarm<Behaviour>, Multiaddr), BoxError> {
     swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse()?)?;
     loop {
         if let SwarmEvent::NewListenAddr { address, .. } = swarm.select_next_some().await {
-            // Else it only asks the table, and answers nobody.
+            // Without an external address, the node queries the DHT but does not answer queries.
             swarm.add_external_address(address.clone());
             let address = address.with_p2p(*swarm.local_peer_id());
             return Ok((
                 swarm,
-                address.map_err(|address| format!("{address}: whose?"))?,
+                address.map_err(|address| format!("{address} has a different peer id"))?,
             ));
         }
     }
@@ -143,7 +143,7 @@ pub(super) async fn serve() -> Result<(), BoxError> {
     spawn_swarm_loop(swarm);
     let adder = Adder::spawn(Adder::default());
     println!("{address}");
-    // Nobody may be there yet to whom it could be made known.
+    // Registration can fail until a peer has connected.
     while adder.register("adder").await.is_err() {
         sleep(Duration::from_millis(50)).await;
     }

@@ -1,4 +1,4 @@
-//! Systems with an actor in another process, and what that process does.
+//! Shared code for the `remote_*` scenarios: the server process and latency recording.
 
 use std::io::{BufRead as _, BufReader, Write as _, stdin};
 use std::ops::Range;
@@ -23,24 +23,24 @@ pub(super) mod kameo;
 pub(super) mod ractor_cluster;
 pub(super) mod raw_tls;
 
-/// How many asks are under way at once in `remote_ask_64`.
+/// Number of asks in flight in `remote_ask_64`.
 const CONCURRENT_ASKS: u64 = 64;
 
-/// The body of a message in `remote_tell_1k`.
+/// Size of the message body in `remote_tell_1k`, in bytes.
 const BODY_SIZE: usize = 1_000;
 
-/// The other process of a round, which ends with this value.
+/// The child process that hosts the remote actor. Killed on drop.
 struct ServerProcess {
     child: Child,
     address: String,
-    /// By what this process is known there.
+    /// The certificate that this process presents to the server.
     client_cert: IssuedCertificate,
 }
 
 impl ServerProcess {
     fn spawn(system: &str) -> Result<Self, BoxError> {
         let ca = TestCa::new()?;
-        let server_cert = ca.issue("there")?;
+        let server_cert = ca.issue("server")?;
         let mut child = Command::new(env::current_exe()?)
             .args(["--serve", system])
             .stdin(Stdio::piped())
@@ -51,28 +51,28 @@ impl ServerProcess {
             server_cert.key,
             server_cert.ca_certificate
         ]);
-        let stdin = child.stdin.as_mut().ok_or("it is piped")?;
+        let stdin = child.stdin.as_mut().ok_or("child stdin is not piped")?;
         writeln!(stdin, "{pem}")?;
         let mut address = String::new();
-        let stdout = child.stdout.take().ok_or("it is piped")?;
+        let stdout = child.stdout.take().ok_or("child stdout is not piped")?;
         BufReader::new(stdout).read_line(&mut address)?;
         Ok(Self {
             child,
             address: address.trim().to_owned(),
-            client_cert: ca.issue("here")?,
+            client_cert: ca.issue("client")?,
         })
     }
 }
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The child may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// What the other process does: it has the actor, says where, and ends with the first one.
+/// Runs the server process: hosts the actor, prints its address, and exits when stdin closes.
 pub(crate) async fn serve(system: &str) -> Result<(), BoxError> {
     let mut line = String::new();
     stdin().read_line(&mut line)?;
@@ -83,32 +83,32 @@ pub(crate) async fn serve(system: &str) -> Result<(), BoxError> {
         ca_certificate: authority,
     };
     thread::spawn(|| {
-        // Until the other end is closed.
+        // Blocks until the parent process closes the pipe.
         let _ = stdin().read_line(&mut String::new());
         process::exit(0);
     });
     match system {
         "greenroom" => greenroom::serve(issued.identity()).await,
-        // On a worker, as the actors of the others: this thread would have to be woken by one.
+        // Run on a worker, like the other systems' actors, to avoid an extra cross-thread wakeup.
         "raw_tls" => tokio::spawn(async move { raw_tls::serve(&issued).await }).await?,
         #[cfg(feature = "kameo-nodes")]
         "kameo_remote" => kameo::serve().await,
         "ractor_cluster" => ractor_cluster::serve().await,
-        other => Err(format!("{other} has no other process").into()),
+        other => Err(format!("system {other} has no remote process").into()),
     }
 }
 
-/// How long each answer was waited for, by all who ask.
+/// A histogram of ask latencies, shared by all asking tasks.
 #[derive(Clone)]
 struct LatencyRecorder(Arc<Mutex<Histogram<u64>>>);
 
 impl LatencyRecorder {
     fn new() -> Result<Self, BoxError> {
-        // Three digits.
+        // Three significant digits.
         Ok(Self(Arc::new(Mutex::new(Histogram::new(3)?))))
     }
 
-    /// Asks one question after the other.
+    /// Calls `ask` for each value in turn and records each latency.
     async fn ask_sequentially<Fut: Future<Output = Result<(), BoxError>>>(
         &self,
         values: Range<u64>,
@@ -120,11 +120,11 @@ impl LatencyRecorder {
             ask(value).await?;
             local.record(u64::try_from(sent_at.elapsed().as_nanos())?)?;
         }
-        let mut histogram = self.0.lock().map_err(|_| "another one failed")?;
+        let mut histogram = self.0.lock().map_err(|_| "histogram mutex is poisoned")?;
         Ok(histogram.add(local)?)
     }
 
-    /// Has so many ask at once, each for its share of the values.
+    /// Spawns `concurrency` tasks, each running `asker` on its part of `load`, and waits for them.
     async fn ask_concurrently<Fut: Future<Output = Result<(), BoxError>> + Send + 'static>(
         &self,
         load: Load,
@@ -138,30 +138,30 @@ impl LatencyRecorder {
         try_join_all(askers).await.map(drop)
     }
 
-    /// An answer has come.
+    /// Records the latency of one reply.
     fn record(&self, latency: Duration) -> Result<(), BoxError> {
-        let mut histogram = self.0.lock().map_err(|_| "another one failed")?;
+        let mut histogram = self.0.lock().map_err(|_| "histogram mutex is poisoned")?;
         Ok(histogram.record(u64::try_from(latency.as_nanos())?)?)
     }
 
     fn attach_percentiles(&self, result: RoundResult) -> RoundResult {
-        let histogram = self.0.lock().map_err(|_| "one of them failed")?;
+        let histogram = self.0.lock().map_err(|_| "histogram mutex is poisoned")?;
         let percentiles =
             [0.5, 0.99, 0.999].map(|quantile| histogram.value_at_quantile(quantile) as f64);
         Ok(result?.with_percentiles(percentiles))
     }
 }
 
-/// What has come in at the other process: how many messages, and what they add up to.
+/// The number of messages that the server received, and the sum of their values.
 type Total = (u64, u64);
 
-/// Times work that ends when all of it has come in.
+/// Times `work`, which returns the server's totals, and verifies them against `load`.
 async fn timed(load: Load, work: impl Future<Output = Result<Total, BoxError>>) -> RoundResult {
     let started = clock::now();
     let (messages, sum) = work.await?;
     let elapsed = clock::now().duration_since(started);
-    check_eq("messages that came in", messages, load.count())?;
-    check_eq("what they add up to", sum, load.sum())?;
+    check_eq("received messages", messages, load.count())?;
+    check_eq("sum of received values", sum, load.sum())?;
     Ok(Measurement::time(elapsed, load.count()))
 }
 

@@ -1,4 +1,4 @@
-//! ractor_cluster: actors of a process group that are known to connected nodes, over plain TCP.
+//! Adapter for ractor_cluster, which exposes process groups to connected nodes over plain TCP.
 
 use std::future::pending;
 use std::net::TcpListener;
@@ -37,7 +37,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     policies: &[],
 };
 
-/// The group by which the other node finds the actor.
+/// The process group in which the client finds the actor.
 const GROUP: &str = "adders";
 
 #[derive(RactorClusterMessage)]
@@ -95,9 +95,9 @@ async fn start_node(name: &str, port: u16) -> Result<ActorRef<NodeServerMessage>
 pub(super) async fn serve() -> Result<(), BoxError> {
     let (adder, _) = Actor::spawn(None, Adder, ()).await?;
     pg::join(GROUP.to_owned(), vec![adder.get_cell()]);
-    // It does not tell which port it has chosen, so one is chosen that is free now.
+    // `NodeServer` does not report an ephemeral port, so pick one that is currently free.
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-    let _server = start_node("there", port).await?;
+    let _server = start_node("server", port).await?;
     println!("127.0.0.1:{port}");
     pending().await
 }
@@ -107,9 +107,9 @@ async fn with_adder<Fut: Future<Output = Result<(), BoxError>>>(
     work: impl FnOnce(ActorRef<AdderMsg>) -> Fut,
 ) -> RoundResult {
     let remote = ServerProcess::spawn("ractor_cluster")?;
-    let server = start_node("here", 0).await?;
+    let server = start_node("client", 0).await?;
     while client_connect(&server, &*remote.address).await.is_err() {
-        // It is not listening yet.
+        // The server is not listening yet.
         sleep(Duration::from_millis(10)).await;
     }
     let group = GROUP.to_owned();

@@ -1,4 +1,4 @@
-//! The limit: loops that read and write frames of their own over tokio and rustls, without actors,
+//! Baseline for the remote scenarios: raw frames over tokio and rustls, without actors,
 //! serialization or flow control.
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "raw_tls",
     kind: SystemKind::Remote,
     capacity: || Capacity::None,
-    setup: "frames of 24 bytes that are read and written in loops, mutual TLS, nothing else",
+    setup: "baseline; loops that read and write 24-byte frames over mutual TLS",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -48,12 +48,12 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     policies: &[],
 };
 
-/// A value, how many bytes follow, and whether an answer is wanted.
+/// A frame header: the value, the body length in bytes, and 1 if a reply is requested.
 type Header = [u64; 3];
 
 const HEADER_SIZE: usize = size_of::<Header>();
 
-/// The bytes of a few whole TLS records.
+/// Large enough for several full TLS records.
 const BUFFER_SIZE: usize = 64 << 10;
 
 fn roots(issued: &IssuedCertificate) -> Result<RootCertStore, BoxError> {
@@ -93,7 +93,7 @@ pub(super) async fn serve(issued: &IssuedCertificate) -> Result<(), BoxError> {
     );
     let (mut counter, mut body) = (Counter::default(), Vec::new());
     loop {
-        // What was answered leaves before it waits.
+        // Flush pending replies before waiting for more input.
         if reader.buffer().len() < HEADER_SIZE {
             writer.flush().await?;
             if reader.fill_buf().await?.is_empty() {
@@ -125,7 +125,7 @@ async fn connect(
     let stream = TcpStream::connect(&server.address).await?;
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::new(config));
-    let stream = connector.connect(ServerName::try_from("there")?, stream);
+    let stream = connector.connect(ServerName::try_from("server")?, stream);
     Ok(BufWriter::with_capacity(
         BUFFER_SIZE,
         BufReader::with_capacity(BUFFER_SIZE, stream.await?),
@@ -164,7 +164,7 @@ async fn tell(load: Load, bytes: usize) -> RoundResult {
     .await
 }
 
-/// So many questions at once, and then their answers.
+/// Sends requests in batches of `concurrency`, reading all replies before the next batch.
 async fn ask(load: Load, concurrency: u64) -> RoundResult {
     let server = ServerProcess::spawn("raw_tls")?;
     let mut stream = connect(&server).await?;

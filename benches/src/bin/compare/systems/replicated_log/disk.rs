@@ -1,4 +1,4 @@
-//! What the disk gives: three files, to each of which a record is added and synced at a time.
+//! Disk baseline: appends and syncs one record at a time to three files in parallel.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,8 +17,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "disk",
     kind: SystemKind::ReplicatedLog,
     capacity: || Capacity::None,
-    setup: "three files, to each of which 64 bytes for each task are added and synced at the same \
-            time",
+    setup: "baseline; appends and syncs 64 bytes per task to three files in parallel",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -34,7 +33,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     policies: &[],
 };
 
-/// What so many tasks write at once goes together.
+/// Times the appends. The writes of `tasks` clients share one sync, as in group commit.
 fn bench_fsync(load: Load, tasks: u64) -> RoundResult {
     let dir = tempfile::tempdir()?;
     let (records, barrier) = (load.count().div_ceil(tasks), Barrier::new(NODE_NAMES.len()));
@@ -43,7 +42,7 @@ fn bench_fsync(load: Load, tasks: u64) -> RoundResult {
         let write = |name| write(dir.path().join(name), records, tasks, &barrier);
         let writers = NODE_NAMES.map(|name| scope.spawn(move || write(name)));
         let mut results = writers.into_iter().map(|writer| writer.join());
-        results.try_for_each(|result| result.map_err(|_| "a writer has failed")?)
+        results.try_for_each(|result| result.map_err(|_| "a writer thread panicked")?)
     })?;
     Ok(Measurement::time(started.elapsed(), load.count()))
 }

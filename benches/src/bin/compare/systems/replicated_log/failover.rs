@@ -1,4 +1,4 @@
-//! greenroom: how long a log is without a leader, in virtual time.
+//! Measures greenroom's leader failover time, in virtual time.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use super::greenroom::{CommandCounter, wait_for_leader};
 use crate::measurement::{BoxError, Measurement, RoundResult};
 use crate::scenario::Load;
 
-/// An election is as much work as so many commands.
+/// Divisor that converts a load in commands to a number of elections.
 const COMMANDS_PER_ELECTION: u64 = 100;
 
-/// Clusters lose their leader, each with a seed of its own.
+/// Measures failover in a series of clusters, each with a different seed.
 pub(in super::super) async fn bench_failover(load: Load) -> RoundResult {
     let count = load.count().div_ceil(COMMANDS_PER_ELECTION);
     let elections = spawn_blocking(move || {
@@ -36,7 +36,7 @@ pub(in super::super) async fn bench_failover(load: Load) -> RoundResult {
 async fn measure_failover(cluster: &TestCluster, seed: u64) -> Result<Duration, BoxError> {
     let logs = try_join_all(NODE_NAMES.map(|name| start_replica(cluster, name))).await?;
     let old_leader = wait_for_leader(&logs).await;
-    // At any time between two heartbeats.
+    // Vary the time of the crash within the heartbeat interval.
     sleep(Duration::from_secs(1) + Duration::from_millis(seed % 50)).await;
     cluster.kill(NODE_NAMES[old_leader]);
     let (killed_at, mut survivors) = (Instant::now(), logs);

@@ -1,4 +1,4 @@
-//! greenroom: three replicas in one system.
+//! Adapter for greenroom's replicated log, with three replicas in one actor system.
 
 use ::greenroom::System as Greenroom;
 use futures::FutureExt;
@@ -14,7 +14,7 @@ use crate::harness;
 use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::Load;
 
-/// How many commands were carried out.
+/// A state machine that counts applied commands.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct CommandCounter(u64);
 
@@ -32,7 +32,7 @@ pub(in super::super) async fn commit(load: Load, clients: u64) -> RoundResult {
     commit_to(load, clients, |_| Ok(MemoryStorage::default())).await
 }
 
-/// With a file for each node.
+/// Runs the commit benchmark with one file per node.
 pub(in super::super) async fn commit_to_files(load: Load, clients: u64) -> RoundResult {
     let dir = tempfile::tempdir()?;
     let storage = |name: &str| Ok(RedbStorage::open(dir.path().join(name))?);
@@ -65,11 +65,11 @@ async fn commit_to<S: Storage>(
     harness::commit(load, clients, leader, propose_all).await
 }
 
-/// Which of them leads, once one does.
+/// Waits until one of `logs` is the leader and returns its index.
 pub(super) async fn wait_for_leader(logs: &[ReplicatedLog<CommandCounter>]) -> usize {
     let elections = logs.iter().map(|log| log.wait_for_leadership().boxed());
     let (result, leader, _) = select_all(elections).await;
-    result.expect("all of them go on");
+    result.expect("no replica stops during the election");
     leader
 }
 

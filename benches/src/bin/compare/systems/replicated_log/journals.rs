@@ -1,10 +1,10 @@
-//! Three of greenroom's journals, to each of which a record is added and synced at a time: what a
-//! replicated log on them can't be faster than.
+//! Journal baseline: appends and syncs one record at a time to three greenroom journals in
+//! parallel. This is a lower bound on the commit latency of a replicated log that uses them.
 
 use ::greenroom::System as Greenroom;
 use futures::future::try_join_all;
 use greenroom_benches::clock;
-use greenroom_protocols::journal::{Batch, JournalStore, RedbStorage};
+use greenroom_protocols::journal::{JournalStore, RedbStorage, WriteBatch};
 
 use super::NODE_NAMES;
 use crate::measurement::{Measurement, RoundResult};
@@ -15,8 +15,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "journals",
     kind: SystemKind::ReplicatedLog,
     capacity: || Capacity::None,
-    setup: "three of greenroom's journals, a file each, to which 64 bytes are added and synced at \
-            the same time",
+    setup: "baseline; appends and syncs 64 bytes to three file-backed journals in parallel",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -36,7 +35,7 @@ async fn bench_fsync(load: Load) -> RoundResult {
     let started = clock::now();
     for index in 0..load.count() {
         let writes = journals.iter().map(|journal| {
-            let mut batch = Batch::default();
+            let mut batch = WriteBatch::default();
             batch.put(0, index, vec![7; 64]);
             journal.write(batch)
         });

@@ -1,4 +1,4 @@
-//! Replicated logs: three nodes, each of which carries out all commands.
+//! Replicated-log benchmarks: three nodes, each of which applies every command.
 
 pub(super) mod disk;
 #[cfg(feature = "log-nodes")]

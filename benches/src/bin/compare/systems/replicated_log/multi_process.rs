@@ -1,4 +1,4 @@
-//! greenroom: three processes, which talk over TCP with mutual TLS.
+//! Adapter for greenroom's replicated log, with three processes connected by mutual TLS.
 
 use std::io::{BufRead as _, BufReader, Write as _, stdin};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -18,7 +18,7 @@ use crate::harness;
 use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::Load;
 
-/// Another process, which ends with this value.
+/// A child process that hosts a replica. Killed on drop.
 struct ReplicaProcess {
     child: Child,
     stdout: BufReader<ChildStdout>,
@@ -31,7 +31,7 @@ impl ReplicaProcess {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let stdout = BufReader::new(child.stdout.take().ok_or("it is piped")?);
+        let stdout = BufReader::new(child.stdout.take().ok_or("stdout is not piped")?);
         let mut member = Self { child, stdout };
         let pem = [&issued.certificate, &issued.key, &issued.ca_certificate];
         member.send_line(&serde_json::json!([name, pem]))?;
@@ -39,7 +39,7 @@ impl ReplicaProcess {
     }
 
     fn send_line(&mut self, line: &serde_json::Value) -> Result<(), BoxError> {
-        let stdin = self.child.stdin.as_mut().ok_or("it is piped")?;
+        let stdin = self.child.stdin.as_mut().ok_or("stdin is not piped")?;
         Ok(writeln!(stdin, "{line}")?)
     }
 
@@ -52,7 +52,7 @@ impl ReplicaProcess {
 
 impl Drop for ReplicaProcess {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The child may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -78,7 +78,7 @@ pub(in super::super) async fn commit(load: Load, clients: u64) -> RoundResult {
     harness::commit(load, clients, log, propose_all).await
 }
 
-/// What the other processes do: they keep the log, and let the first one lead.
+/// Runs a replica in a child process. If it is elected, it transfers leadership to the parent.
 pub(in super::super) async fn serve() -> Result<(), BoxError> {
     let mut line = String::new();
     stdin().read_line(&mut line)?;
@@ -93,19 +93,19 @@ pub(in super::super) async fn serve() -> Result<(), BoxError> {
     line.clear();
     stdin().read_line(&mut line)?;
     thread::spawn(|| {
-        // Until the other end is closed.
+        // Blocks until the parent process closes the pipe.
         let _ = stdin().read_line(&mut String::new());
         process::exit(0);
     });
     let log = start_replica(&system, &node, &serde_json::from_str::<Vec<String>>(&line)?).await?;
     loop {
         if log.leadership().is_some() {
-            let raft = log.raft_handle().ok_or("it is no other engine")?;
+            let raft = log.raft_handle().ok_or("the log does not use Raft")?;
             let members = raft.status().await?.members;
             let first = members
                 .members()
                 .find(|(replica, _)| replica.node.as_str() == NODE_NAMES[0]);
-            raft.transfer_leader(first.ok_or("it is a member")?.0.clone())
+            raft.transfer_leader(first.ok_or("first node is not a member")?.0.clone())
                 .await?;
         }
         sleep(Duration::from_millis(100)).await;

@@ -1,5 +1,5 @@
-//! openraft: three nodes that call each other directly, with the least that it lets a log and a
-//! state machine be.
+//! Adapter for openraft: three nodes that call each other directly, with a minimal log store and
+//! state machine.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -29,7 +29,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "openraft",
     kind: SystemKind::ReplicatedLog,
     capacity: || Capacity::None,
-    setup: "`client_write(())`, with up to 4,096 entries in a message, and no snapshots",
+    setup: "`client_write(())`, up to 4,096 entries per message, no snapshots",
     memory_actors: 0,
     available: always_available,
     block_on: block_on_tokio,
@@ -67,7 +67,7 @@ async fn commit(load: Load, clients: u64) -> RoundResult {
     let election_timeout = Some(Duration::from_secs(10));
     leader
         .wait(election_timeout)
-        .current_leader(0, "the first one")
+        .current_leader(0, "node 0 becomes the leader")
         .await?;
     harness::commit(load, clients, leader, propose_all).await
 }
@@ -84,14 +84,14 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A log in memory.
+/// An in-memory log store.
 #[derive(Clone, Default)]
 struct MemoryLog(Arc<Mutex<MemoryLogState>>);
 
 #[derive(Default)]
 struct MemoryLogState {
     vote: Option<Vote<u64>>,
-    /// From index 0 on.
+    /// All entries, starting at index 0.
     entries: Vec<Entry<TypeConfig>>,
 }
 
@@ -164,7 +164,7 @@ impl RaftLogStorage<TypeConfig> for MemoryLog {
     }
 }
 
-/// Counts commands.
+/// A state machine that counts applied commands.
 #[derive(Default)]
 struct CounterStateMachine {
     applied: u64,
@@ -221,7 +221,7 @@ impl RaftStateMachine<TypeConfig> for CounterStateMachine {
     }
 }
 
-/// None are made while it is measured.
+/// A snapshot builder that always fails. Snapshots are disabled in this benchmark.
 struct NoSnapshots;
 
 impl RaftSnapshotBuilder<TypeConfig> for NoSnapshots {
@@ -231,14 +231,14 @@ impl RaftSnapshotBuilder<TypeConfig> for NoSnapshots {
 }
 
 fn no_snapshots() -> StorageError<u64> {
-    StorageIOError::write_snapshot(None, &io::Error::other("there are no snapshots")).into()
+    StorageIOError::write_snapshot(None, &io::Error::other("snapshots are disabled")).into()
 }
 
-/// All nodes, each of which calls the others.
+/// An in-process network: all nodes by id.
 #[derive(Clone, Default)]
 struct Network(Arc<Mutex<BTreeMap<u64, Raft<TypeConfig>>>>);
 
-/// The way to a node.
+/// A connection to one node: its id and its handle.
 struct Connection(u64, Raft<TypeConfig>);
 
 impl RaftNetworkFactory<TypeConfig> for Network {
