@@ -26,7 +26,8 @@ struct Shared<T> {
 
 struct State<T> {
     value: T,
-    /// The number of times the value has been replaced.
+    /// The number of times the channel's value has been replaced. Receivers use it to detect
+    /// changes.
     version: u64,
     is_closed: bool,
 }

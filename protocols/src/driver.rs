@@ -194,7 +194,8 @@ impl<H: Host> Driver<H> {
         Self::with_start_time(Instant::now(), machine, host)
     }
 
-    /// Creates a driver whose state machine's clock was zero at `started_at`.
+    /// Creates a driver actor that runs `machine`. The times passed to the machine are measured
+    /// from `started_at`.
     pub(crate) const fn with_start_time(started_at: Instant, machine: H::Machine, host: H) -> Self {
         Self {
             machine,

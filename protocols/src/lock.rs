@@ -38,8 +38,8 @@ pub struct Holder {
 /// A command of the [`Locks`] state machine. The first field of each variant is the lock's name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum LockCommand {
-    /// Acquires the lock with the given TTL, if its current holder equals the last field. Pass
-    /// `None` for a free lock, or a holder whose lease has expired.
+    /// Acquires the named lock with the given TTL, as a compare-and-swap on its holder. The last
+    /// field is the expected holder: `None` for a free lock, or a holder whose lease has expired.
     Acquire(String, Duration, Option<Holder>),
     /// Renews the lease of the holder with the given epoch.
     Renew(String, u64),

@@ -20,13 +20,13 @@ impl Clock {
         }
     }
 
-    /// Returns the time since the origin.
+    /// Returns the time since this clock was created.
     #[inline]
     pub(crate) fn now(&self) -> Duration {
         self.origin.elapsed()
     }
 
-    /// Returns the time from the origin to `instant`.
+    /// Returns the time from this clock's creation to `instant`, or zero if `instant` is earlier.
     #[inline]
     pub(crate) fn since_origin(&self, instant: Instant) -> Duration {
         instant.saturating_duration_since(self.origin)

@@ -54,7 +54,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
         self.current_end = Duration::from_nanos_u128(end.min(Duration::MAX.as_nanos()));
     }
 
-    /// Returns the current bucket.
+    /// Returns the counts of the sliding window's newest time bucket, for updating.
     #[inline]
     pub(crate) fn current_mut(&mut self) -> &mut C {
         &mut self.buckets[slot(self.current)]

@@ -14,7 +14,7 @@ const DEFAULT_CAPACITY: usize = 1_024;
 /// A bounded FIFO buffer of deferred messages.
 pub(crate) struct Stash<M> {
     messages: VecDeque<Envelope<M>>,
-    /// The position of the current message, if its handler has stashed it.
+    /// The position of the message that is being handled, if its handler has stashed it.
     current_position: Option<StashPosition>,
     capacity: usize,
 }
@@ -126,7 +126,8 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Resets the tracked stash position before a message with an attachment is handled.
+    /// Forgets where the previous message was stashed. Called before handling a message that has an
+    /// attachment (metadata such as an ask's reply state).
     #[inline]
     pub(crate) fn on_message_start(&mut self) {
         if let Some(extras) = &mut self.extras {
@@ -134,7 +135,8 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Restores `attachment` to the current message if the handler that just finished stashed it.
+    /// Puts `attachment`, the metadata of the message just handled, back on that message if its
+    /// handler stashed it, so that it keeps its deadline and reply state.
     #[inline]
     pub(crate) fn on_message_end(&mut self, attachment: Arc<dyn Attachment>) {
         if let Some(extras) = &mut self.extras

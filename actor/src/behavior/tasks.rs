@@ -232,7 +232,8 @@ impl Attachment for InstanceTag {
     }
 }
 
-/// Keeps the expansion of the tracing macro out of generic code.
+/// Logs the failure of a background task. A separate function, so that the tracing macro is not
+/// expanded in generic code.
 fn log_failure(actor: &ActorPath, failure: &Failure, message: &str) {
     tracing::error!(%actor, %failure, "{message}");
 }

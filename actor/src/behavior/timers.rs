@@ -111,8 +111,8 @@ impl Schedule {
         Some(timer.slot)
     }
 
-    /// Returns the slot of the next timer that is due in the current round, and reschedules or
-    /// removes that timer.
+    /// Returns the slot index of the next timer that was due when `start_firing` was called, and
+    /// reschedules that timer if it repeats or removes it otherwise.
     fn pop_due(&mut self) -> Option<usize> {
         let (now, last_seq) = self.firing?;
         let first = self
@@ -272,7 +272,8 @@ impl<A: Actor> Context<A> {
         Ok(())
     }
 
-    /// Starts a round that delivers the ticks that are now due.
+    /// Starts a round of timer delivery: `next_tick` then returns the message of each timer that is
+    /// due now.
     pub(crate) fn fire_timers(&mut self) {
         if let Some(extras) = &mut self.extras {
             extras.timers.schedule.start_firing();
@@ -287,8 +288,8 @@ impl<A: Actor> Context<A> {
             .is_some_and(|extras| extras.timers.schedule.firing.is_some())
     }
 
-    /// Returns the next tick of the current round. If none is left, registers the earliest
-    /// remaining timer with the driver.
+    /// Returns the message of the next timer that was due when `fire_timers` was called. If none is
+    /// left, registers the earliest remaining timer with the timer driver.
     pub(crate) fn next_tick(&mut self) -> Option<A::Msg> {
         let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
         schedule.firing?;

@@ -20,16 +20,16 @@ const MIN_SWEEP_THRESHOLD: usize = 64;
 pub(crate) struct Watches {
     /// The watched actors, by system and actor ID. Terminated ones remain until the next sweep.
     watched: BTreeMap<WatcherId, (Watched, SupersededFlag)>,
-    /// The number of entries that triggers the next sweep. It is twice the number left by the last
-    /// sweep, so that adding a watch takes amortized constant time.
+    /// The number of watches at which those of terminated actors are next removed. It is twice the
+    /// number left by the last cleanup, so that adding a watch takes amortized constant time.
     sweep_threshold: usize,
 }
 
 /// A reference to a watched actor.
 enum Watched {
-    /// A target that stays alive without the watcher's reference.
+    /// A watched actor that stays alive without the watcher's reference, such as a local actor.
     Weak(Weak<dyn AnyActor>),
-    /// A target that the watcher must keep alive for the watch to work.
+    /// A watched actor that is tracked only while a reference to it exists, such as a remote one.
     Strong(Arc<dyn AnyActor>),
 }
 
@@ -50,9 +50,9 @@ impl Watched {
 }
 
 impl Watches {
-    /// Records a watch of `target` and returns its superseded flag. An existing watch of the same
-    /// actor is marked as superseded, which suppresses its notification even if that is already
-    /// queued, because the new watch reports the same termination.
+    /// Records a watch of `target`, and returns a flag that is set if a later watch of the same
+    /// actor replaces it. Setting the flag suppresses the old watch's notification even if that is
+    /// already queued, because the new watch reports the same termination.
     pub(crate) fn insert(&mut self, target: &Arc<dyn AnyActor>) -> SupersededFlag {
         if self.watched.len() >= self.sweep_threshold.max(MIN_SWEEP_THRESHOLD) {
             // An actor that is gone cannot be watched again, so its entry is not needed.

@@ -26,7 +26,8 @@ pub(super) struct Deserializer<'de> {
     cbor: Decoder<'de>,
     depth: usize,
     pub(super) marks: Marks,
-    /// Counts calls of `deserialize_any`, through which serde buffers values.
+    /// The number of `deserialize_any` calls so far. An increase while a map is read means that
+    /// serde may have buffered the map's entries, where unknown fields are dropped unnoticed.
     untyped_reads: usize,
 }
 
@@ -123,7 +124,8 @@ impl<'de> Deserializer<'de> {
         self.cbor.input().as_ptr().addr() + self.cbor.position()
     }
 
-    /// Reads a map, or a struct with `fields` field names.
+    /// Decodes a CBOR map; for a struct, `fields` is the number of its field names. Notes skipped
+    /// or buffered content for the later check that decoding lost no field.
     fn entries<V: Visitor<'de>>(&mut self, fields: Option<usize>, visitor: V) -> Result<V::Value> {
         let (address, marks, reads) = (self.address(), self.marks.len(), self.untyped_reads);
         let mut items = self.map()?;
@@ -307,11 +309,12 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
 /// An array or a map that is being read.
 struct Items<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
-    /// The number of items. `None` until the end of an indefinite-length collection is reached.
+    /// The number of elements or entries in the array or map being read. For an indefinite-length
+    /// one, `None` until its end is reached.
     len: Option<u64>,
     count: usize,
     packed: Option<&'de [u8]>,
-    /// The offset of the current key, for error messages.
+    /// The input offset of the map key that was read last, to name the field in error messages.
     key: usize,
 }
 
@@ -366,7 +369,8 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
         }
     }
 
-    /// Caps the hint at the input size, so that a corrupt length cannot cause a large allocation.
+    /// Returns the number of elements left, capped at the input size so that a corrupt length
+    /// cannot cause a large allocation.
     fn size_hint(&self) -> Option<usize> {
         let available = self
             .packed

@@ -18,7 +18,8 @@ impl CodecError {
         Self(message.into())
     }
 
-    /// Prefixes the message with the record that the value belongs to.
+    /// Prefixes the error message with `record`, a description of the stored data that the error
+    /// concerns, such as `outbox message 7`.
     #[must_use]
     pub fn in_record(self, record: impl Display) -> Self {
         Self(format!("{record}: {self}"))

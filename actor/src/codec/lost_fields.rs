@@ -18,7 +18,8 @@ const LOST_FIELD_MESSAGE: &str = "the type does not keep this field; restore it,
 
 const NULL: &[u8] = &[0xf6];
 
-/// The maximum number of candidates to search for an aliased field or a set element.
+/// The maximum number of re-encoded values to search for the counterpart of an input value whose
+/// position is unknown: a field read under a serde alias, or a set element.
 const MAX_CANDIDATES: usize = 64;
 
 /// Notes on which input items were skipped or buffered during decoding, keyed by item address.
@@ -26,20 +27,24 @@ pub(super) type Marks = BTreeMap<usize, Mark>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
-    /// A value that the type skipped.
+    /// An input value that the target type's `Deserialize` skipped, such as an unknown field.
     Ignored,
-    /// A map whose entries serde may have buffered, as it does for `tag`, `untagged` and `flatten`.
+    /// A map whose entries serde may have buffered before decoding them, as it does for
+    /// `#[serde(tag)]`, `#[serde(untagged)]` and `#[serde(flatten)]`.
     Buffered,
-    /// A struct that contains skipped or buffered values, and the number of its field names.
+    /// A struct in which decoding skipped or buffered some values. Holds the number of field names
+    /// that its Rust type declares.
     Struct(usize),
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     marks: &'a Marks,
-    /// Whether an unknown field may be zero or empty, as when a newer release does not use it yet.
+    /// Whether decoding may drop an unknown field whose value is zero or empty, as when a newer
+    /// release has added the field but does not use it yet.
     allows_zero: bool,
-    /// Whether all values must be equal. That is the only evidence of an alias in a buffered map.
+    /// Whether input values must equal their re-encoded counterparts. In a map that serde buffered,
+    /// equal values are the only evidence that a field was read under an alias.
     is_exact: bool,
 }
 
@@ -94,8 +99,8 @@ impl<'a> Comparison<'a> {
             .try_for_each(|old| self.check_any(old, &candidates))
     }
 
-    /// Compares `input` with each candidate of the same enum variant or, if there is none, of the
-    /// same CBOR major type.
+    /// Checks that one of the re-encoded `candidates` retains all fields of `input`. Tries those of
+    /// the same enum variant or, if there are none, of the same CBOR major type.
     fn check_any(self, input: &[u8], candidates: &[&[u8]]) -> Result {
         let mut result = None;
         if candidates.len() <= MAX_CANDIDATES {
@@ -171,7 +176,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Returns the values of the `added` fields that are defaults, not renamed fields of the input.
+/// Returns the field values that decoding filled in as defaults: those of `added` (fields only in
+/// the re-encoded map `new`) that match no value that disappeared from the input map `old`.
 fn defaults<'a>(old: &Entries<'_>, new: &Entries<'_>, added: &[&'a [u8]]) -> Vec<&'a [u8]> {
     if added.is_empty() {
         return Vec::new();
@@ -182,8 +188,9 @@ fn defaults<'a>(old: &Entries<'_>, new: &Entries<'_>, added: &[&'a [u8]]) -> Vec
     defaults.take(MAX_CANDIDATES).collect()
 }
 
-/// Returns whether `default` could be what an `empty` field reads as after a rename: a custom
-/// default, or `None` in place of `Some` with an empty collection.
+/// Returns whether an unknown input field with the value `empty` may have been renamed to a field
+/// that decoding filled with `default`, changing its value. This is so for a custom default, and
+/// for `None` in place of `Some` with an empty collection.
 fn replaces(default: &[u8], empty: &[u8]) -> bool {
     match default {
         NULL => empty != NULL,
@@ -191,7 +198,8 @@ fn replaces(default: &[u8], empty: &[u8]) -> bool {
     }
 }
 
-/// Fails unless `item` is a map of unset fields, which a unit variant can drop.
+/// Checks that the CBOR `item` can be decoded as a unit variant without losing data: it must be a
+/// map whose fields are all zero or empty.
 pub(super) fn check_unset(item: &[u8]) -> Result {
     let Item::Map(fields) = parse(item)? else {
         return Err(Error::new(&"expected a unit variant"));
@@ -209,12 +217,12 @@ fn variant(item: &[u8]) -> Option<&str> {
     Decoder::new(item.strip_prefix(b"\xa1")?).str().ok()
 }
 
-/// Matches null, `[]` and `{}`.
+/// Returns `true` if the CBOR `item` is null, `[]` or `{}`.
 fn is_empty(item: &[u8]) -> bool {
     matches!(item, [0xf6 | 0x80 | 0xa0])
 }
 
-/// Matches 0, empty strings, `false`, the decimal `"0"` and 0.0.
+/// Returns `true` if the CBOR `item` is 0, 0.0, `false`, an empty string or the decimal `"0"`.
 fn is_zero(item: &[u8]) -> bool {
     match item {
         [0x00 | 0x40 | 0x60 | 0xf4] | [0x61, b'0'] => true,

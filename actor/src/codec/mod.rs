@@ -36,7 +36,8 @@ const SOME: Tag = Tag::new(55_799);
 /// The CBOR tag of a sequence of `u8` that is packed into a byte string (RFC 8746).
 const U8_ARRAY: Tag = Tag::new(64);
 
-/// The CBOR tag that marks a set during the lost-field check. It is never stored.
+/// The CBOR tag that marks a set, whose element order is arbitrary, when a decoded value is
+/// re-encoded to check that it lost no field. It is never stored.
 const SET: Tag = Tag::new(258);
 
 /// The name of a newtype whose serialization has side effects, such as exporting an actor

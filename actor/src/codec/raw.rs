@@ -14,7 +14,8 @@ pub(super) const RAW: &str = "greenroom::RawValue";
 pub struct RawValue(#[serde(with = "serde_bytes")] Vec<u8>);
 
 impl RawValue {
-    /// Returns this part as a value of schema version `version`.
+    /// Pairs this still-encoded value with the schema version `version`, as input for a migration
+    /// hook.
     #[must_use]
     pub fn as_stored(&self, version: u32) -> Stored<'_> {
         Stored {

@@ -19,7 +19,8 @@ pub(super) enum Mode {
     Plain,
     /// Sorts maps and hash sets, so that the output does not depend on their iteration order.
     Canonical,
-    /// For the lost-field check: writes `undefined` in place of [`OPAQUE`] values, and tags sets.
+    /// For re-encoding a decoded value to check that it lost no field: writes `undefined` in place
+    /// of [`OPAQUE`] values, such as actor references, and marks sets with a CBOR tag.
     Inspect,
 }
 
@@ -77,7 +78,8 @@ impl<'o> Serializer<'o> {
         })
     }
 
-    /// Tags the value at `start` if it would otherwise read back as `None`.
+    /// Inserts a CBOR tag before the content of a `Some`, written at output offset `start`, if it
+    /// would otherwise read back as `None`.
     fn mark_some(&mut self, start: usize) -> Result {
         let mut value = Decoder::new(&self.cbor.writer()[start..]);
         let kind = value.datatype()?;
@@ -88,7 +90,8 @@ impl<'o> Serializer<'o> {
         Ok(())
     }
 
-    /// Replaces the byte string at `start` with its content.
+    /// Unwraps the byte string at output offset `start`, so that the already encoded CBOR of a
+    /// `RawValue` is embedded as it is.
     fn splice_raw(&mut self, start: usize) -> Result {
         let string = self.cbor.writer_mut().split_off(start);
         self.cbor
@@ -273,7 +276,7 @@ enum Kind {
 pub(super) struct Compound<'s, 'o> {
     serializer: &'s mut Serializer<'o>,
     kind: Kind,
-    /// The offsets of the header and of the first item.
+    /// The output offset of the array's or map's CBOR header. `body` is that of its first item.
     start: usize,
     body: usize,
     len: Option<usize>,

@@ -32,7 +32,8 @@ struct Subscriber {
     missed: Arc<AtomicU64>,
 }
 
-/// The actor for which encoded remote messages were lost, as named in their dead letters.
+/// The destination of remote messages that were lost in encoded form. Supplies the actor path and
+/// message type for their dead letters.
 #[cfg(feature = "remote")]
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Recipient {

@@ -17,7 +17,7 @@ pub enum LookupError {
     /// The actor at this path has a different message type.
     #[error("the actor at `{path}` does not accept messages of type `{message_type}`")]
     TypeMismatch {
-        /// The requested path.
+        /// The actor path that was looked up.
         path: String,
         /// The name of the requested message type.
         message_type: &'static str,

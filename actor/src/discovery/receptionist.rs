@@ -81,7 +81,8 @@ struct Service<M> {
     state: Mutex<ServiceState>,
 }
 
-/// The bookkeeping for a listing. Its lock also serializes updates of the listing.
+/// The death watches and subscribers of one service key. The lock around this state also serializes
+/// updates of the key's listing (its registered actors).
 #[derive(Default)]
 struct ServiceState {
     /// The death watch on each registered actor, in the same order as the listing.

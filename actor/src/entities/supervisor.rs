@@ -57,10 +57,11 @@ impl PassivationLimits {
 /// The most recent sweep (periodic idle check) that found an entity in use.
 #[derive(Debug, Clone, Copy)]
 struct LastUse {
-    /// The number of messages that the entity had handled at the time of that sweep.
+    /// The number of messages that the entity had handled when an idle check last found it in use.
     handled: u64,
     at: Instant,
-    /// The sweep number, used for ordering because two sweeps can have the same timestamp.
+    /// The number of the sweep (periodic idle check) that last found the entity in use. Orders
+    /// entities by last use, because two sweeps can have the same timestamp.
     sweep: u64,
 }
 

@@ -32,7 +32,7 @@ pub struct ActorInfo {
     pub handled: u64,
     /// The number of failures.
     pub failed: u32,
-    /// The number of restarts.
+    /// The number of times the actor has been restarted.
     pub restarts: u32,
     /// The total time spent running, extrapolated from one in 64 time slices.
     pub busy_time: Duration,

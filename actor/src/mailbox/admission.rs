@@ -14,7 +14,7 @@ pub(super) struct Admission {
     /// senders leave the fast path and may have to yield.
     pub(super) capacity: u32,
     pub(super) unbounded: bool,
-    /// The number of slots that have been granted to senders but not yet used.
+    /// The number of mailbox slots that are reserved for senders but do not hold a message yet.
     pub(super) reserved: u32,
     pub(super) overflow: Overflow,
     pub(super) closed: bool,
@@ -24,7 +24,8 @@ pub(super) struct Admission {
     pub(super) waiters: Option<Box<Waiters>>,
 }
 
-/// The amount of data in a queue, without its message type.
+/// A view of how full a mailbox's queue is, for capacity checks that do not depend on the message
+/// type.
 #[derive(Clone, Copy)]
 pub(super) enum Occupancy<'a> {
     Fifo(usize),
@@ -98,8 +99,8 @@ impl Admission {
         )
     }
 
-    /// Tries to reserve a slot. Both the returned waker and the one left in `waker` must be dropped
-    /// after the lock is released.
+    /// Tries to reserve mailbox capacity for one message. Both the returned waker and the one left
+    /// in `waker` must be dropped after the mailbox's lock is released.
     pub(super) fn poll_reserve(
         &mut self,
         queue: Occupancy<'_>,

@@ -24,8 +24,9 @@ impl DequeuedCount {
         self.0.store(count + messages as u32, Ordering::Relaxed);
     }
 
-    /// Subtracts a message whose handler is starting. The actor is already marked as active, and
-    /// the release store makes that visible to any thread that sees the new count.
+    /// Removes a message from the count of dequeued messages because its handler is starting. The
+    /// actor is already marked as active, and the release store makes that visible to any thread
+    /// that sees the new count.
     #[inline]
     pub(crate) fn record_started(&self) {
         let count = self.0.load(Ordering::Relaxed);
@@ -34,17 +35,20 @@ impl DequeuedCount {
         self.0.store(count.saturating_sub(1), Ordering::Release);
     }
 
-    /// Adds messages atomically. A handler may call this after its actor has been abandoned.
+    /// Adds `messages` to the count of dequeued or stashed messages. Atomic, because a handler may
+    /// call this after its actor has been abandoned as stuck.
     pub(crate) fn add(&self, messages: usize) {
         self.0.fetch_add(messages as u32, Ordering::Relaxed);
     }
 
-    /// Returns the current count.
+    /// Returns the number of dequeued or stashed messages that have neither started nor been
+    /// counted as dead letters.
     pub(crate) fn get(&self) -> usize {
         self.0.load(Ordering::Acquire) as usize
     }
 
-    /// Claims one message for counting as a dead letter. Returns `false` if none is unclaimed.
+    /// Takes one message off the count of dequeued messages, so that only the caller counts it as a
+    /// dead letter. Returns `false` if the count is already zero.
     pub(crate) fn claim(&self) -> bool {
         let claim = |count: u32| count.checked_sub(1);
         let claimed = self

@@ -48,19 +48,19 @@ impl<M> Envelope<M> {
 ///
 /// Attachments can be nested. The default method implementations delegate to the inner attachment.
 pub(crate) trait Attachment: Send + Sync {
-    /// Returns the attachment that this one wraps.
+    /// Returns the next layer of the message's metadata, to which the default methods delegate.
     fn inner(&self) -> Option<&dyn Attachment> {
         None
     }
 
-    /// Decides whether instance number `instance` may handle the message. Called just before the
-    /// handler starts.
+    /// Decides whether the message may be handled. Called just before the handler starts.
+    /// `instance` is the number of the actor's current instance, which changes on each restart.
     fn on_start(&self, instance: u32) -> StartDecision {
         self.inner()
             .map_or(StartDecision::Proceed, |inner| inner.on_start(instance))
     }
 
-    /// Notifies the attachment that a suspended handler is about to be polled again.
+    /// Called before the message's suspended handler is polled again.
     fn on_resume(&self, environment: &Environment) {
         if let Some(inner) = self.inner() {
             inner.on_resume(environment);
@@ -84,7 +84,7 @@ pub(crate) trait Attachment: Send + Sync {
         self.inner().and_then(|inner| inner.start_deadline())
     }
 
-    /// Notifies the attachment of the result of a poll of the handler.
+    /// Called after a poll of the message's handler, with the result of that poll.
     fn on_poll_end(&self, status: &HandlerStatus) {
         if let Some(inner) = self.inner() {
             inner.on_poll_end(status);
@@ -110,7 +110,7 @@ pub(crate) trait Attachment: Send + Sync {
         self.inner().and_then(|inner| inner.trace_parent())
     }
 
-    /// Notifies the attachment that the message left the mailbox without being handled.
+    /// Called when the message leaves the mailbox without being handled.
     fn on_refused(&self, reason: RefusalReason) {
         if let Some(inner) = self.inner() {
             inner.on_refused(reason);
@@ -127,7 +127,7 @@ pub(crate) enum StartDecision {
     Expired,
     /// Skip the message: it is the result of a task of an earlier instance.
     Stale,
-    /// Fail the actor on this message, as requested by the test kit.
+    /// Fail the actor instead of handling the message. Used for the test kit's fault injection.
     #[cfg_attr(
         not(feature = "testkit"),
         allow(dead_code, reason = "only the test kit injects faults")
@@ -135,7 +135,8 @@ pub(crate) enum StartDecision {
     InjectFault,
 }
 
-/// The result of one poll of a handler, as reported to the current message's attachment.
+/// The result of one poll of a handler. It is reported to the message's metadata (`Attachment`),
+/// for example so that an ask fails when its handler does.
 #[derive(Debug, Clone)]
 pub(crate) enum HandlerStatus {
     /// The handler is suspended and will be polled again.
@@ -144,7 +145,7 @@ pub(crate) enum HandlerStatus {
     Handled,
     /// The handler failed.
     Failed(Failure),
-    /// The handler was dropped.
+    /// The handler was canceled before it completed, for example because the actor was killed.
     Killed,
 }
 

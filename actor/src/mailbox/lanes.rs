@@ -28,7 +28,8 @@ struct Slot {
     key: Option<Key>,
 }
 
-/// One priority lane. The positions in `keys` count from the first message that it ever held.
+/// One priority lane of a mailbox. `keys` maps each coalescing key to the position of its message,
+/// counted from the first message that the lane ever held.
 struct Lane {
     slots: VecDeque<Slot>,
     total_removed: u64,
@@ -37,7 +38,7 @@ struct Lane {
     weight: u32,
     credit: u32,
     keys: BTreeMap<Key, u64>,
-    /// The lane's own CoDel state, if shedding is enabled.
+    /// The lane's load shedding state (the CoDel algorithm), or `None` if shedding is disabled.
     codel: Option<Codel>,
 }
 
@@ -220,7 +221,9 @@ impl LaneIndex {
         });
     }
 
-    /// Updates the slot that has the same lane and key, and returns its position in the lane.
+    /// Coalesces a new message with the queued one that has the same lane and key: updates the
+    /// recorded size and criticality, and returns the position in the lane. Returns `None` if there
+    /// is no such message.
     fn replace(&mut self, attrs: &MessageAttrs) -> Option<usize> {
         let lane = &mut self.lanes[attrs.lane];
         let position = (lane.keys.get(attrs.key.as_ref()?)? - lane.total_removed) as usize;
@@ -232,13 +235,14 @@ impl LaneIndex {
         Some(position)
     }
 
-    /// Removes the next slot in weighted round-robin order and returns its lane.
+    /// Removes the entry of the next message in weighted round-robin order, and returns its lane.
     fn pop(&mut self) -> Option<usize> {
         let index = self.next_lane()?;
         self.pop_front(index).map(|_| index)
     }
 
-    /// Removes the next slot and returns its lane, in `Err` if the message must be shed.
+    /// Removes the entry of the next message and returns its lane. The lane is returned in `Err` if
+    /// the message was queued too long and load shedding must drop it.
     fn pop_or_shed(&mut self) -> Option<Result<usize, usize>> {
         let index = self.next_lane()?;
         let slot = self.pop_front(index)?;

@@ -119,7 +119,7 @@ impl<M> Queue<M> {
 
 /// The location for the next message in a FIFO queue.
 pub(super) enum FifoSlot<'a, M> {
-    /// The queue is empty, so the message is stored inline.
+    /// The queue is empty, so the message is stored in the queue itself, without an allocation.
     Inline(&'a mut Option<Envelope<M>>),
     Buffer(&'a mut VecDeque<Envelope<M>>),
 }

@@ -15,12 +15,12 @@ use super::state::{Mailbox, State};
 /// wakeup, and small enough that the capacity still limits how far a sender can get ahead.
 const MAX_BATCH_SIZE: usize = 256;
 
-/// The result of a receive call.
+/// The result of an actor's attempt to receive from its mailbox.
 #[derive(Debug)]
 pub(crate) enum Received<M> {
-    /// One message.
+    /// A single message, returned directly instead of through the consumer's batch buffer.
     Message(Envelope<M>),
-    /// One or more messages are ready in the batch.
+    /// One or more messages are ready to be handled in the consumer's local buffer (`Batch`).
     Batch,
     /// A message that was shed. The caller must record it as a dead letter and receive again.
     Shed(Envelope<M>),
@@ -166,8 +166,9 @@ impl<M> Mailbox<M> {
 }
 
 impl<M> State<M> {
-    /// Dequeues and updates `dequeued` under the same lock, so that an observer never mistakes a
-    /// dequeued message for a handled one.
+    /// Takes the next message, batch or signal from the mailbox, and adds the messages taken to the
+    /// `dequeued` counter under the same lock, so that an observer never mistakes a dequeued
+    /// message for a handled one.
     fn try_recv(&mut self, batch: &mut Batch<M>, dequeued: &DequeuedCount) -> Received<M> {
         let received = self.dequeue(batch);
         dequeued.record_dequeued(match received {
@@ -242,8 +243,9 @@ impl<M> State<M> {
         }
     }
 
-    /// Takes the only queued message and parks the consumer, provided that there are no buffers to
-    /// free, waiters or signals, and that the mailbox is open.
+    /// Takes the only queued message and parks the consumer, so that the next push wakes it.
+    /// Returns `None` unless the mailbox is open and has no buffers to free, waiting senders or
+    /// signals.
     #[inline(always)]
     fn recv_single_and_park(
         &mut self,

@@ -104,7 +104,8 @@ impl<M> Mailbox<M> {
         self.push_inner(message, || attachment, cooperative)
     }
 
-    /// Queues a message without an attachment, like `push_cooperative`.
+    /// Queues a plain message, which has no metadata such as a deadline. Otherwise behaves like
+    /// `push_cooperative`.
     #[inline]
     pub(crate) fn tell(&self, message: M) -> PushResult<M> {
         self.push_inner(message, || None, true)

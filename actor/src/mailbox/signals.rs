@@ -63,7 +63,8 @@ impl<M> OrderedSignals<M> {
         self.0.push_back(Entry { positions, signal });
     }
 
-    /// Removes the first signal if all the messages queued before it have left the queue.
+    /// Removes the oldest termination signal if all messages queued before it have left the
+    /// mailbox.
     pub(super) fn pop_due(&mut self, total_removed: &[u64]) -> Option<QueuedSignal<M>> {
         if has_reached(total_removed, &self.0.front()?.positions) {
             self.next()
@@ -72,7 +73,8 @@ impl<M> OrderedSignals<M> {
         }
     }
 
-    /// Returns how many messages a FIFO queue may release before the first signal is due.
+    /// Returns how many messages may be dequeued from a FIFO mailbox before the oldest termination
+    /// signal must be delivered, or `usize::MAX` if there is no signal.
     pub(super) fn messages_before_next(&self, total_removed: u64) -> usize {
         self.0.front().map_or(usize::MAX, |entry| {
             (entry.positions[0] - total_removed) as usize
@@ -84,7 +86,7 @@ impl<M> OrderedSignals<M> {
     }
 }
 
-/// Removes signals in order, whether or not they are due.
+/// Removes the termination signals in order, even if earlier messages are still queued.
 impl<M> Iterator for OrderedSignals<M> {
     type Item = QueuedSignal<M>;
 
@@ -93,7 +95,8 @@ impl<M> Iterator for OrderedSignals<M> {
     }
 }
 
-/// Returns whether the count of every lane has reached the corresponding position.
+/// Returns whether, in every priority lane, the message count in `counts` has reached a signal's
+/// queue position in `positions`.
 fn has_reached(counts: &[u64], positions: &[u64]) -> bool {
     counts
         .iter()

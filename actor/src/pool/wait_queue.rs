@@ -35,7 +35,8 @@ impl<M> WorkerWaitQueue<M> {
         }
     }
 
-    /// Reopens the queue and wakes all waiting senders, so that they check for a worker again.
+    /// Wakes all senders that are waiting for a pool worker, so that they check for one again. Also
+    /// reopens the wait queue if it was closed.
     pub(super) fn notify_workers_changed(&self) {
         self.set_closed_and_wake(false);
     }
@@ -82,8 +83,8 @@ impl<M: Send + 'static> Deliver<M> for WorkerWaitQueue<M> {
         Err(Refused { envelope, reason }.into())
     }
 
-    /// Never grants a slot. Returns `Stopped` when the wait is over, which makes the sender select
-    /// a worker again.
+    /// Waits until the pool has a live worker or this queue is closed. Never reserves capacity: it
+    /// then returns `Stopped`, which makes the sender select a worker again.
     fn poll_reserve(
         &self,
         reservation: &mut Reservation,

@@ -45,7 +45,7 @@ pub struct Ask<'a, M, R: Send + 'static> {
 /// The sending half of an [`Ask`], compiled once per message type rather than per reply type.
 struct Request<'a, M> {
     route: Route<'a, M>,
-    /// The router that selected the target, if the target is one of several actors.
+    /// The router that selected the receiving actor, if the ask was sent to a pool.
     router: Option<Arc<dyn Router<M>>>,
     /// The message, until it is enqueued.
     message: Option<M>,
@@ -55,8 +55,8 @@ struct Request<'a, M> {
 /// The timeout state of an [`Ask`], independent of its message and reply types.
 struct Timing {
     timeout: Duration,
-    /// The deadline outside the enclosing pipeline, which enforces its own timeouts. `None` if
-    /// there is no pipeline.
+    /// The caller's own deadline, excluding the timeouts of the resilience pipeline that runs this
+    /// ask and enforces them itself. `None` if the ask does not run in a pipeline.
     outer_deadline: Option<OuterDeadline>,
     /// Whether a poll has returned `Pending`. The timer is armed by the second such poll at the
     /// latest.
@@ -67,17 +67,18 @@ struct Timing {
 
 #[derive(PartialEq, Eq)]
 enum Stage {
-    /// Not polled yet.
+    /// The ask has not been polled yet, so its message has not been sent.
     Unsent,
     /// Waiting for a mailbox slot.
     Reserving(Reservation),
     /// Enqueued and waiting for the reply.
     Sent,
-    /// Refused without being enqueued, or completed.
+    /// The ask is over: it has completed, or its message was refused without being enqueued.
     Done,
 }
 
-/// The caller's deadline outside the pipeline, for an ask that is one attempt of a guarded call.
+/// The caller's own deadline, excluding the pipeline's timeouts, for an ask that runs as one
+/// attempt of a resilience pipeline.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OuterDeadline(pub(super) Option<Deadline>);
 

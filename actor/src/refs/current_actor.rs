@@ -14,7 +14,8 @@ thread_local! {
 
 /// Runs `poll` with `actor` as the current actor. Restores `actor` afterward, even on a panic.
 pub(crate) fn enter<T>(actor: &mut Option<Arc<dyn AnyActor>>, poll: impl FnOnce() -> T) -> T {
-    /// A guard that swaps its value with `CURRENT` on entry and again on drop.
+    /// A guard that makes an actor the thread's current actor (`CURRENT`), and swaps the previous
+    /// one back in on drop.
     struct Entered<'a>(&'a mut Option<Arc<dyn AnyActor>>);
 
     impl Entered<'_> {
@@ -43,7 +44,7 @@ fn with_current<T>(f: impl FnOnce(Option<&Arc<dyn AnyActor>>) -> T) -> T {
     })
 }
 
-/// Returns the current actor, if any.
+/// Returns the actor whose task this thread is polling, if any.
 pub(crate) fn get() -> Option<Arc<dyn AnyActor>> {
     with_current(|actor| actor.cloned())
 }

@@ -63,7 +63,8 @@ pub(crate) trait AnyActor: Send + Sync {
     fn remove_wait_target(&self, address: usize);
 }
 
-/// A target that has its own id and delegates every other `AnyActor` method to another target.
+/// A wrapper around an actor reference, such as a message adapter, that has its own id and
+/// delegates every other `AnyActor` method to the wrapped actor.
 pub(crate) trait Forwarder: Send + Sync {
     fn own_id(&self) -> ActorId;
 
@@ -199,7 +200,8 @@ pub(crate) trait Router<M>: Send + Sync {
     /// Returns whether no actor is available and none is expected to become available.
     fn is_closed(&self) -> bool;
 
-    /// Returns the placeholder target that stands for the whole pool while no actor is selected.
+    /// Returns the placeholder destination that stands for the whole pool while no worker is
+    /// selected.
     fn fallback(&self) -> &Arc<dyn Deliver<M>>;
 }
 
@@ -225,8 +227,8 @@ impl<M> Route<'_, M> {
         Some(router)
     }
 
-    /// Selects another target after the previous one has stopped. Returns `false` if the router is
-    /// closed.
+    /// Selects another pool worker for `message` after the previous one has stopped. Returns
+    /// `false` if the router is closed.
     pub(super) fn reroute(&mut self, router: &dyn Router<M>, message: &M) -> bool {
         *self = Self::Resolved(router.select(message));
         !router.is_closed()
@@ -280,7 +282,7 @@ impl WatcherId {
 
 /// A callback that runs when the watched actor terminates.
 pub(crate) struct Watcher {
-    /// The id to pass to `unwatch`.
+    /// The watcher's id, which `unwatch` takes to cancel the watch.
     pub(crate) id: WatcherId,
     pub(crate) callback: Box<dyn FnOnce(Terminated) + Send>,
 }

@@ -102,7 +102,8 @@ impl<R> Reply<R> {
     }
 }
 
-/// A sink that converts the value and forwards it to the original reply.
+/// The destination of an adapted `Reply`: converts the reply value with `convert` and sends it
+/// through the original `Reply`.
 struct AdaptedReply<R, C> {
     reply: Reply<R>,
     convert: C,

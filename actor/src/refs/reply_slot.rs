@@ -43,7 +43,8 @@ struct State<R> {
 }
 
 impl<R> State<R> {
-    /// Returns `false` if the result goes to a sink whose caller is no longer waiting.
+    /// Returns `false` if the ask's result is forwarded to a `ReplySink` whose caller is no longer
+    /// waiting.
     fn is_awaited(&self) -> bool {
         self.sink.as_ref().is_none_or(|sink| sink.is_awaited())
     }
@@ -61,7 +62,7 @@ enum Phase<R> {
     /// error.
     ReplyDropped,
     Done(Result<R, AskError>),
-    /// The result was taken, or the caller stopped waiting.
+    /// The ask's result was taken by the caller, or the caller stopped waiting.
     Taken,
 }
 
@@ -76,7 +77,8 @@ mod stage {
     pub(super) const CLOSED: u32 = 3;
 }
 
-/// A notification for the caller, delivered after the lock is released.
+/// The action that tells an ask's caller about the result: waking its task or forwarding the
+/// result. Performed after the reply slot's lock is released.
 enum Notification<R> {
     Noop,
     Wake(Option<Waker>),
@@ -208,7 +210,7 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// Returns the result of a slot that has no other references.
+    /// Consumes the ask's shared state and returns its result, or `NoReply` if there is none.
     pub(crate) fn into_result(self) -> Result<R, AskError> {
         match self.state.into_inner().phase {
             Phase::Done(result) => result,
@@ -239,7 +241,7 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// Resets the slot for a retry. Valid only if the message was never enqueued.
+    /// Resets the ask's shared state for a retry. Valid only if the message was never enqueued.
     pub(crate) fn reset(&self) {
         let old_state = {
             let mut state = self.state.lock();

@@ -21,11 +21,11 @@ use super::tell::Tell;
     note = "call methods require an `ActorRef`, a `GuardedRef`, a `Pool`, or a reference to one"
 )]
 pub trait Target {
-    /// The message type.
+    /// The type of the messages that this actor reference or pool accepts.
     type Msg: Send + 'static;
-    /// The error of a call that has no reply.
+    /// The error of a tell, that is, a call that expects no reply.
     type TellError;
-    /// The error of a call that has a reply.
+    /// The error of an ask, that is, a call that waits for a reply.
     type AskError;
     /// The future of a call that has no reply.
     type Tell<'a, A: Send + 'static>: Future<Output = Result<(), Self::TellError>> + Send

@@ -50,12 +50,13 @@ pub struct Tell<'a, M> {
 }
 
 struct Extras<M> {
-    /// The router that selected the target, if the target is one of several actors.
+    /// The router that selected the receiving actor, if the tell was sent to a pool.
     router: Option<Arc<dyn Router<M>>>,
     wait: WaitState,
 }
 
-/// The part of [`Extras`] that does not depend on the message type.
+/// A tell's send options and the state of its wait for mailbox capacity. Separate from [`Extras`]
+/// because it does not depend on the message type.
 struct WaitState {
     timeout: Duration,
     deadline: Option<Duration>,
@@ -253,8 +254,8 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         }
     }
 
-    /// Selects another target after the previous one has stopped. Returns `false` if there is no
-    /// router or it is closed.
+    /// Selects another pool worker for `message` after the previous one has stopped. Returns
+    /// `false` if the tell has no router or the router is closed.
     fn try_reroute(&mut self, message: &M) -> bool {
         let Some(extras) = &mut *self.extras else {
             return false;
@@ -352,7 +353,8 @@ impl TimerCallback for TimeoutSignal {
     }
 }
 
-/// The attachment of a tell that has a deadline or an explicit criticality.
+/// The metadata that is queued with a tell that has a deadline or an explicit criticality (its
+/// priority for load shedding).
 struct TellAttachment {
     start_deadline: Option<Instant>,
     criticality: Criticality,

@@ -30,7 +30,8 @@ pub(in crate::remote) struct InboundQueue {
     actor: Box<dyn ErasedActorRef>,
     buffer: Mutex<RecvBuffer<QueueItem>>,
     delivery: Mutex<DeliveryState>,
-    /// The number of times the peer had been lost when this queue was created.
+    /// The number of times the peer had been declared lost when this queue was created. A different
+    /// current value means that the peer has been lost since.
     loss_count: u64,
     /// The number of outstanding flush requests. It is nonzero while a thread is delivering.
     flush_requests: AtomicUsize,
@@ -47,7 +48,8 @@ struct DeliveryState {
 
 enum QueueItem {
     Messages(EncodedBatch),
-    /// An action that may run once all earlier messages are in the mailbox.
+    /// A marker that delays an action until all earlier messages are in the mailbox. The action
+    /// runs when the last clone is dropped.
     Barrier(#[expect(dead_code, reason = "held only to be dropped")] Arc<DropBarrier>),
 }
 
@@ -57,7 +59,8 @@ struct EncodedBatch {
     bytes: Bytes,
     /// The estimated send time. It excludes the time on the network, which is unknown.
     sent_at: Instant,
-    /// The number of times the peer had been lost when the batch arrived.
+    /// The number of times the peer had been declared lost when the batch arrived. A later loss
+    /// invalidates the replies in its messages.
     loss_count: u64,
 }
 
@@ -109,8 +112,8 @@ impl InboundQueue {
         }
     }
 
-    /// Delivers the items in `delivery`, first refilling it from the buffer if it is empty. Returns
-    /// `false` if nothing is left or the mailbox is full.
+    /// Moves the received messages in `delivery` into the mailbox, first refilling it from the
+    /// receive buffer if it is empty. Returns `false` if nothing is left or the mailbox is full.
     fn deliver_pending(&self, delivery: &mut DeliveryState, cx: &mut Context<'_>) -> bool {
         if delivery.items.is_empty() {
             self.buffer.lock().swap_queue(&mut delivery.items);
@@ -173,7 +176,8 @@ impl InboundQueue {
         reserved
     }
 
-    /// Drops the items in `delivery` as dead letters. Returns `false` if there were none.
+    /// Drops the received messages in `delivery` and records them as dead letters. Returns `false`
+    /// if `delivery` was empty.
     fn discard_pending(&self, delivery: &mut DeliveryState) -> bool {
         let is_empty = delivery.items.is_empty();
         self.actor.release(&mut delivery.reservation);
@@ -213,8 +217,9 @@ impl InboundQueue {
         self.association.send(Packet::new(header, Bytes::new()));
     }
 
-    /// Decodes a message with `decode` and returns its attachment. A message that cannot be decoded
-    /// is counted as a dead letter.
+    /// Decodes a received message with `decode`, and returns the metadata that accompanies it
+    /// through the mailbox, such as its deadline and trace context. A message that cannot be
+    /// decoded is counted as a dead letter.
     fn decode_message(
         &self,
         BatchEntry { metadata, body }: BatchEntry<'_>,

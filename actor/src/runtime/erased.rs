@@ -40,7 +40,8 @@ pub(super) trait ErasedActor: Send {
     /// Runs the instance's destructor, which may panic.
     fn drop_instance(&mut self);
 
-    /// Increments the instance number, so that task results of earlier instances are skipped.
+    /// Increments the number that identifies the actor's current instance, so that results of
+    /// background tasks started by earlier instances are skipped.
     fn next_instance(&mut self);
 
     fn message_type(&self) -> &'static str;

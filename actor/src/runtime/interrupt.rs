@@ -40,7 +40,8 @@ pub(super) struct Interruptible<'a, F> {
     core: &'a mut TaskCore,
 }
 
-/// Makes `hook` interruptible. The current message's attachment is notified at each await point.
+/// Wraps the future `hook` so that a kill or an expired grace period can cancel it at an await
+/// point. The current message's metadata (`Attachment`) is notified at each await point.
 pub(super) fn interruptible<F>(core: &mut TaskCore, hook: F) -> Interruptible<'_, F> {
     core.current.has_suspended = false;
     Interruptible { hook, core }
@@ -65,7 +66,8 @@ impl<F: Future<Output = ActorResult>> Future for Interruptible<'_, F> {
 }
 
 impl TaskCore {
-    /// Prepares a poll of the hook, and returns the caller's deadline.
+    /// Returns the deadline of the message being handled, if any. If its handler was suspended,
+    /// first tells the message's metadata (`Attachment`) that the handler is resuming.
     #[inline]
     fn before_poll(&self) -> Option<Deadline> {
         let attachment = self.current.attachment.as_ref()?;

@@ -50,16 +50,16 @@ pub(super) enum Exit {
 
 /// The next item for the message loop to process.
 enum LoopItem<M> {
-    /// A message, which has become the current message.
+    /// A message to handle, already recorded as the actor's `CurrentMessage`.
     Message(M),
     Event(LoopEvent),
 }
 
-/// Anything but a message. Events are handled by type-erased code.
+/// An event other than a message that the message loop must act on. Handled by type-erased code.
 enum LoopEvent {
     /// The actor has used up its time slice.
     Yield,
-    /// A control flag is set, or a signal was dequeued.
+    /// A control flag, such as a stop or kill request, is set, or a lifecycle signal was dequeued.
     Control(Option<Box<Signal>>),
     /// The test kit has requested a failure on the current message.
     InjectFault,
@@ -71,7 +71,8 @@ enum LoopEvent {
 /// The result of polling the mailbox.
 enum MailboxPoll<M> {
     Message(Envelope<M>),
-    /// Check the control flags and the batch, then poll again.
+    /// The message loop must check the control flags and the already dequeued messages, and then
+    /// poll the mailbox again.
     Retry,
     Signal(Box<Signal>),
     /// The mailbox is empty, so the instance can be passivated.
@@ -371,7 +372,8 @@ impl<'a> Lifecycle<'a> {
         self.start_time_slice();
     }
 
-    /// Starts a time slice. The task may have consumed a wakeup, so the mailbox is checked again.
+    /// Starts a time slice, a period of handling messages without yielding. The task may have
+    /// consumed a wakeup, so the mailbox is checked again.
     fn start_time_slice(&mut self) {
         self.core.current.time_slice = TimeSlice::default();
         self.core.current.wakeup_armed = false;
@@ -493,8 +495,8 @@ impl CurrentMessage {
         }
     }
 
-    /// Asks the message's attachment whether the handler may start, and stores the attachment if
-    /// so.
+    /// Checks the message's metadata (`attachment`) for whether the handler may start, and stores
+    /// the metadata if so. Fails if the message has expired or belongs to an earlier instance.
     #[inline]
     fn admit<A: Actor>(
         &mut self,
@@ -550,8 +552,8 @@ impl CurrentMessage {
         self.span = None;
     }
 
-    /// Reports the handler's final `status` to the message's attachment, and returns the
-    /// attachment.
+    /// Reports the handler's final `status` to the message's metadata (`Attachment`), such as an
+    /// ask's reply state, and returns that metadata.
     #[inline]
     pub(super) fn report_status(&mut self, status: &HandlerStatus) -> Option<Arc<dyn Attachment>> {
         let attachment = self.attachment.take()?;
@@ -560,14 +562,15 @@ impl CurrentMessage {
     }
 }
 
-/// A message that is skipped because it has expired or is the result of an earlier instance.
+/// The metadata of a message that is skipped because it has expired or was produced by a background
+/// task of an earlier instance of the actor.
 struct ExpiredMessage {
     decision: StartDecision,
     attachment: Arc<dyn Attachment>,
 }
 
 impl ExpiredMessage {
-    /// Records the message as a dead letter and notifies its attachment.
+    /// Records the skipped message as a dead letter, and fails its ask, if any.
     #[cold]
     fn dead_letter<M: Send + 'static>(self, cell: &ActorCell<M>, message: M) {
         let Self {
@@ -613,7 +616,8 @@ struct TimeSlice {
     messages: u16,
     /// The message count at which the clock is read next.
     next_clock_read: u16,
-    /// Whether the actor began this time slice by yielding, instead of parking, after a busy one.
+    /// Whether the previous time slice was busy, so that the actor yielded and is now checking its
+    /// mailbox again instead of having parked.
     is_recheck: bool,
 }
 

@@ -230,7 +230,8 @@ impl SpawnOptions {
         Ok(())
     }
 
-    /// Moves the name into a new header. Fails early if there is no runtime to launch the task on.
+    /// Creates the new actor's `CellHeader`, moving the name out of these options. Fails early if
+    /// there is no runtime to launch the actor's task on.
     fn take_header(&mut self) -> Result<CellHeader, SpawnError> {
         let environment = Arc::clone(self.parent.environment());
         environment.runtime().ok_or(SpawnError::NoRuntime)?;

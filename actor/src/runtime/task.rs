@@ -54,24 +54,25 @@ enum InstanceHealth {
 enum AfterExit {
     /// Start a new instance.
     Start,
-    /// Continue with the same instance.
+    /// Keep the failed actor instance, with its state, and continue handling messages.
     Resume,
     Terminate(StopReason),
 }
 
-/// The origin of the instance that is about to run.
+/// Whether the actor instance that is about to run is a resumed one or a newly created one.
 enum InstanceOrigin {
-    /// The previous instance continues.
+    /// The previous instance continues after a failure, because its supervisor resumed it.
     Resumed,
     /// The factory created the instance. `was_passivated` is set if this reactivates the actor.
     Created { was_passivated: bool },
 }
 
-/// The event that an actor waits for before it creates a new instance.
+/// The condition that a restarting actor waits for before it creates a new instance.
 enum RestartWait {
     /// The end of the backoff delay.
     Backoff(Duration),
-    /// A command from the supervisor, which is first notified that the actor has halted.
+    /// The supervisor's command in a group restart. The actor first notifies the supervisor that it
+    /// has stopped its instance.
     Supervisor,
 }
 
@@ -352,7 +353,8 @@ impl<'a> Lifecycle<'a> {
         AfterExit::Start
     }
 
-    /// Takes part in a group restart while passivated, without stopping or starting an instance.
+    /// Answers the supervisor's requests when this actor is restarted together with its siblings
+    /// while it is passivated. It has no instance, so none is stopped or started.
     async fn join_group_restart_passivated(&mut self) -> AfterExit {
         self.core
             .cell
@@ -534,7 +536,8 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Reports `exit` to the current message's attachment, and counts the message as a dead letter.
+    /// Counts the message whose handler was ended by `exit` as a dead letter, and reports the
+    /// failure or kill to its metadata (`Attachment`), such as an ask's reply state.
     fn fail_current_message(&mut self, exit: &Exit) {
         let (status, reason) = match exit {
             Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure) => (

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 /// A supervisor's decision about a failed child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directive {
-    /// Continue with the same instance.
+    /// Keep the failed child's instance, with its state, and let it handle the next message.
     Resume,
     /// Restart the child, and any siblings in the strategy's [`Scope`](super::Scope).
     Restart {

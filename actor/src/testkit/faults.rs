@@ -86,7 +86,8 @@ impl Faults {
         self.0.lock().faults.insert(n, fault);
     }
 
-    /// Undoes `next_fault` after a refusal, so that a retry gets the same number and fault.
+    /// Undoes `next_fault` after the mailbox has refused the message, so that a retry gets the same
+    /// message number and injected fault.
     fn roll_back(&self, fault: Option<Fault>) {
         let mut schedule = self.0.lock();
         let n = schedule.message_count;
@@ -122,7 +123,8 @@ struct FaultyRef<M> {
     faults: Faults,
 }
 
-/// An attachment that makes the actor fail on its message.
+/// Message metadata that makes the actor fail instead of handling the message. Wraps the message's
+/// original metadata, if any.
 struct FailingAttachment(Option<Arc<dyn Attachment>>);
 
 impl Attachment for FailingAttachment {

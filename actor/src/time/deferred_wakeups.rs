@@ -25,11 +25,12 @@ pub(super) struct DeferredWakeups {
 /// The result of registering a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RegisterOutcome {
-    /// The task will be woken.
+    /// The task is registered, and the shared timer that will wake it is already scheduled.
     Registered,
-    /// The task is registered, but the caller must schedule the timer.
+    /// The task is registered, but the caller must schedule the shared timer that wakes it.
     NeedsTimer,
-    /// The task is not registered, because another task occupies its slot.
+    /// The task is not registered for a wakeup, because another task occupies its slot in the waker
+    /// table.
     SlotOccupied,
 }
 

@@ -51,7 +51,7 @@ pub(crate) struct TimerId(WheelKey);
 pub(crate) struct TimerDriver {
     origin: Instant,
     state: Mutex<State>,
-    /// Wakes the driver if it runs as a task.
+    /// Wakes the timer driver if it runs as a tokio task instead of on a dedicated thread.
     notify: Arc<Notify>,
     /// The driver's thread, if it runs on a dedicated one.
     thread: Arc<OnceLock<Thread>>,

@@ -40,7 +40,8 @@ pub(crate) struct Wheel<T> {
     entries: Vec<Entry<T>>,
     /// The generation of the next entry to be inserted.
     next_generation: u32,
-    /// The head and tail index of each list.
+    /// The indices of the first and last entry of each linked list: one list per wheel slot, and
+    /// the free list.
     lists: Box<[(u32, u32)]>,
     /// A bitmap of the non-empty lists of each level. The last element is for the free list.
     occupied: [u64; LEVELS + 1],

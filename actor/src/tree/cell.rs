@@ -103,7 +103,8 @@ impl<M: Send + 'static> ActorCell<M> {
         describe_or(std::any::type_name::<M>(), &|| (self.describe)(message))
     }
 
-    /// Records an unhandled message as a dead letter, and reports `refusal` to its attachment.
+    /// Records an unhandled message as a dead letter, and reports `refusal` to its metadata
+    /// (`Attachment`), which fails its ask, if any.
     #[cold]
     pub(crate) fn dead_letter(
         &self,

@@ -31,7 +31,7 @@ pub(crate) struct Children {
     pub(crate) strategy: Arc<Strategy>,
     /// The restart history of all children, for strategies that restart them as a group.
     pub(crate) shared_history: RestartHistory,
-    /// A placeholder for the history of a child that has already terminated.
+    /// A throwaway restart history, used in place of that of a child that has already terminated.
     scratch_history: RestartHistory,
     pub(crate) group_restart: Option<Box<GroupRestart>>,
     /// Failures that are handled after the current group restart completes.

@@ -17,7 +17,7 @@ use crate::signal::StopReason;
 /// A supervisor's command to a child that is waiting for its decision.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Continue with the same instance.
+    /// Keep the instance that failed, with its state, and continue handling messages.
     Resume,
     /// Stop this instance, and create a new one after `delay`.
     Restart { delay: Duration },

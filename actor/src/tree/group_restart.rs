@@ -28,15 +28,15 @@ enum Phase {
 
 /// The supervisor's next action in a group restart. It must be executed without holding a lock.
 pub(crate) enum GroupRestartStep {
-    /// Stop this member's instance, and wait for its `Halted` event.
+    /// Stop this child's instance so that it can restart, and wait for its `Halted` event.
     Halt(Arc<dyn AnyCell>),
-    /// Terminate this member, and wait for its `Terminated` event.
+    /// Terminate this child instead of restarting it, and wait for its `Terminated` event.
     Stop(Arc<dyn AnyCell>),
-    /// Start this member after the delay, and wait for its `Restarted` event.
+    /// Start a new instance of this child after the delay, and wait for its `Restarted` event.
     Start(Arc<dyn AnyCell>, Duration),
-    /// Wait for the next event.
+    /// Do nothing until a child in the group restart reports its next event.
     Wait,
-    /// All members have restarted.
+    /// The group restart is complete: all of its children have restarted.
     Done,
 }
 
@@ -59,7 +59,8 @@ impl GroupRestart {
         self.members.iter().any(|member| member.header().id == id)
     }
 
-    /// Returns the members that have no instance and cannot restart until all others have halted.
+    /// Returns the children in this group restart that have stopped their instance, and cannot
+    /// restart until all the others have stopped theirs.
     pub(crate) fn halted_members(&self) -> impl Iterator<Item = ActorId> {
         let halting = matches!(self.phase, Phase::Halting(_));
         let members = self.members.iter().filter(move |_| halting);
@@ -168,7 +169,8 @@ impl GroupRestart {
 }
 
 impl GroupRestartStep {
-    /// Sends the step's request to its member. Returns whether the group restart is complete.
+    /// Sends this step's halt, stop or start request to the child, if there is one. Returns whether
+    /// the group restart is complete.
     pub(crate) fn execute(self) -> bool {
         match self {
             Self::Wait => false,

@@ -42,7 +42,7 @@ pub(crate) mod flag {
     pub(crate) const CLOSING: u16 = 1 << 8;
     /// The actor has been marked as terminated by `finalize`.
     pub(crate) const FINALIZING: u16 = 1 << 9;
-    /// Drop the instance once it is idle.
+    /// A request to passivate: drop the instance once it is idle, until the next message arrives.
     pub(crate) const PASSIVATE: u16 = 1 << 10;
 }
 
@@ -79,7 +79,8 @@ pub(crate) struct ControlChannel(Option<Box<ControlState>>);
 struct ControlState {
     command: Option<Command>,
     events: Vec<ChildEvent>,
-    /// The active grace timer and its sequence number.
+    /// The timer that ends the current stop or kill grace period, and its sequence number, which
+    /// distinguishes it from timers that it replaced.
     grace_timer: Option<(TimerId, u32)>,
     timer_seq: u32,
 }
@@ -106,8 +107,8 @@ impl ControlChannel {
         events.map(std::mem::take).unwrap_or_default()
     }
 
-    /// Returns the sequence number for a new grace timer, which lets older timers detect that they
-    /// are stale.
+    /// Returns the sequence number for a new timer of a stop or kill grace period. Older timers use
+    /// it to detect that they have been replaced.
     pub(crate) fn next_timer_seq(&mut self) -> u32 {
         let seq = &mut self.state_mut().timer_seq;
         *seq = seq.wrapping_add(1);

@@ -7,13 +7,13 @@ use tracing::Span;
 use crate::id::ActorPath;
 use crate::mailbox::Attachment;
 
-/// An attachment that records the span in which a message was sent.
+/// Message metadata that records the tracing span in which the message was sent.
 struct SenderSpan {
     span: Span,
     inner: Option<Arc<dyn Attachment>>,
 }
 
-/// Wraps a message's attachment in one that records the sender's span.
+/// Adds the sender's current tracing span to a message's metadata (`attachment`).
 pub(super) fn attach_sender_span(attachment: &mut Option<Arc<dyn Attachment>>) {
     let span = Span::current();
     let inner = attachment.take();

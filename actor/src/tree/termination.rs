@@ -20,11 +20,13 @@ use crate::time::{TimerCallback, instant_after};
 /// The stage of termination, which determines what happens when the grace period expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopStage {
-    /// The actor is draining its mailbox. On expiry it is killed.
+    /// The actor is draining its mailbox. When the grace period expires, it is killed.
     Stopping,
-    /// The instance has been asked to stop, as in a group restart. On expiry its hook is dropped.
+    /// The instance has been asked to stop, as in a group restart. When the grace period expires,
+    /// its running hook is canceled.
     Halting,
-    /// The actor must stop at its next await point. On expiry it is abandoned.
+    /// The actor has been killed and must stop at its next await point. When the grace period
+    /// expires, it is abandoned.
     Killing,
 }
 
@@ -36,8 +38,9 @@ struct GraceTimer {
     seq: u32,
 }
 
-/// Starts the grace period for `stage` and sets `flag`, replacing any active grace timer. Leaves no
-/// timer behind if the actor has already terminated.
+/// Starts the grace period for the termination `stage`, replacing any active one, and sets the
+/// control flag `flag` that asks the actor to stop. Leaves no timer behind if the actor has already
+/// terminated.
 pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag: u16) {
     let control = cell.header().control.lock();
     enter_stage(cell, control, stage, flag);
@@ -46,8 +49,8 @@ pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag
     }
 }
 
-/// Sets the timer and the flag under one lock, so that an actor that sees the flag can always
-/// cancel the timer.
+/// Starts the grace period timer for `stage` and sets the control flag `flag`. Both happen under
+/// one lock, so that an actor that sees the flag can always cancel the timer.
 fn enter_stage(
     cell: &Arc<dyn AnyCell>,
     mut control: MutexGuard<'_, ControlChannel>,

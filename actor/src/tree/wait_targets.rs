@@ -61,7 +61,7 @@ impl WaitTargets {
         }
     }
 
-    /// Returns all targets.
+    /// Returns all actors whose reply or mailbox capacity this actor is waiting for.
     pub(crate) fn as_slice(&self) -> &[Arc<dyn AnyActor>] {
         match self {
             Self::One(target) => std::slice::from_ref(target),

@@ -63,7 +63,7 @@ pub enum FenceError<S> {
 }
 
 impl<T, S> Fenced<T, S> {
-    /// Tags `value` with the sender's `epoch`.
+    /// Pairs the request `value` with the sender's `epoch`, which serves as its fencing token.
     pub const fn new(epoch: Epoch<S>, value: T) -> Self {
         Self { epoch, value }
     }

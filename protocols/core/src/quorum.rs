@@ -12,7 +12,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Quorum<N> {
     members: BTreeSet<N>,
-    /// The member that breaks the tie between two equal halves.
+    /// The member whose half forms a quorum when the members split evenly, if any.
     tiebreaker: Option<N>,
     size: usize,
 }
@@ -29,17 +29,17 @@ pub enum InvalidQuorum {
     TooSmall {
         /// The requested quorum size.
         size: usize,
-        /// The number of members.
+        /// The number of members that the quorum is drawn from.
         members: usize,
         /// The smallest valid quorum size.
         min_size: usize,
     },
-    /// The size exceeds the number of members.
+    /// The requested quorum size exceeds the number of members, so it could never be reached.
     #[error("quorum size {size} exceeds the member count of {members}")]
     TooLarge {
         /// The requested quorum size.
         size: usize,
-        /// The number of members.
+        /// The number of members that the quorum is drawn from.
         members: usize,
     },
     /// The tiebreaker is not in the member set.

@@ -19,7 +19,7 @@ pub(crate) struct Disk<R> {
     records: BTreeMap<u64, Option<R>>,
     /// Writes that are not yet durable, in completion order.
     unsynced: VecDeque<(u64, R)>,
-    /// Completion time of the last unsynced write.
+    /// The time at which the simulated disk completes the last of its pending writes.
     busy_until: Duration,
 }
 

@@ -10,8 +10,8 @@ use crate::world::{SimEvent, World};
 pub(crate) enum Blocked<M> {
     /// A connection attempt, with the boot count of the connecting node.
     Opening(u32),
-    /// A message on the open stream. It needs no stream ID: the stream may close while the link is
-    /// blocked, but no new one can open.
+    /// A stream message held back by a blocked link. It needs no stream ID: the stream may close
+    /// while the link is blocked, but no new one can open.
     Message(M),
 }
 

@@ -49,9 +49,9 @@ pub trait Node: Machine {
 pub enum Received<M> {
     /// A message from a node.
     Message {
-        /// The sender.
+        /// The node that sent the message.
         from: NodeId,
-        /// The message.
+        /// The message that the simulated network delivered.
         message: M,
     },
     /// A stream to the given peer is open at both ends, which completes an [`Effect::Open`].
@@ -71,9 +71,9 @@ pub enum Received<M> {
 pub enum Effect<M, E, R = ()> {
     /// Sends a message. On a stream link, the message is lost if the stream is not open.
     Send {
-        /// The recipient.
+        /// The node to send the message to.
         to: NodeId,
-        /// The message.
+        /// The message to send over the simulated network.
         message: M,
     },
     /// Opens a stream to a node. An existing stream is reset first, as if this node had lost its
@@ -86,7 +86,7 @@ pub enum Effect<M, E, R = ()> {
     Persist {
         /// The index at which to store the record.
         index: u64,
-        /// The record.
+        /// The data to write to the node's simulated disk at `index`.
         record: R,
     },
     /// Deletes all records with an index lower than the given one.

@@ -30,7 +30,7 @@ pub(crate) struct EventQueue<T> {
 struct Entry {
     nanos: u64,
     seq: u64,
-    /// An index into `events`, or the node ID for a wakeup.
+    /// The event's slot in the queue's `events`, or the node ID if this entry is a timer wakeup.
     index: u32,
 }
 

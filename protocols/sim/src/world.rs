@@ -44,7 +44,8 @@ pub struct World<N: Node> {
     /// The node whose state machine last took a step, until the caller's invariant check has run
     /// for that step.
     last_stepped: Option<NodeId>,
-    /// Steps and outputs since time last advanced, for livelock detection.
+    /// The number of state machine steps and outputs since virtual time last advanced. Too many
+    /// indicate a livelock.
     steps_this_instant: u32,
 }
 
@@ -82,13 +83,14 @@ pub(crate) enum SimEvent<N: Node> {
         to: NodeId,
         stream: StreamId,
     },
-    /// An input for a node, dropped if the node has crashed since boot `boot_count`.
+    /// An input to deliver to a node. Dropped if the node has crashed since it was scheduled, which
+    /// `boot_count` detects.
     Input {
         node: NodeId,
         boot_count: u32,
         input: N::Input,
     },
-    /// Completion of a write that was started during boot `boot_count`.
+    /// A disk write becomes durable. `boot_count` identifies the run of the node that started it.
     Synced {
         node: NodeId,
         boot_count: u32,

@@ -42,7 +42,7 @@ pub async fn run_conformance_suite<E: EventStore>(
     outbox_message_is_consumed_once(&*store_b, entity_type, first_epoch.next()).await;
 }
 
-/// A key with special characters, because stores must accept any string as a key.
+/// An entity key with special characters, to test that an event store accepts any string as a key.
 const UNUSUAL_KEY: &str = "bea\0/%\u{1f98a}";
 
 fn record(text: &str) -> EncodedRecord {

@@ -28,7 +28,7 @@ use crate::sharding::Sharding;
 /// event of the recipient [consumes](OutboxBatch::consuming) it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutboxMessage {
-    /// The unique ID of the message.
+    /// The unique ID of this outbox message.
     pub id: OutboxMessageId,
     /// The key of the recipient entity.
     pub to: String,
@@ -54,7 +54,7 @@ pub struct OutboxMessageId(pub String);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use = "an outbox batch has no effect unless passed to `append_with_outbox`"]
 pub struct OutboxBatch {
-    /// The ID of the incoming message that the event consumes, if any.
+    /// The ID of the incoming outbox message that is deleted when the event is stored, if any.
     pub consumes: Option<OutboxMessageId>,
     sends: Vec<UnsentMessage>,
     /// The encoding error of a failed `send`, reported when the event is appended.
@@ -186,14 +186,14 @@ struct RelayActor<K, M> {
     relay: OutboxRelay<K, M>,
     /// The redelivery time of each message that was delivered recently.
     redeliver_at: BTreeMap<OutboxMessageId, Instant>,
-    /// The recipients that could not accept a message in this pass. Their later messages are held
-    /// back to preserve the order.
+    /// The keys of the entities that could not accept a message in the current scan of the outbox.
+    /// Their later messages are held back to preserve the order.
     blocked: BTreeSet<String>,
-    /// The ID of the last message of the previous page.
+    /// The ID of the last outbox message read, after which the relay reads the next page.
     cursor: Option<OutboxMessageId>,
     /// The time of the last warning about a failed poll.
     warned_at: Option<Instant>,
-    /// The number of failed polls since that warning.
+    /// The number of failed polls of the outbox since the last warning was logged.
     failed_polls: u64,
 }
 

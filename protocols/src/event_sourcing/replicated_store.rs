@@ -44,12 +44,13 @@ pub enum AppendError {
     OwnershipLost,
     /// The request's `expected_seq` differs from the length of the stream.
     SequenceConflict,
-    /// The outbox message was already consumed.
+    /// The outbox message that the append would consume was consumed by an earlier event.
     AlreadyConsumed,
 }
 
 impl EntityTypeState {
-    /// Unwraps `fenced` and records its epoch, unless the shard has a higher one.
+    /// Returns the value in `fenced` and records its epoch (fencing token) for the shard. Fails if
+    /// a later owner of the shard has already recorded a higher epoch.
     fn admit<T>(&mut self, fenced: Fenced<T, u32>) -> Result<T, AppendError> {
         let shard = *fenced.epoch().scope();
         let highest = self.epochs.entry(shard).or_default();

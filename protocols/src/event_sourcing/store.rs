@@ -52,7 +52,7 @@ pub struct EncodedRecord(#[serde(with = "serde_bytes")] pub Vec<u8>);
 /// The stored history of an entity: its latest snapshot and the events after it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventStream {
-    /// The number of events that precede `events` and are covered by `snapshot`.
+    /// The number of the entity's earliest events that the snapshot replaces.
     pub snapshot_seq: u64,
     /// The state after the first `snapshot_seq` events, if a snapshot has been taken.
     pub snapshot: Option<EncodedRecord>,
@@ -66,11 +66,13 @@ pub struct AppendRequest {
     /// The expected length of the stream before the append (optimistic concurrency control). Any
     /// other length means that another writer has appended events.
     pub expected_seq: u64,
-    /// The events to append.
+    /// The encoded events to append to the entity's stream.
     pub events: Vec<EncodedRecord>,
-    /// The state after these events. If present, it replaces all events up to and including them.
+    /// A snapshot of the entity's state after the appended events. If present, it replaces all
+    /// events up to and including them.
     pub snapshot: Option<EncodedRecord>,
-    /// The outbox message to consume and the messages to send.
+    /// The outbox changes to commit with the events: the incoming message to mark as consumed, and
+    /// the messages to send to other entities.
     pub outbox: OutboxBatch,
 }
 

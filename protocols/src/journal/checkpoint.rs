@@ -16,9 +16,10 @@ pub(crate) struct CheckpointedLog<S, E> {
     keyspace: u8,
     state: S,
     apply: fn(&mut S, &E),
-    /// The index of the next event record. Index 0 holds the checkpoint.
+    /// The journal index at which the next event is stored. Index 0 holds the checkpoint (a
+    /// snapshot of the state).
     next_index: u64,
-    /// The encoded size of the last checkpoint.
+    /// The encoded size in bytes of the last checkpoint (a snapshot of the state).
     checkpoint_bytes: usize,
     bytes_since_checkpoint: usize,
 }

@@ -25,7 +25,8 @@ pub struct MemoryDisk(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     records: BTreeMap<RecordKey, Vec<u8>>,
-    /// If set, the next write returns an error. The flag says whether it is applied anyway.
+    /// An injected fault. If `Some`, the next write returns an error; with `Some(true)`, that write
+    /// still takes effect.
     next_write_fault: Option<bool>,
 }
 
@@ -79,7 +80,7 @@ impl MemoryDisk {
 pub struct MemoryStorage(MemoryDisk);
 
 impl MemoryStorage {
-    /// Opens the records on `disk`.
+    /// Creates an in-memory storage that reads and writes the records on the simulated `disk`.
     #[must_use]
     pub fn with_disk(disk: &MemoryDisk) -> Self {
         Self(disk.clone())

@@ -73,7 +73,8 @@ pub struct PostgresStorage {
     /// The number of writes to each journal, as far as this storage knows. A write succeeds only if
     /// the database agrees, so it never builds on records that another owner has changed.
     sequences: BTreeMap<String, i64>,
-    /// The journals in `sequences` that this storage has read but never written.
+    /// The journals that this storage has read but never written. Their cached write sequence
+    /// numbers are discarded when they are claimed.
     unwritten: BTreeSet<String>,
 }
 

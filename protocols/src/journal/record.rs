@@ -9,8 +9,9 @@ use super::storage::{RecordKey, StorageError};
 /// The size of the trailer: the 17-byte key, then a CRC-32C of the payload and the key.
 const TRAILER_LEN: usize = 21;
 
-/// Seeds the checksum in journal format 1. It differs from the seed of format 0 in many bits, so
-/// that a flipped bit does not turn a record of one format into the other.
+/// The seed of record checksums in the current on-disk format (1). It differs from the seed of
+/// format 0 in many bits, so that a flipped bit does not turn a record of one format into the
+/// other.
 const CHECKSUM_SEED: u32 = u32::from_be_bytes(*b"grj1");
 
 /// A record that failed its integrity check when it was read.
@@ -19,13 +20,13 @@ const CHECKSUM_SEED: u32 = u32::from_be_bytes(*b"grj1");
 pub struct CorruptRecord {
     /// The name of the journal.
     pub journal: String,
-    /// The key of the record.
+    /// The storage key (journal, keyspace and index) of the corrupt record.
     pub key: RecordKey,
-    /// The kind of corruption.
+    /// The integrity check that the record failed: its checksum, its length or its key.
     pub kind: CorruptionKind,
 }
 
-/// The way in which a record is corrupt.
+/// The reason why a journal record failed its integrity check.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CorruptionKind {
@@ -40,7 +41,8 @@ pub enum CorruptionKind {
     /// The record is shorter than its trailer. Contains its length in bytes.
     #[error("is corrupt: truncated to {0} bytes, which is shorter than the record trailer")]
     Truncated(usize),
-    /// The record was written for the contained key, but is stored under a different one.
+    /// The record is stored under a different key than it was written for. Contains the intended
+    /// key.
     #[error("was overwritten by a misdirected write of {0}")]
     MisdirectedWrite(RecordKey),
 }

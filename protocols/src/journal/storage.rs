@@ -13,7 +13,7 @@ pub struct RecordKey {
     pub journal: u64,
     /// A namespace within the journal. The journal's owner uses one for each kind of record.
     pub keyspace: u8,
-    /// The index of the record within its keyspace.
+    /// The index of the record within its keyspace (a numbered namespace within the journal).
     pub index: u64,
 }
 

@@ -85,9 +85,9 @@ pub enum JournalError {
     Claimed {
         /// The name of the journal.
         journal: String,
-        /// The component that owns the journal.
+        /// The description of the component that has claimed the journal, such as `table "north"`.
         owner: String,
-        /// The component that was refused.
+        /// The description of the component whose attempt to claim the journal was refused.
         claimant: String,
     },
     /// The journal's writer actor has stopped. A write may or may not have been applied.
@@ -173,7 +173,7 @@ impl WriteBatch {
         self.0.push(BatchOp::Put(keyspace, index, record));
     }
 
-    /// Appends all changes of `other`.
+    /// Appends the writes and deletions in `other` to this batch.
     pub(crate) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }

@@ -16,7 +16,7 @@ const MAX_BATCH_BYTES: usize = 8 << 20;
 
 pub(super) type Records = Vec<(RecordKey, Vec<u8>)>;
 
-/// The recipient of a write's result.
+/// The task or actor that waits to be told whether a journal write is durable or has failed.
 #[derive(Debug)]
 pub(super) enum WriteWaiter {
     Task(oneshot::Sender<Result<(), StorageError>>),
@@ -24,7 +24,7 @@ pub(super) enum WriteWaiter {
     Actor(ActorRef<WriteCompleted>, u64),
 }
 
-/// The result of the write with sequence number `seq`.
+/// A message that tells an actor whether its journal write number `seq` is durable or has failed.
 #[derive(Debug)]
 pub(crate) struct WriteCompleted {
     pub(crate) seq: u64,
@@ -35,7 +35,8 @@ pub(crate) struct WriteCompleted {
 #[derive(Debug)]
 pub(super) enum WriterMsg {
     Write(Vec<WriteOp>, WriteWaiter),
-    /// Applies the write only if all the key ranges are empty, and replies whether they were.
+    /// Applies a write only if none of the given key ranges contains a record, and replies whether
+    /// they were all empty.
     WriteIfVacant(
         Vec<RangeInclusive<RecordKey>>,
         Vec<WriteOp>,

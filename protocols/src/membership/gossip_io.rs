@@ -109,8 +109,8 @@ impl GossipHost {
         Ok(ctx.set_timer(timer, LEAVE_GRACE_PERIOD, mark_down)?)
     }
 
-    /// Checks whether another member with this node's name is running. It may instead be this
-    /// node's predecessor, from a host whose clock was ahead.
+    /// Checks whether `member`, which has this node's name, is still running. It may instead be an
+    /// earlier run of this node that appears newer because its host's clock was ahead.
     fn probe_name_conflict(
         &self,
         member: Arc<Member>,

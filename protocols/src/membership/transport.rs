@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 /// The name under which each node publishes its gossip inbox.
 pub(super) const PUBLISHED_NAME: &str = "greenroom/membership";
 
-/// Returns the second name of a gossip inbox, which only the member that advertises `address`
-/// publishes.
+/// Returns the address-specific name under which the member that advertises `address` also
+/// publishes its gossip inbox. It tells that member from other nodes reachable at `address`.
 pub(super) fn published_name_at(address: &str) -> String {
     format!("{PUBLISHED_NAME}/{address}")
 }
@@ -63,7 +63,8 @@ impl PeerSender {
         }
     }
 
-    /// Sends `packet` to each node at the address, until one of them advertises that address.
+    /// Sends `packet` to each node reachable at the destination address, until it finds the member
+    /// that advertises that address. Returns that member's connection and gossip inbox.
     async fn discover(&self, packet: GossipPacket) -> Option<(Peer, ActorRef<GossipPacket>)> {
         let address = &self.address;
         let mut peers = self.node.connect_all(address).await.ok()?;

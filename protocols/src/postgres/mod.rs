@@ -39,7 +39,7 @@ pub enum PostgresError {
     /// The URL, a file that it names, or a setting of the server is unusable.
     #[error("invalid PostgreSQL configuration: {0}")]
     Config(String),
-    /// Connecting or a statement failed.
+    /// Connecting to the database or executing an SQL statement failed.
     #[error("PostgreSQL request failed: {}", StorageError::from_error(.0))]
     Request(#[from] tokio_postgres::Error),
     /// The server did not respond in time.

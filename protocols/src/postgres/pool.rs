@@ -65,7 +65,7 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Returns a connection outside of any transaction.
+    /// Takes a connection from the pool without starting a transaction.
     pub(crate) async fn get(&self) -> Result<Object, PostgresError> {
         self.connections.get().await.map_err(|error| match error {
             PoolError::Backend(error) => error.into(),
@@ -79,7 +79,8 @@ impl Pool {
         Ok(row.try_get(0)?)
     }
 
-    /// Runs `statement` at the start of each later transaction.
+    /// Adds `statement` to the SQL that this pool runs at the start of every transaction from now
+    /// on.
     pub(crate) fn on_begin(&mut self, statement: &str) {
         self.begin_sql += &format!("; {statement}");
     }

@@ -32,7 +32,8 @@ const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time between further warnings about missing members.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// An actor that stands in for an uninitialized replica and answers `Identify` with its ID.
+/// An actor that answers peers' `Identify` requests with the local replica's ID during bootstrap,
+/// before the replica itself is running.
 pub(super) struct BootstrapResponder(pub(super) ReplicaId);
 
 impl Actor for BootstrapResponder {

@@ -27,7 +27,7 @@ pub enum ProposeError {
     TooLarge {
         /// The size of the encoded command in bytes.
         bytes: u64,
-        /// The maximum size in bytes.
+        /// The maximum allowed size of an encoded command, in bytes.
         limit: u64,
     },
     /// The command cannot be encoded, or the leader cannot decode it. It was not applied.

@@ -57,8 +57,9 @@ const ENTRY_SIZE_HINT: usize = 32;
 /// index. This allows 2^44 entries and 64 GiB per snapshot.
 const CHUNK_INDEX_BITS: u32 = 20;
 
-/// The last log index and the checksum of the header, rewritten with every write. It detects
-/// missing records at the end of the journal, which per-record checksums cannot.
+/// The last log index and the checksum of the header (the persistent Raft state without the
+/// entries), rewritten with every write. It detects missing records at the end of the journal,
+/// which per-record checksums cannot.
 type EndMarker = (u64, u32);
 
 /// Reads and writes the persistent state of one Raft replica.
@@ -66,7 +67,7 @@ pub(super) struct ReplicaJournal {
     journal: Journal,
     /// The Raft state that the journal will hold once all submitted writes are durable.
     state: PersistentState<Bytes>,
-    /// The checksum of the header record.
+    /// The checksum of the stored header, which is the persistent Raft state without the entries.
     header_checksum: u32,
     /// The log index of the first Raft entry in each journal record.
     first_indices: VecDeque<u64>,
@@ -281,7 +282,8 @@ impl ReplicaJournal {
         self.journal.submit_from_actor(notify, seq, batch).await
     }
 
-    /// Deletes the records that contain only compacted entries.
+    /// Adds to `batch` the deletion of the journal records whose log entries have all been
+    /// compacted.
     fn compact(&mut self, batch: &mut WriteBatch) {
         let compacted = self.state.compacted.index;
         if self.state.entries.is_empty() {
@@ -329,7 +331,8 @@ impl ReplicaJournal {
         SnapshotDigest,
         impl Future<Output = Result<(), JournalError>> + Send + use<>,
     ) {
-        /// Limits the size of each write, so that concurrent log appends are not delayed for long.
+        /// The maximum number of snapshot chunks per journal write, so that concurrent log appends
+        /// are not delayed for long.
         const CHUNKS_PER_WRITE: usize = 128;
         let digest = SnapshotDigest {
             length: state.len() as u64,

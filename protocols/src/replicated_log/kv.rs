@@ -29,10 +29,10 @@ pub struct KeyValue {
     revision: u64,
 }
 
-/// A value with its version.
+/// A value in the replicated key-value store, with the version used for compare-and-swap.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versioned {
-    /// The value.
+    /// The bytes stored under the key.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
     /// The revision of the store at which the value was written. It increases with every change to

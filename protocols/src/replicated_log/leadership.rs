@@ -31,7 +31,7 @@ pub struct Leadership {
 /// [`ConsensusBackend`](super::ConsensusBackend) updates it, and [`Leadership`] reads it.
 #[derive(Debug)]
 pub struct LeaderLease {
-    /// The instant from which `expires_at` is measured.
+    /// The instant from which the lease's expiry time is measured.
     clock_origin: Instant,
     state: Mutex<State>,
     /// Notified when this node gains or loses leadership.

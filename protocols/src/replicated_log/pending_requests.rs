@@ -27,9 +27,10 @@ pub(super) enum PendingRequest<A: StateMachine> {
 
 /// The pending requests, keyed by the sequential IDs that are passed to the Raft core.
 pub(super) struct PendingRequests<A: StateMachine> {
-    /// The ID of the request at the front of `queue`.
+    /// The ID of the first pending request in `queue`. The following slots have consecutive IDs.
     first_id: u64,
-    /// The requests in ID order. A queue is used because most of them complete in arrival order.
+    /// The client requests that wait for Raft, in ID order; `None` once completed. A queue is used
+    /// because most of them complete in arrival order.
     queue: VecDeque<Option<PendingRequest<A>>>,
     /// The reads that wait for each log index to be applied.
     reads_by_index: BTreeMap<u64, Vec<ReadCallback<A>>>,
@@ -61,7 +62,8 @@ impl<A: StateMachine> PendingRequests<A> {
         }
     }
 
-    /// Stores `request` and returns its ID.
+    /// Registers a client request that waits for Raft, and returns the ID that identifies its
+    /// result.
     pub(super) fn add(&mut self, request: PendingRequest<A>) -> u64 {
         self.queue.push_back(Some(request));
         self.first_id + self.queue.len() as u64 - 1

@@ -66,7 +66,8 @@ pub(super) struct ReplicaHost<A: StateMachine> {
     /// The recipient of journal write results. Set when the actor starts.
     pub(super) write_completions: Option<ActorRef<WriteCompleted>>,
     pub(super) publish: PublishFn,
-    /// The member kind that this replica requests when it joins, and the peers that it asks.
+    /// The role, such as voter or witness, that this replica requests when it joins the Raft group,
+    /// and the peers that it sends the request to.
     pub(super) join_as: (MemberKind, Vec<NodeName>),
     pub(super) peers: Peers,
     pub(super) state_machine: A,
@@ -92,7 +93,8 @@ pub(super) struct ReplicaHost<A: StateMachine> {
 pub(super) struct DiskWatchdog {
     /// The sequence number of the last submitted write.
     submitted_seq: u64,
-    /// The sequence number of the last durable write, as of the previous tick.
+    /// The sequence number of the last durable journal write at the previous watchdog check, used
+    /// to detect a stalled disk.
     persisted_seq: u64,
     stalled_ticks: u32,
 }
@@ -547,7 +549,8 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(())
     }
 
-    /// Runs `reads` as soon as the read `index` is applied, or fails them with its error.
+    /// Runs the linearizable `reads` once the log is applied up to the read index in `index`. If
+    /// `index` is an error, fails them with it.
     fn on_read_index(&mut self, index: &Result<u64, ProposeError>, reads: Vec<ReadCallback<A>>) {
         for read in reads {
             match index {
@@ -651,7 +654,7 @@ pub(super) struct SnapshotTracker {
     bytes_since: u64,
     /// The log index at which a snapshot was last attempted.
     last_attempt_index: u64,
-    /// A token that can be upgraded only while a snapshot is being written. It prevents a
+    /// A weak reference that is alive only while a snapshot is being written. It prevents a
     /// concurrent second snapshot, which would delete the chunks of the first.
     write_in_flight: Weak<()>,
 }

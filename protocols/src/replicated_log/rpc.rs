@@ -59,12 +59,14 @@ impl RemoteMessage for ReplicaRpc {
     const IS_LOSS_TOLERANT: bool = true;
 }
 
-/// The response to [`ReplicaRpc::Identify`].
+/// Whether a replica already belongs to a Raft group, as reported to a peer that sends
+/// [`ReplicaRpc::Identify`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum BootstrapState {
     /// The replica has an empty journal and does not belong to a group yet.
     Uninitialized(Opaque<ReplicaId>),
-    /// The replica belongs to this group, with these initial members and lease parameters.
+    /// The replica belongs to a Raft group. Carries the group's ID, its initial members and the
+    /// leader lease settings.
     Initialized(Opaque<(GroupId, Configuration, LeaseParams)>),
 }
 

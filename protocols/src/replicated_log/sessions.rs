@@ -20,7 +20,7 @@ const MAX_SESSIONS: usize = 10_000;
 pub struct Sessions<A: StateMachine> {
     state_machine: A,
     clients: BTreeMap<u64, ClientSession<A::Response>>,
-    /// The client IDs, keyed by `last_active`.
+    /// The client IDs of the sessions in order of last use, for evicting the least recently used.
     lru: BTreeMap<u64, u64>,
     command_count: u64,
 }

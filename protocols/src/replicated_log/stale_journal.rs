@@ -23,7 +23,8 @@ pub(super) struct StaleJournalDetector {
 }
 
 impl StaleJournalDetector {
-    /// Records whether `message` is a heartbeat addressed to another replica ID.
+    /// Records whether `message` is a heartbeat addressed to another replica ID, a sign that this
+    /// replica runs on a stale journal.
     pub(super) fn observe(&mut self, message: &Message<Bytes>, raft: &Raft<Bytes>) {
         let is_heartbeat = matches!(
             message.body,
@@ -32,7 +33,8 @@ impl StaleJournalDetector {
         self.is_other_addressed |= is_heartbeat && message.to != *raft.id();
     }
 
-    /// Fails once the leader has addressed another replica ID in [`CHECKS`] consecutive checks.
+    /// Fails once the leader's heartbeats have addressed another replica ID in [`CHECKS`]
+    /// consecutive calls, which means that this replica's journal is stale.
     pub(super) fn check(&mut self, raft: &Raft<Bytes>) -> ActorResult {
         // A new replica receives its predecessor's heartbeats until the change is committed.
         let is_replaced = take(&mut self.is_other_addressed)

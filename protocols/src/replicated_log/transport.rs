@@ -183,7 +183,8 @@ pub(super) struct Peers {
     pub(super) lease_params: LeaseParams,
     /// The peers that belong to a different Raft group with the same log name.
     pub(super) group_mismatches: BTreeSet<NodeName>,
-    /// The peers whose mismatched lease parameters have been logged.
+    /// The peers whose leader lease settings differ from this replica's and have already been
+    /// logged.
     lease_mismatches: BTreeSet<NodeName>,
     /// The channels to each peer, or `None` while its lookup is in progress.
     channels: BTreeMap<NodeName, Option<PeerChannels>>,

@@ -72,7 +72,8 @@ pub struct SagaStatus {
     pub id: String,
     /// The steps that have completed.
     pub completed: Vec<String>,
-    /// The steps that were refused or have been compensated.
+    /// The saga steps that were refused (failed permanently without effect) or have been
+    /// compensated.
     pub compensated: Vec<String>,
     /// The steps whose outcome this service does not know yet.
     pub pending: Vec<String>,

@@ -43,7 +43,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum ServiceMsg<I> {
     Run(String, SagaInput<I>, Bytes, Reply<Option<SagaOutcome>>),
     Progress(ProgressMessage),
-    /// The header of this new saga is durable.
+    /// The start of the saga with this ID, including its input, is durable in the journal.
     StartPersisted(String),
     /// An attempt to execute or compensate a step has finished.
     StepFinished(
@@ -53,11 +53,11 @@ pub(super) enum ServiceMsg<I> {
         Result<Bytes, StepError>,
         StepWrites,
     ),
-    /// The status of this step is durable.
+    /// A step's new status is durable. Carries the saga ID, the step index and the status.
     StepPersisted(String, usize, StepStatus<Bytes>),
-    /// The outcome of this saga is durable.
+    /// The outcome of the saga with this ID is durable in the journal.
     OutcomePersisted(String),
-    /// Step retries are due.
+    /// The timer for retrying failed saga steps has fired.
     RetryTimer,
     SyncTimer,
     InFlight(Reply<Vec<SagaStatus>>),
@@ -68,7 +68,8 @@ pub(super) enum ServiceMsg<I> {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SagaHeader {
     pub(super) id: String,
-    /// The fingerprint of the definition that the saga was started with.
+    /// The checksum of the step graph that the saga was started with, to detect a changed
+    /// definition.
     pub(super) fingerprint: u32,
     pub(super) input: Bytes,
     pub(super) is_finished: bool,
@@ -84,11 +85,11 @@ struct SagaEntry<I> {
     /// This service's steps that are running or waiting for a retry.
     steps_in_flight: BTreeSet<usize>,
     attempts: u32,
-    /// Whether the saga's header is durable.
+    /// Whether the saga's start, including its ID and input, is durable. No step runs before that.
     is_persisted: bool,
     /// Whether the write of the saga's outcome has been started.
     is_finishing: bool,
-    /// The steps whose owning services have acknowledged that they persisted the saga's outcome.
+    /// The saga's steps that are run by a service known to have persisted the saga's outcome.
     acked_steps: BTreeSet<usize>,
     /// Whether no other service has sent an update on this saga since the last periodic progress
     /// sync.
@@ -112,8 +113,8 @@ pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
     steps_in_flight: usize,
     retries: Timers<(String, usize)>,
     started_at: Instant,
-    /// The ID of the last saga that the periodic progress sync covered. Its next round continues
-    /// from there.
+    /// The ID of the last saga whose progress was periodically requested from the other services.
+    /// The next round continues from there.
     sync_cursor: String,
 }
 
@@ -166,8 +167,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         self.sagas.insert(entry.header.id.clone(), entry);
     }
 
-    /// Registers a saga that was started on this or another service. No step runs until the header
-    /// is durable; otherwise a crash could leave a step that is never compensated.
+    /// Registers a saga that was started on this or another service. No step runs until the saga's
+    /// start is durable; otherwise a crash could leave a step that is never compensated.
     fn start_saga(
         &mut self,
         id: &str,
@@ -467,7 +468,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         Ok(())
     }
 
-    /// Persists the outcome of an attempt, or schedules a retry.
+    /// Handles a finished attempt to execute or compensate a saga step: persists the step's new
+    /// status, or schedules a retry.
     fn on_step_finished(
         &mut self,
         id: String,
@@ -580,15 +582,17 @@ pub(super) struct ProgressMessage(Opaque<Arc<ProgressUpdate>>);
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct ProgressUpdate {
     id: String,
-    /// The fingerprint of the sender's definition.
+    /// The checksum of the sending service's step graph, to detect a different saga definition.
     fingerprint: u32,
     input: Bytes,
     progress: Progress<Bytes>,
-    /// The steps that the sender runs, which identify it.
+    /// The indices of the saga steps that the sending service runs. They identify that service,
+    /// because each step belongs to exactly one.
     sender_steps: BTreeSet<usize>,
-    /// Whether the sender has persisted the outcome.
+    /// Whether the sending service has persisted the saga's outcome.
     is_finished: bool,
-    /// Whether the sender asks the other services for their progress.
+    /// Whether the sending service asks the other services to reply with their progress on the
+    /// saga.
     wants_reply: bool,
 }
 
@@ -702,8 +706,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         Ok(())
     }
 
-    /// Asks the other services about idle sagas that are unfinished or whose outcome is not
-    /// acknowledged by all.
+    /// Requests the other services' progress on sagas that have had no recent update and are
+    /// unfinished, or whose outcome some service has not acknowledged.
     async fn sync_idle_sagas(&mut self) {
         let step_count = self.definition.graph.steps().count();
         let is_acked_by_all = |entry: &SagaEntry<I>| {

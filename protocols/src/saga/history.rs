@@ -32,7 +32,7 @@ impl RecordBatch {
         }
     }
 
-    /// Converts the records to history events, replacing step indices with names.
+    /// Converts these saga log records to history events, replacing step indices with step names.
     pub(super) fn into_events(self, graph: &StepGraph) -> impl Iterator<Item = HistoryEvent> {
         let timestamp = SystemTime::UNIX_EPOCH + Duration::from_millis(self.timestamp_millis);
         let step_name = |step| graph.name_of(step).to_owned();
@@ -59,7 +59,7 @@ impl RecordBatch {
 pub struct HistoryEvent {
     /// The time of the event, by the wall clock of the node that was running the saga.
     pub timestamp: SystemTime,
-    /// The kind of event.
+    /// The change in the saga's progress, such as a step that started or completed.
     pub kind: HistoryEventKind,
 }
 

@@ -15,12 +15,14 @@ use crate::journal::{Journal, WriteBatch};
 /// [`Executor`].
 const EXECUTOR_KEYSPACE: u8 = 2;
 
-/// The maximum number of unfinished sagas that an idempotency key lists. Every other saga numbered
-/// below the key's watermark has finished, so the receivers of steps can forget it.
+/// The maximum number of unfinished sagas that an idempotency key lists. The key also carries a
+/// saga number (the watermark) below which all unlisted sagas have finished, so that the services
+/// that steps call can discard their deduplication state for them.
 const MAX_OPEN_BELOW_WATERMARK: usize = 64;
 
-/// The identity and epoch of the process that runs a journal's sagas, and the set of unfinished
-/// sagas. Idempotency keys carry this information to the receivers of steps.
+/// The source of idempotency keys for the sagas in one journal. It holds a persistent name, a
+/// restart count (epoch) and the numbers of the unfinished sagas. The keys carry this information
+/// to the services that steps call.
 #[derive(Debug)]
 pub(super) struct Executor {
     name: String,
@@ -35,8 +37,9 @@ struct SagaNumbers {
 }
 
 impl Executor {
-    /// Loads or creates the executor in `journal`, and persists its new epoch (restart count).
-    /// `next` is the next saga number, and `active` holds the numbers of the unfinished sagas.
+    /// Loads or creates the name that identifies the idempotency keys of `journal`, and persists a
+    /// new epoch (restart count). `next` is the next saga number, and `active` holds the numbers of
+    /// the unfinished sagas.
     pub(super) async fn open(
         system: &System,
         definition_name: &str,
@@ -66,7 +69,7 @@ impl Executor {
         }))
     }
 
-    /// Allocates the number of a new saga and marks it as active.
+    /// Allocates the next sequential saga number, and marks that saga as unfinished.
     pub(super) fn start_saga(&self) -> u64 {
         let mut numbers = self.numbers.lock();
         let number = numbers.next;
@@ -75,7 +78,8 @@ impl Executor {
         number
     }
 
-    /// Returns whether `saga` is the most recently allocated number.
+    /// Returns whether `saga` is the number of the most recently started saga. That saga must stay
+    /// in the journal, because recovery derives the next number from it.
     pub(super) fn is_latest(&self, saga: u64) -> bool {
         self.numbers.lock().next == saga + 1
     }

@@ -17,7 +17,8 @@ pub(super) struct SagaInput<I> {
 }
 
 impl<I: Serialize + DeserializeOwned> SagaInput<I> {
-    /// Returns the encoded record for `input`, and the input as decoded from that record.
+    /// Encodes a saga's `input` for storage. Also returns the input decoded from those bytes, so
+    /// that steps see the same value before and after a restart.
     pub(super) fn encode(
         saga: &str,
         version: u32,

@@ -47,7 +47,7 @@ pub enum SagaError {
     DefinitionChanged {
         /// The ID of the saga.
         id: String,
-        /// The name of the definition.
+        /// The name of the saga definition that has changed since the saga started.
         definition: String,
     },
     /// An input cannot be encoded or decoded. No saga was started or resumed.
@@ -62,7 +62,7 @@ pub enum SagaError {
     UnknownStep {
         /// The name of the step.
         step: String,
-        /// The name of the definition.
+        /// The name of the saga definition that lacks the step.
         definition: String,
     },
     /// The choreography's progress topic could not be created.

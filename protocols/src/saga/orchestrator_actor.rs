@@ -33,7 +33,8 @@ const MAX_FINISHED_SAGAS: usize = 10_000;
 pub(super) enum OrchestratorMsg<I> {
     /// Runs a saga and replies with its outcome. Carries the input both decoded and encoded.
     Run(String, SagaInput<I>, Vec<u8>, OutcomeReply),
-    /// Sends a cancel or resume input to a saga. The reply is whether the saga is running.
+    /// Asks the saga with the given ID to cancel, or to retry its stuck compensations. The reply is
+    /// whether the saga is running.
     Control(String, Input<Bytes>, Reply<bool>),
     /// Lists the unfinished sagas.
     InFlight(Reply<Vec<ActiveSaga>>),
@@ -46,7 +47,8 @@ pub(super) enum OrchestratorMsg<I> {
     HostTerminated(String),
 }
 
-/// The reply to a `run` request: the outcome, or `None` if the ID was used with a different input.
+/// The reply channel of a request to run a saga. It receives the saga's outcome, or `None` if the
+/// saga ID was used with a different input.
 pub(super) type OutcomeReply = Reply<Option<SagaOutcome>>;
 
 /// An orchestrated saga that has not finished.
@@ -64,11 +66,11 @@ pub(super) type RecoveredSaga = (u64, SagaHeader, Vec<SagaLogRecord<Bytes>>);
 
 /// Spawns one child actor per saga ID and tracks the outcomes.
 pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
-    /// All versions of the definition. New sagas use the first.
+    /// The current saga definition, which new sagas use, followed by its previous versions.
     definitions: Vec<Arc<SagaDefinition<I>>>,
     executor: Arc<Executor>,
     journal: Journal,
-    /// The sagas read from the journal, consumed in `started`.
+    /// The sagas read from the journal, held until the actor's `started` hook restores them.
     recovered: Vec<RecoveredSaga>,
     sagas: BTreeMap<String, SagaEntry<I>>,
     /// The IDs of the finished sagas, oldest first.
@@ -80,7 +82,8 @@ struct SagaEntry<I: Send + Sync + 'static> {
     /// The definition that the saga was started with. `None` if the saga has finished and that
     /// definition is no longer registered.
     definition: Option<Arc<SagaDefinition<I>>>,
-    /// The digest of the input. `None` if the saga has finished and its input no longer decodes.
+    /// A hash of the saga's input, to detect reuse of the saga ID with a different input. `None` if
+    /// the saga has finished and its input no longer decodes.
     input_digest: Option<u64>,
     state: State<I>,
     waiters: Vec<OutcomeReply>,
@@ -109,7 +112,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         }
     }
 
-    /// Returns the definition that the saga was started with.
+    /// Returns the registered definition that the saga in `header` was started with, if there is
+    /// one.
     fn definition_for(&self, header: &SagaHeader) -> Option<Arc<SagaDefinition<I>>> {
         let has_fingerprint = |definition: &&Arc<SagaDefinition<I>>| {
             definition.graph.fingerprint() == header.fingerprint

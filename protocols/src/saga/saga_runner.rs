@@ -40,11 +40,12 @@ pub(super) const fn saga_of_record(record: u64) -> u64 {
     record >> RECORD_INDEX_BITS
 }
 
-/// The stored metadata of a saga.
+/// The journal record that describes a saga: its ID, definition, input, start time and outcome.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SagaHeader {
     pub(super) id: String,
-    /// The fingerprint of the definition that the saga was started with.
+    /// The checksum of the step graph that the saga was started with, to detect a changed
+    /// definition.
     pub(super) fingerprint: u32,
     pub(super) input: Vec<u8>,
     /// The start time in milliseconds since the Unix epoch.
@@ -65,8 +66,8 @@ pub(super) struct SagaHost<I: Send + Sync + 'static> {
     /// The sequence number of this saga's next write to its log.
     pub(super) next_record: u64,
     pub(super) outputs: Arc<BTreeMap<String, Bytes>>,
-    /// The writes to commit with each step's outcome, keyed by step index and by whether they
-    /// belong to the compensation.
+    /// The journal writes that step handlers have requested, to be committed with each step's
+    /// outcome. Keyed by step index and by whether they come from the step's compensation.
     pub(super) step_writes: BTreeMap<(usize, bool), StepWrites>,
 }
 

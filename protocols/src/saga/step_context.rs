@@ -25,7 +25,7 @@ pub struct StepContext<I> {
     /// another). Empty otherwise.
     prefix: String,
     writes: StepWrites,
-    /// The schema version for the result of this step.
+    /// The saga definition's schema version, with which this step's result is encoded.
     pub(super) version: u32,
 }
 
@@ -83,7 +83,8 @@ impl<I> StepContext<I> {
         }
     }
 
-    /// Converts this context for a step of `subsaga`, which has its own `input`.
+    /// Returns the context for a step of `subsaga` (a saga nested in this one), which has its own
+    /// `input` and step names.
     pub(super) fn for_subsaga<J>(self, subsaga: &str, input: J) -> StepContext<J> {
         StepContext {
             input: Arc::new(input),

@@ -110,7 +110,8 @@ pub(super) async fn run_coordinator(
     }
 }
 
-/// Unpublishes the coordinator's name when dropped, so that other nodes no longer find it here.
+/// A guard that unpublishes the shard coordinator's name when dropped, so that other nodes no
+/// longer find it on this node.
 struct UnpublishOnDrop<'a>(&'a RoutingTable, &'a str);
 
 impl Drop for UnpublishOnDrop<'_> {

@@ -84,7 +84,8 @@ impl Membership {
     }
 }
 
-/// A substitute for the shard coordinator that serves only this node's region.
+/// An actor that replaces the shard coordinator when there is no replicated log. It derives shard
+/// owners from the gossip membership, and grants leases only to the local shard region.
 struct GossipPlacement {
     routing: Arc<RoutingTable>,
     membership: Membership,
@@ -93,8 +94,8 @@ struct GossipPlacement {
     members: BTreeMap<String, MemberId>,
     /// The shard owners according to this node's view of the membership.
     shard_map: ShardMap<MemberId>,
-    /// The unanswered lease renewal: the shard map version that the region has, and its reply
-    /// channel.
+    /// The local shard region's lease renewal request, while it is unanswered: the version of the
+    /// shard map that the region has, and the reply channel.
     pending_grant: Option<(u64, Reply<LeaseGrant<MemberId>>)>,
 }
 

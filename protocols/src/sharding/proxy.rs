@@ -49,8 +49,8 @@ where
     }
 }
 
-/// Spawns the set of locally hosted entities, built by `factory`, and the set of proxies. Returns
-/// the proxies.
+/// Spawns the locally hosted entities of one type, built by `factory`, and the proxies that forward
+/// each key's messages to the node that owns its shard. Returns the proxies.
 pub(super) async fn spawn_sharded_entities<K, A>(
     system: &System,
     routing: &Arc<RoutingTable>,
@@ -102,7 +102,8 @@ struct EntityProxy<M: Send + 'static> {
     key: String,
     shard: u32,
     local_lookup: LocalLookup<M>,
-    /// The shard's epoch at the last lookup, and the entity reference that the lookup returned.
+    /// The cached reference to the entity, with its shard's ownership epoch at the time of the
+    /// lookup.
     cached: Option<(u64, ActorRef<M>)>,
 }
 

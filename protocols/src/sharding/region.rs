@@ -22,7 +22,7 @@ pub(super) struct RegionHost {
     routing: Arc<RoutingTable>,
     /// The name under which the shard coordinator is published.
     coordinator_name: String,
-    /// The coordinator that responded last, and the time of its response.
+    /// The shard coordinator that last answered a lease renewal, and the time of its response.
     coordinator: Option<(ActorRef<RenewLease>, Instant)>,
     /// The coordinator's log, if this node has a replica of it.
     coordinator_log: Option<ReplicatedLog<ShardMap<MemberId>>>,

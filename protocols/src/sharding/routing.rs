@@ -193,7 +193,8 @@ impl RoutingTable {
     }
 }
 
-/// An adapter that lets a driver run the region state machine inside a [`RoutingTable`].
+/// An adapter that lets a `Driver` actor run the shard region's state machine, which is stored in
+/// the shared [`RoutingTable`].
 pub(super) struct SharedRegion(pub(super) Arc<RoutingTable>);
 
 impl Machine for SharedRegion {

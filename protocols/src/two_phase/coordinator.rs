@@ -323,7 +323,8 @@ pub(super) struct CoordinatorHost {
 pub(super) struct CoordinatorFactory {
     pub(super) backend: DecisionBackend,
     pub(super) config: TwoPhaseConfig,
-    /// The journal ID to use if the backend has no state for this coordinator yet.
+    /// The ID to append to the coordinator's name if it has no stored state yet. It distinguishes
+    /// this coordinator from an earlier one with the same name whose state was lost.
     pub(super) new_journal_id: u64,
 }
 

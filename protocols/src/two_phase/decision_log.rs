@@ -44,9 +44,9 @@ pub struct CoordinatorState {
 /// A command for the [`DecisionLog`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum DecisionLogCommand {
-    /// Starts a new epoch (incarnation) of the named coordinator. On its first epoch, the `u64`
-    /// becomes its journal ID, the suffix of its name. The response is the coordinator's stored
-    /// state.
+    /// Starts a new epoch (incarnation) of the named coordinator, and responds with its stored
+    /// state. If the coordinator is new, the `u64` is stored as the ID that is appended to its
+    /// name.
     BeginEpoch(EndpointName, u64),
     /// Appends a record for the named coordinator in the given epoch. If a later epoch has started,
     /// the record is discarded and the response is `None`.
@@ -101,9 +101,10 @@ const PROPOSE_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The storage for a coordinator's decisions.
 #[derive(Clone)]
 pub(super) enum DecisionBackend {
-    /// A local journal, which is unavailable while its node is down.
+    /// Stores the coordinator's decisions in a local journal, which is unavailable while its node
+    /// is down.
     Journal(Journal),
-    /// A replicated log, from which another node can take over.
+    /// Stores the coordinator's decisions in a replicated log, so that another node can take over.
     Log(ReplicatedLog<DecisionLog>),
 }
 
@@ -112,7 +113,8 @@ pub(super) enum DecisionStore {
     Journal {
         journal: Journal,
         records: CheckpointedLog<CoordinatorLog<EndpointName>, CoordinatorRecord<EndpointName>>,
-        /// The recipient of write completions, set by `attach`.
+        /// The actor that is notified when a journal write completes. Set when the coordinator
+        /// starts.
         write_completions: Option<ActorRef<WriteCompleted>>,
     },
     Log {

@@ -137,13 +137,15 @@ pub(super) fn registered_names(system: &System) -> Vec<EndpointName> {
         .collect()
 }
 
-/// A packet from another endpoint, or an update of the list of endpoints.
+/// A message from another two-phase commit endpoint (coordinator or participant), or the
+/// receptionist's updated list of endpoints.
 pub(super) enum PeerEvent {
     Packet(TwoPhasePacket),
     Listing(Listing<TwoPhasePacket>),
 }
 
-/// One endpoint's directory of the other endpoints, through which it sends and receives messages.
+/// The other two-phase commit coordinators and participants, by name. The local one sends and
+/// receives protocol messages through this directory.
 pub(super) struct EndpointDirectory {
     local_name: EndpointName,
     peers: BTreeMap<EndpointName, ActorRef<TwoPhasePacket>>,
@@ -190,7 +192,8 @@ impl EndpointDirectory {
         }
     }
 
-    /// Returns the sender and message of a valid packet, or updates the directory from a listing.
+    /// Returns the sender and protocol message of a packet, unless it contains an invalid name. For
+    /// a receptionist listing, updates the known peers and returns `None`.
     pub(super) fn receive(&mut self, event: PeerEvent) -> Option<(EndpointName, ProtocolMessage)> {
         match event {
             PeerEvent::Packet(packet) => Some(packet.0.0).filter(|(from, message)| {

@@ -174,7 +174,8 @@ enum ParticipantMsg {
     Peer(PeerEvent),
     /// A resource manager call has finished, possibly with an input for the state machine.
     TaskFinished(Result<Option<ParticipantInput<EndpointName, EncodedOperations>>, Failure>),
-    /// Applies an operator's decision in place of the coordinator's.
+    /// Commits or aborts an in-doubt transaction as decided by an operator instead of its
+    /// coordinator.
     ResolveHeuristically(TransactionId, Decision, Reply<()>),
     /// Replies once no transaction is in doubt or in progress.
     WaitIdle(Reply<()>),
@@ -213,7 +214,8 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
 }
 
 impl<P: ResourceManager> ParticipantHost<P> {
-    /// Runs `task` in the background and reports its result as `TaskFinished`.
+    /// Runs a resource manager call in the background, and delivers its result to the participant
+    /// actor as `TaskFinished`.
     fn spawn_task(
         &mut self,
         task: impl Future<

@@ -66,10 +66,12 @@ pub struct PostgresResource<W> {
     operation: PhantomData<fn(W)>,
 }
 
-/// The state of a participant from one recovery to the next.
+/// A participant's connection pools, fencing token and prepared transactions. Each recovery of the
+/// participant starts a new session.
 struct Session {
     participant: String,
-    /// The fencing token that each transaction checks.
+    /// The fencing token of this session. Each transaction checks it against the database, to
+    /// detect that a later session has taken over the participant.
     sequence: i64,
     phase_one: Pool,
     phase_two: Pool,
@@ -298,7 +300,8 @@ impl Session {
         }
     }
 
-    /// Runs the operations, and prepares or commits them.
+    /// Executes `operations` in `transaction` and returns the participant's vote. The transaction
+    /// is prepared, or committed at once if `record` is `Finished` (one-phase commit).
     async fn execute_and_prepare(
         &self,
         transaction: Transaction,
@@ -374,7 +377,8 @@ impl Session {
         Ok(self.prune().await?)
     }
 
-    /// Deletes old outcomes once in [`PRUNE_INTERVAL`] calls.
+    /// Deletes the stored transaction outcomes that are no longer needed, on one call in every
+    /// [`PRUNE_INTERVAL`].
     async fn prune(&self) -> Result<(), PostgresError> {
         if self.transactions.fetch_add(1, Ordering::Relaxed) % PRUNE_INTERVAL == PRUNE_INTERVAL - 1
         {
@@ -475,8 +479,8 @@ impl<W> fmt::Debug for PostgresResource<W> {
     }
 }
 
-/// The number of most recent transactions per coordinator whose outcomes are retained, unless the
-/// coordinator's low watermark has passed them.
+/// The number of most recent transactions per coordinator whose outcomes are retained. Those below
+/// the coordinator's low watermark (the number below which all are decided) may be deleted sooner.
 const MIN_RETAINED_OUTCOMES: u64 = 100_000;
 
 const SCHEMA_SQL: &str = "
@@ -584,7 +588,8 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
     })
 }
 
-/// Applies a row of [`SELECT_OUTCOMES`] to `log`.
+/// Replays one stored transaction outcome, a row of [`SELECT_OUTCOMES`], into the participant's
+/// recovered `log`.
 fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_postgres::Error> {
     let number = |column| row.try_get::<_, i64>(column).map(i64::cast_unsigned);
     let id = TransactionId {
@@ -612,7 +617,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
 /// The maximum length in bytes of a PostgreSQL global transaction identifier (GID).
 const MAX_GID_LEN: usize = 199;
 
-/// Returns the prefix of all GIDs of `participant`.
+/// Returns the prefix of the PostgreSQL global transaction identifiers (GIDs) of `participant`.
 fn gid_prefix(participant: &str) -> String {
     format!("greenroom/{participant}/")
 }

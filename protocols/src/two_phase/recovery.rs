@@ -12,15 +12,15 @@ use crate::factory::once;
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 
-/// The delay between recovery attempts.
+/// The delay between attempts to recover a failed coordinator or participant.
 const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A factory that rebuilds a coordinator or participant from its durable state.
 pub(super) trait Recover: Send + 'static {
     type Host: Host;
 
-    /// Recovers the state stored under `name`. Returns the name by which other endpoints address
-    /// it, and the driver to run.
+    /// Recovers the coordinator or participant `name` from its durable state. Returns the name by
+    /// which its peers address it, and the actor to run.
     fn recover(
         &self,
         name: &EndpointName,
@@ -29,14 +29,16 @@ pub(super) trait Recover: Send + 'static {
 
 /// A message to the [`RecoverySupervisor`].
 pub(super) enum RecoveryMsg<H: Host> {
-    /// Forwards a message to the child. If there is no child, the message is dropped without a
-    /// reply.
+    /// Forwards a message to the supervised coordinator or participant. If that is not running, the
+    /// message is dropped without a reply.
     Forward(DriverMsg<H>),
-    /// Recovers the child, because it terminated or the previous attempt failed.
+    /// Restarts the supervised coordinator or participant from its durable state, because it
+    /// terminated or the previous recovery attempt failed.
     Recover,
 }
 
-/// Runs a coordinator or participant as its child, and recovers it after each failure.
+/// An actor that supervises a two-phase commit coordinator or participant, and restarts it from its
+/// durable state after each failure.
 pub(super) struct RecoverySupervisor<O: Recover> {
     name: EndpointName,
     factory: Arc<O>,

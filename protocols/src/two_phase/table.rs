@@ -76,12 +76,12 @@ pub struct TransactionalTable<W: TableOperation> {
 }
 
 struct State<R> {
-    /// The committed rows, each with its record index.
+    /// The table's committed rows, each with the index of the journal record that stores it.
     rows: RowMap<(u64, R)>,
     locks: RowMap<LockOwner>,
     prepared: BTreeMap<TransactionId, (u64, WriteSet)>,
     log: CheckpointedLog<ParticipantLog, ParticipantRecord>,
-    /// The next record index for a row or a prepared write set.
+    /// The next unused journal index for storing a row or the changes of a prepared transaction.
     next_index: u64,
 }
 
@@ -89,7 +89,8 @@ struct State<R> {
 #[derive(Serialize, Deserialize)]
 struct WriteSet {
     conflict_retries: u32,
-    /// The encoded rows; `None` for a removal.
+    /// The encoded new value of each row that the transaction changes; `None` if it removes the
+    /// row.
     changes: RowMap<Option<Bytes>>,
     locked_keys: Vec<String>,
 }

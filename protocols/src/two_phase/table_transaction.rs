@@ -35,7 +35,8 @@ pub struct TableTransaction<'a, R> {
     rows: &'a RowMap<(u64, R)>,
     locks: &'a RowMap<LockOwner>,
     owner: &'a LockOwner,
-    /// The uncommitted changes; `None` for a removal.
+    /// The uncommitted new value of each row that this transaction has changed; `None` if it
+    /// removed the row.
     pub(super) changes: RowMap<Option<R>>,
     /// All keys that the transaction has read or written.
     pub(super) accessed_keys: BTreeSet<String>,

@@ -29,11 +29,13 @@ pub(super) struct WindowSample {
     pub(super) latency: f64,
     /// Whether the number of calls in flight reached the limit.
     pub(super) saturated: bool,
-    /// Whether the limit was lowered in this window to measure the no-load latency.
+    /// Whether this sampling window was a probe: the concurrency limit was lowered to measure the
+    /// no-load latency.
     pub(super) is_probe: bool,
 }
 
-/// The state of the configured algorithm.
+/// The calculator of the next concurrency limit, with the latency estimate that its algorithm keeps
+/// between sampling windows.
 #[derive(Debug, Clone)]
 pub(super) struct LimitEstimator {
     config: AdaptiveLimiterConfig,

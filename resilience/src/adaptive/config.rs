@@ -27,7 +27,8 @@ pub struct AdaptiveLimiterConfig {
     pub(super) initial_limit: usize,
     pub(super) window: Duration,
     pub(super) failure_rate: f64,
-    /// `None` unless set, so that `validate` can detect a threshold that would be ignored.
+    /// The mean latency above which AIMD lowers the limit. `None` unless set, so that `validate`
+    /// can detect a threshold that would be ignored.
     pub(super) latency_threshold: Option<Duration>,
 }
 
@@ -147,19 +148,19 @@ pub enum AdaptiveLimiterConfigError {
     /// The minimum limit is greater than the maximum.
     #[error("adaptive limiter minimum limit ({min}) must not exceed the maximum ({max})")]
     EmptyRange {
-        /// The configured minimum.
+        /// The configured minimum concurrency limit.
         min: usize,
-        /// The configured maximum.
+        /// The configured maximum concurrency limit.
         max: usize,
     },
     /// The initial limit is outside the limit range.
     #[error("adaptive limiter initial limit ({initial}) must be between {min} and {max}")]
     InitialOutOfBounds {
-        /// The configured initial limit.
+        /// The configured initial concurrency limit.
         initial: usize,
-        /// The configured minimum.
+        /// The configured minimum concurrency limit.
         min: usize,
-        /// The configured maximum.
+        /// The configured maximum concurrency limit.
         max: usize,
     },
     /// The window is zero, so the limit would change every 10 calls. Use a few times the latency of
@@ -169,7 +170,7 @@ pub enum AdaptiveLimiterConfigError {
     /// The failure rate is not greater than 0 and at most 1.
     #[error("adaptive limiter `failure_rate` must be greater than 0 and at most 1, got {rate}")]
     InvalidFailureRate {
-        /// The configured rate.
+        /// The configured fraction of failed calls above which the concurrency limit decreases.
         rate: f64,
     },
     /// The latency threshold is zero, so every call would count as slow. Use a latency that healthy

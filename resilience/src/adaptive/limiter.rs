@@ -112,7 +112,7 @@ impl AdaptiveLimiter {
         lock_with_backoff(&self.core).limit()
     }
 
-    /// Returns whether the limit differs from the initial limit.
+    /// Returns whether the concurrency limit differs from its configured initial value.
     pub(crate) fn has_limit_changed(&self) -> bool {
         lock_with_backoff(&self.core).has_limit_changed()
     }

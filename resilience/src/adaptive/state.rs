@@ -35,7 +35,7 @@ pub struct Permit {
 #[error("adaptive concurrency limit of {limit} calls reached")]
 #[non_exhaustive]
 pub struct LimitExceeded {
-    /// The limit at the time of the rejection.
+    /// The concurrency limit when the call was rejected.
     pub limit: usize,
 }
 
@@ -49,11 +49,13 @@ pub(super) struct AdaptiveLimiterCore {
     in_flight: usize,
     /// Maximum of `in_flight` during the current window.
     peak_in_flight: usize,
-    /// Incremented on each decrease or reconfiguration, so that older calls are not measured.
+    /// A counter of limit decreases and reconfigurations. Calls admitted under an earlier value are
+    /// not measured.
     generation: u64,
     window: Option<Window>,
     windows_since_probe: u32,
-    /// The limit to restore after the current probe, or `None` if not probing.
+    /// The concurrency limit to restore after a probe, which lowers it to measure the no-load
+    /// latency. `None` if not probing.
     limit_before_probe: Option<f64>,
     /// Earliest time at which a full downstream queue may lower the limit again.
     next_decrease_at: Duration,
@@ -89,7 +91,8 @@ impl AdaptiveLimiterCore {
         }
     }
 
-    /// Implements [`super::AdaptiveLimiter::reconfigure`].
+    /// Applies `config`, clamps the concurrency limit to its range and stops measuring the calls in
+    /// flight.
     pub(super) fn reconfigure(&mut self, config: AdaptiveLimiterConfig) {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         self.estimator.reconfigure(config);
@@ -139,7 +142,8 @@ impl AdaptiveLimiterCore {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
-    /// Implements [`super::AdaptiveLimiter::observe_queue_utilization`].
+    /// Lowers the concurrency limit, at most once per window, if the `utilization` of a downstream
+    /// queue has reached `QUEUE_HIGH_WATERMARK`.
     pub(super) fn observe_queue_utilization(&mut self, utilization: f64, now: Duration) {
         let now = self.advance_clock(now);
         if utilization >= QUEUE_HIGH_WATERMARK && now >= self.next_decrease_at {
@@ -161,7 +165,7 @@ impl AdaptiveLimiterCore {
         self.in_flight
     }
 
-    /// Returns whether the limit differs from the initial limit.
+    /// Returns whether the concurrency limit differs from its configured initial value.
     pub(super) fn has_limit_changed(&self) -> bool {
         self.limit() != self.config.initial_limit
     }
@@ -214,7 +218,8 @@ impl AdaptiveLimiterCore {
         self.maybe_start_probe();
     }
 
-    /// Halves the limit for the next window if a probe is due.
+    /// Halves the concurrency limit for the next window if it is time to measure the no-load
+    /// latency again.
     fn maybe_start_probe(&mut self) {
         self.windows_since_probe += 1;
         if self.windows_since_probe >= PROBE_INTERVAL_WINDOWS && self.estimator.needs_probing() {

@@ -45,7 +45,8 @@ pub struct Backoff {
     pub(super) schedule: Schedule,
     pub(super) min: Duration,
     pub(super) max: Duration,
-    /// `None` until set, so that `validate` can detect an unused factor.
+    /// The multiplier per attempt of an exponential backoff. `None` until set, so that `validate`
+    /// can detect one that has no effect.
     pub(super) factor: Option<f64>,
     pub(super) jitter: Jitter,
 }
@@ -244,10 +245,10 @@ pub enum BackoffError {
     /// immediately.
     #[error("minimum delay of an exponential or Fibonacci backoff must be greater than zero")]
     ZeroMinimum,
-    /// The factor is below 1, infinite or NaN.
+    /// The multiplier of an exponential backoff is below 1, infinite or NaN.
     #[error("backoff factor must be finite and at least 1, but is {factor}")]
     InvalidFactor {
-        /// The configured factor.
+        /// The configured backoff multiplier.
         factor: f64,
     },
     /// The factor has no effect. Only the exponential schedule uses a factor, and [decorrelated
@@ -258,7 +259,7 @@ pub enum BackoffError {
          decorrelated jitter"
     )]
     UnusedFactor {
-        /// The configured factor.
+        /// The configured backoff multiplier, which would have no effect.
         factor: f64,
     },
     /// [Decorrelated jitter](Jitter::Decorrelated) is used with equal minimum and maximum delays,
@@ -266,7 +267,7 @@ pub enum BackoffError {
     /// [equal](Jitter::Equal) jitter.
     #[error("decorrelated jitter requires a minimum below the maximum, but both are {delay:?}")]
     EmptyDecorrelatedRange {
-        /// The value of both the minimum and the maximum.
+        /// The delay that is configured as both the minimum and the maximum of the backoff.
         delay: Duration,
     },
 }

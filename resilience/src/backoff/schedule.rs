@@ -12,11 +12,11 @@ const MAX_GROWTH_STEPS: u32 = 8_192;
 /// The growth function of a backoff. `Backoff` stores the minimum and maximum delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Schedule {
-    /// `min` for every attempt.
+    /// The delay before jitter is the minimum delay for every attempt.
     Constant,
-    /// `min × factor^attempt`.
+    /// The delay before jitter grows exponentially: `min × factor^attempt`.
     Exponential,
-    /// `min × 1, 1, 2, 3, 5, ..`.
+    /// The delay before jitter follows the Fibonacci sequence: `min × 1, 1, 2, 3, 5, ..`.
     Fibonacci,
 }
 

@@ -47,8 +47,9 @@ use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 /// ```
 #[doc(alias = "CircuitBreakerPolicy")]
 pub struct CircuitBreaker {
-    /// The core's generation shifted left by 3 bits, combined with the flags [`NEEDS_LOCK`],
-    /// [`NEEDS_CLOCK`] and [`SUCCESS_IS_NOOP`].
+    /// A summary of the breaker's state for lock-free reads: the generation (a counter of state
+    /// transitions) shifted left by 3 bits, combined with the flags [`NEEDS_LOCK`], [`NEEDS_CLOCK`]
+    /// and [`SUCCESS_IS_NOOP`].
     state_word: AtomicU64,
     /// The end of the open state in nanoseconds since the clock's origin, or 0 if the breaker is
     /// not open. Allows calls to be rejected without locking.

@@ -69,7 +69,7 @@ pub enum OnCancel {
     /// Ignores the call, because a cancellation does not indicate the health of the service.
     #[default]
     Ignore,
-    /// Records the call as a success.
+    /// Records a canceled call as a success.
     Success,
     /// Records the call as a failure. Use this if callers cancel because the service is slow and
     /// there is no timeout inside the breaker to record the failure.
@@ -233,7 +233,7 @@ pub enum CircuitBreakerConfigError {
     InvalidRate {
         /// The name of the threshold: `failure rate` or `slow-call rate`.
         name: &'static str,
-        /// The configured value.
+        /// The configured failure rate or slow-call rate threshold.
         rate: f64,
     },
     /// No threshold is set, so the breaker would never open.
@@ -262,7 +262,7 @@ pub enum CircuitBreakerConfigError {
     /// apply. Enlarge the window or lower `min_calls`.
     #[error("circuit breaker `min_calls` ({min_calls}) must not exceed `window` ({window} calls)")]
     MinCallsExceedWindow {
-        /// The configured minimum number of calls.
+        /// The configured number of calls required before the breaker's rate thresholds apply.
         min_calls: u32,
         /// The configured window size, in calls.
         window: u32,

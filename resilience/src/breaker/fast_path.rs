@@ -12,7 +12,8 @@ use std::time::Duration;
 use super::permit::Permit;
 use crate::sync::AtomicU64;
 
-/// The largest count, and the mask of the count bits. Further successes must take the lock.
+/// The most successes that can be counted without locking, and the bit mask of that count. Further
+/// successes must take the breaker's lock.
 const MAX_COUNT: u64 = (1 << 20) - 1;
 /// Flag: lock-free counting is enabled.
 const ENABLED: u64 = MAX_COUNT + 1;
@@ -24,7 +25,8 @@ const ENABLED: u64 = MAX_COUNT + 1;
 /// never sees a call from an earlier generation.
 #[derive(Debug)]
 pub(super) struct FastPathCounter {
-    /// The generation (bits 21 and above), the `ENABLED` flag (bit 20) and the count.
+    /// The breaker's generation (a counter of state transitions, bits 21 and above), the `ENABLED`
+    /// flag (bit 20) and the number of successes counted without locking.
     packed: AtomicU64,
     /// The end of the window's current bucket, in nanoseconds since the clock's origin.
     valid_until: AtomicU64,
@@ -35,9 +37,9 @@ pub(super) struct FastPathCounter {
 /// The conditions under which a success cannot open the breaker and may be counted without locking.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FastPathBounds {
-    /// The call must complete before this time.
+    /// The time before which a successful call must complete to be counted without locking.
     pub(super) valid_until: Duration,
-    /// The call must not take longer than this.
+    /// The longest that a successful call may take to be counted without locking.
     pub(super) max_elapsed: Duration,
 }
 
@@ -78,8 +80,8 @@ impl FastPathCounter {
         false
     }
 
-    /// Returns the count, resets it and disables counting until the next [`enable`](Self::enable).
-    /// The caller must hold the breaker's lock.
+    /// Returns and resets the number of successes counted without locking, and disables counting
+    /// until the next [`enable`](Self::enable). The caller must hold the breaker's lock.
     #[inline]
     pub(super) fn disable_and_take(&self) -> u32 {
         // A relaxed load is enough, because only the lock holder sets `ENABLED`.
@@ -89,8 +91,8 @@ impl FastPathCounter {
         (self.packed.swap(0, Ordering::AcqRel) & MAX_COUNT) as u32
     }
 
-    /// Enables counting of the successes of `generation` that are within `bounds`. The caller must
-    /// hold the breaker's lock.
+    /// Enables lock-free counting of successful calls that are within `bounds` and were admitted in
+    /// the breaker state numbered `generation`. The caller must hold the breaker's lock.
     #[inline]
     pub(super) fn enable(&self, generation: u64, bounds: FastPathBounds) {
         self.valid_until
@@ -102,7 +104,8 @@ impl FastPathCounter {
     }
 }
 
-/// Returns the packed value for `generation` with counting enabled and a count of zero.
+/// Returns the value of `FastPathCounter::packed` for `generation`, with counting enabled and no
+/// successes counted yet.
 #[inline]
 const fn enabled_tag(generation: u64) -> u64 {
     generation << 21 | ENABLED

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::status::BreakerState;
 use crate::classification::Classification;
 
-/// A permit for one call, tagged with the generation of the state that issued it.
+/// A circuit breaker's permit for one call. It stores the breaker's generation, a counter of state
+/// transitions.
 ///
 /// The call's result is ignored after a state transition. A slow call that started before the
 /// breaker opened does not indicate whether the service has recovered since.
@@ -16,8 +17,8 @@ pub(super) struct Permit {
 }
 
 impl Permit {
-    /// Creates a permit for `generation`. The fast path calls this directly in states that permit
-    /// every call.
+    /// Creates a permit that is valid while the breaker's transition counter equals `generation`.
+    /// The lock-free path calls this directly in states that permit every call.
     #[inline]
     pub(super) const fn new(generation: u64) -> Self {
         Self { generation }

@@ -170,7 +170,8 @@ impl BreakerCore {
         self.record_transition(from, None);
     }
 
-    /// Implements [`super::CircuitBreaker::reconfigure`].
+    /// Applies `config` and resizes the sliding window if needed. The breaker stays in its current
+    /// state.
     pub(super) fn reconfigure(&mut self, config: CircuitBreakerConfig, now: Duration) {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let now = self.advance_clock(now);

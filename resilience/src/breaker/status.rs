@@ -38,7 +38,7 @@ impl fmt::Display for BreakerState {
 }
 
 impl BreakerState {
-    /// All states.
+    /// All states of a circuit breaker.
     pub const ALL: [Self; 6] = [
         Self::Closed,
         Self::Open,
@@ -71,7 +71,7 @@ pub enum ManualControl {
     /// No override: the breaker operates normally, starting in the closed state.
     #[default]
     Automatic,
-    /// Rejects every call.
+    /// Holds the breaker open, so that it rejects every call.
     ForceOpen,
     /// Permits every call and records nothing.
     Disable,

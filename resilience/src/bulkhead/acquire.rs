@@ -88,7 +88,7 @@ impl Future for Acquire {
 #[must_use = "the permit is released as soon as it is dropped"]
 pub struct BulkheadPermit {
     bulkhead: Bulkhead,
-    /// `None` only during `drop`.
+    /// The permit to return to the bulkhead. `None` only during `drop`.
     permit: Option<RawPermit>,
 }
 

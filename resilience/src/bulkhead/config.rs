@@ -43,7 +43,8 @@ pub const HIGHEST_PRIORITY: u8 = 3;
 pub struct BulkheadConfig {
     pub(super) max_concurrent: usize,
     pub(super) max_queued: usize,
-    /// `None` until set, so that `validate` can detect a missing value.
+    /// How long a queued caller waits for a permit. `None` until set, so that `validate` can detect
+    /// a queue without it.
     pub(super) max_wait: Option<Duration>,
     pub(super) order: QueueOrder,
 }
@@ -142,7 +143,7 @@ pub enum BulkheadConfigError {
     /// `max_wait`.
     #[error("bulkhead `max_wait` ({max_wait:?}) requires a nonzero `max_queued`")]
     WaitWithoutQueue {
-        /// The configured maximum wait.
+        /// The configured maximum wait for a bulkhead permit.
         max_wait: Duration,
     },
     /// LIFO order is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove

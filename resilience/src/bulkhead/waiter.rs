@@ -12,7 +12,8 @@ use super::wait_queue::Ticket;
 #[derive(Debug)]
 pub(crate) struct Waiter {
     bulkhead: Bulkhead,
-    /// `None` after the wait has completed.
+    /// The handle to this caller's place in the bulkhead queue. `None` after the wait has
+    /// completed.
     ticket: Option<Ticket>,
     max_wait: Duration,
 }

@@ -43,7 +43,8 @@ struct ErrorCaching<E> {
 struct CacheEntry<T, E> {
     result: Result<T, E>,
     stored_at: Instant,
-    /// Invalidated if the key was invalidated while the call was in flight.
+    /// A flag that marks this entry as unusable if its key was invalidated while the call that
+    /// produced it was in flight.
     token: ValidityToken,
 }
 

@@ -91,7 +91,7 @@ pub enum ChaosConfigError {
     InvalidRate {
         /// The invalid rate: `"refused"`, `"unknown"` or `"latency"`.
         name: &'static str,
-        /// The configured value.
+        /// The configured fraction of calls to fail or delay.
         rate: f64,
     },
     /// The two failure rates sum to more than 1.
@@ -105,9 +105,9 @@ pub enum ChaosConfigError {
     /// The minimum latency is greater than the maximum.
     #[error("chaos minimum latency ({min:?}) must not exceed the maximum ({max:?})")]
     InvertedLatency {
-        /// The start of the range.
+        /// The configured minimum of the injected latency.
         min: Duration,
-        /// The end of the range.
+        /// The configured maximum of the injected latency.
         max: Duration,
     },
     /// The latency rate is positive, but the maximum latency is zero.

@@ -11,7 +11,7 @@ use crate::outcome::Outcome;
 /// The latency and failure to inject into one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InjectedFault {
-    /// The delay before the call, or zero for none.
+    /// The delay to inject before the call, or zero for none.
     pub latency: Duration,
     /// The outcome with which the call fails after the delay, instead of being executed:
     /// [`Refused`](Outcome::Refused) or [`Unknown`](Outcome::Unknown). `None` if the call proceeds.

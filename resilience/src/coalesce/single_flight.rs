@@ -129,8 +129,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         self.call_with_token(key, |_| make_call()).await
     }
 
-    /// Works like [`call`](Self::call), but passes the flight's validity token to `make_call`, or
-    /// `None` if the call bypasses coalescing.
+    /// Works like [`call`](Self::call), but passes `make_call` a token that shows whether the
+    /// result is still valid for later callers, or `None` if the call bypasses coalescing.
     pub(crate) async fn call_with_token<Q, F, Fut>(&self, key: &Q, make_call: F) -> V
     where
         K: Borrow<Q>,
@@ -193,7 +193,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         self.len() == 0
     }
 
-    /// Returns the cumulative statistics.
+    /// Returns the cumulative numbers of calls that were executed, were coalesced or bypassed
+    /// coalescing.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {

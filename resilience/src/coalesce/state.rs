@@ -12,14 +12,15 @@ use tokio::time::Instant;
 use super::config::SingleFlightConfig;
 use crate::sync::{AtomicBool, Mutex, lock_with_backoff};
 
-/// The flights in progress, by key. It is never iterated, so its order does not matter.
+/// The shared calls in progress (flights), by key. The map is never iterated, so its order does not
+/// matter.
 pub(super) type FlightTable<K, V> = Mutex<HashMap<K, Entry<V>>>;
 
-/// A table entry for a flight.
+/// A shared call in progress, with its number of callers and its start time.
 #[derive(Debug)]
 pub(super) struct Entry<V> {
     flight: Arc<Flight<V>>,
-    /// Number of callers in the flight, including the leader. Always at least 1.
+    /// Number of callers that share the call, including the one executing it. Always at least 1.
     waiters: usize,
     /// Start time, recorded only if `max_join_age` is set.
     started_at: Option<Instant>,
@@ -35,14 +36,15 @@ pub(super) struct Flight<V> {
     pub(super) token: ValidityToken,
 }
 
-/// A flag that shows whether a flight's result is still valid for later callers.
+/// A flag that shows whether the result of a shared call is still valid for later callers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ValidityToken {
     invalidated: Arc<AtomicBool>,
 }
 
 impl ValidityToken {
-    /// Returns whether the flight was forgotten, or replaced by a newer one for the same key.
+    /// Returns whether the shared call was removed by `forget`, or replaced by a newer one for the
+    /// same key.
     #[cfg(any(feature = "cache", all(test, greenroom_loom)))]
     pub(crate) fn is_invalidated(&self) -> bool {
         self.invalidated.load(Ordering::Acquire)
@@ -66,7 +68,8 @@ impl<V> Entry<V> {
     }
 }
 
-/// A caller's registration in a flight. Dropping the last one removes the flight from the table.
+/// A caller's registration in a shared call. Dropping the last one removes the call from the table
+/// of calls in progress.
 #[derive(Debug)]
 pub(super) struct Waiter<'a, K, V, Q>
 where
@@ -125,7 +128,8 @@ where
     }
 }
 
-/// Removes the flight for `key` from the table and invalidates its token.
+/// Removes the shared call for `key` from `table`, and marks its result as invalid for later
+/// callers.
 pub(super) fn forget<K, V, Q>(table: &FlightTable<K, V>, key: &Q)
 where
     K: Borrow<Q> + Hash + Eq,

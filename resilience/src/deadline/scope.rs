@@ -15,7 +15,7 @@ thread_local! {
     static CURRENT: Cell<Option<ScopeDeadline>> = const { Cell::new(None) };
 }
 
-/// The deadline of a scope.
+/// The deadline that applies to the running code, and whether an enclosing pipeline enforces it.
 #[derive(Debug, Clone, Copy)]
 struct ScopeDeadline {
     deadline: Deadline,
@@ -23,7 +23,7 @@ struct ScopeDeadline {
     enforced: bool,
 }
 
-/// The change that a scope makes to the enclosing deadline.
+/// The way a deadline scope changes the deadline that it inherits: by shortening or removing it.
 #[derive(Debug, Clone, Copy)]
 enum ScopeAction {
     Tighten(Deadline),

@@ -57,7 +57,8 @@ pub(super) enum HedgeDelay {
 /// The limit on hedged attempts across all calls.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum HedgeBudget {
-    /// Not configured explicitly.
+    /// No hedge budget was configured, so hedged attempts use the retry policy's budget, or the
+    /// default budget if there is no retry policy.
     Default,
     Custom(RetryBudgetConfig),
     Unbounded,
@@ -159,19 +160,19 @@ pub enum HedgeConfigError {
     /// from a few hundred samples.
     #[error("hedge `quantile` must be greater than 0 and at most {MAX_QUANTILE}, got {quantile}")]
     InvalidQuantile {
-        /// The configured quantile.
+        /// The configured latency quantile for the hedge delay.
         quantile: f64,
     },
     /// The number of attempts, including the first, is not between 2 and 5.
     #[error("hedge `max_attempts` must be between 2 and {MAX_ATTEMPTS}, got {attempts}")]
     InvalidAttempts {
-        /// The configured number of attempts.
+        /// The configured maximum number of concurrent attempts.
         attempts: u32,
     },
     /// The budget's ratio of hedges to calls is not between 0 and 1.
     #[error("hedge budget `ratio` must be between 0 and 1, got {ratio}")]
     InvalidBudgetRatio {
-        /// The configured ratio.
+        /// The configured ratio of hedged attempts to calls.
         ratio: f64,
     },
     /// The budget would never allow a hedged attempt. Raise its `ratio` or `min_per_second`.

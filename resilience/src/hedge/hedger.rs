@@ -12,7 +12,7 @@ use crate::clock::{CachedNow, Clock};
 use crate::retry::RetryBudget;
 use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 
-/// Sentinel for a delay that is not known yet.
+/// Sentinel for a hedge delay that is not known yet, because too few latencies have been recorded.
 const UNKNOWN_DELAY: u64 = u64::MAX;
 
 /// The state shared by all calls through one hedge policy.

@@ -16,7 +16,7 @@ pub(super) const MIN_SAMPLES: usize = 20;
 /// only on construction.
 #[derive(Debug, Clone)]
 pub(super) struct LatencyWindow {
-    /// A ring buffer in arrival order. All samples are in nanoseconds.
+    /// The latency samples in nanoseconds, as a ring buffer in arrival order.
     recent: Vec<u64>,
     sorted: Vec<u64>,
     /// Index of the oldest sample in `recent`, once the buffer is full.

@@ -111,7 +111,7 @@ pub struct PipelineBuilder {
 /// The declared idempotency of a pipeline's calls, which determines what may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Idempotency {
-    /// Neither `idempotent` nor `non_idempotent` was called.
+    /// The pipeline does not declare whether its calls are safe to execute more than once.
     Unspecified,
     NonIdempotent,
     Idempotent,

@@ -19,7 +19,8 @@ use crate::deadline::{Deadline, ScopeGuard};
 use crate::outcome::Outcome;
 use crate::retry::{Decision, FailedAttempt, Retrier};
 
-/// The part of a call's state that does not depend on its generic types.
+/// A call's progress through a pipeline: its permits, options, attempt count and stage. It does not
+/// depend on the call's generic types.
 #[derive(Debug)]
 pub(super) struct CallState {
     permits: Permits,
@@ -98,7 +99,8 @@ impl CallState {
         self.admit_from(shared, 0)
     }
 
-    /// Continues [`admit`](Self::admit) from the current depth after a wait.
+    /// Continues [`admit`](Self::admit) after a wait, from the first policy that the call has not
+    /// passed yet.
     #[inline(never)]
     pub(super) fn resume_admission(&mut self, shared: &Shared) -> Result<(), PolicyRejection> {
         self.admit_from(shared, self.depth)
@@ -146,7 +148,7 @@ impl CallState {
         Ok(())
     }
 
-    /// Returns whether a policy that the call has entered may start another attempt.
+    /// Returns whether any policy that has admitted the call may start a retry or a hedged attempt.
     pub(super) fn may_retry(&self, shared: &Shared) -> bool {
         let mut entered = shared.policies[..self.depth].iter();
         entered.any(|policy| policy.may_retry(&self.permits))

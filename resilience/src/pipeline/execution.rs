@@ -53,7 +53,7 @@ struct AttemptResult<T, E> {
     reached_service: bool,
 }
 
-/// The result of a call that took the slow path.
+/// The result of a call that did not complete on the fast path, padded to keep that path fast.
 struct SlowPathResult<T, E> {
     result: Result<T, CallError<E>>,
     /// Makes this struct larger than `result`, so that the compiler cannot use the caller's return

@@ -19,8 +19,8 @@ use pin_project::pin_project;
 pub(super) struct HedgedAttempts<Fut> {
     #[pin]
     primary: Option<Fut>,
-    /// `None` until the first hedged attempt. Initializing `None` takes one store, and an empty
-    /// `Vec` takes three.
+    /// The attempts started in addition to the primary one, or `None` until there is one.
+    /// Initializing `None` takes one store, and an empty `Vec` takes three.
     hedges: Option<Hedges<Fut>>,
 }
 
@@ -42,7 +42,7 @@ impl<Fut> HedgedAttempts<Fut> {
         }
     }
 
-    /// Sets the primary attempt.
+    /// Stores `attempt` as the primary attempt, the one that hedged attempts race against.
     pub(super) fn start(self: Pin<&mut Self>, attempt: Fut) {
         self.project().primary.set(Some(attempt));
     }

@@ -20,7 +20,7 @@ pub enum Lint {
         max_attempts: u32,
         /// The timeout of each attempt.
         attempt_timeout: Duration,
-        /// The maximum sum of the backoff delays.
+        /// The longest total time that one call can spend in backoff delays.
         total_backoff: Duration,
         /// The timeout of the whole call.
         timeout: Duration,
@@ -52,12 +52,12 @@ pub enum Lint {
     /// A call holds its bulkhead permit while it is idle between attempts. Add the bulkhead after
     /// the retry.
     PermitHeldDuringBackoff {
-        /// The maximum sum of the backoff delays.
+        /// The longest total time that one call can hold its bulkhead permit during backoff delays.
         total_backoff: Duration,
     },
     /// Retries do not count against the rate limit. Add the rate limit after the retry.
     RetriesBypassRateLimit {
-        /// The maximum number of attempts made with one permit.
+        /// The maximum number of attempts that a call can make with one rate limit permit.
         max_attempts: u32,
     },
     /// Calls time out before they reach the circuit breaker's slow-call threshold.

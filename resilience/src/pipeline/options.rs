@@ -35,7 +35,7 @@ use crate::shed::Criticality;
 #[must_use = "options do nothing until a call is made with them"]
 #[doc(alias = "ResilienceContext")]
 pub struct CallOptions {
-    /// `None` uses the pipeline's setting.
+    /// Whether the call is safe to execute more than once. `None` uses the pipeline's setting.
     pub(super) idempotent: Option<bool>,
     pub(super) timeout: Option<Duration>,
     pub(super) cost: u32,

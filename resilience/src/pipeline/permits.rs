@@ -30,11 +30,11 @@ use crate::throttle;
 pub(super) struct Permits {
     pub(super) deadlines: Option<Deadlines>,
     pub(super) retry: Option<RetryState>,
-    /// Must be recorded or canceled on release.
+    /// The circuit breaker's permit. It must be passed to `record` or `cancel` on release.
     pub(super) breaker: Option<CallPermit>,
-    /// Refunded if the call never reaches the service.
+    /// The rate limit reservation. It is refunded if the call never reaches the service.
     pub(super) rate_limit: Option<rate_limit::Reservation>,
-    /// Must be returned to the bulkhead on release.
+    /// The bulkhead's permit. It must be returned to the bulkhead on release.
     pub(super) bulkhead: Option<bulkhead::RawPermit>,
     pub(super) cold: Option<ColdPermits>,
 }
@@ -48,16 +48,16 @@ pub(super) struct Deadlines {
     pub(super) attempt: Option<Instant>,
 }
 
-/// The state that only few calls need.
+/// The permits and per-call state of rarely used policies, initialized only if a call needs them.
 #[derive(Debug, Default)]
 pub(super) struct ColdPermits {
     /// The start of admission for the current attempt. Set only if a policy needs the queue delay.
     pub(super) queued_at: Option<Instant>,
     /// The call's entry in the bulkhead queue. Dropping it leaves the queue.
     bulkhead_waiter: Option<Waiter>,
-    /// Must be recorded or canceled on release.
+    /// The throttle's permit. It must be passed to `record` or `cancel` on release.
     pub(super) throttle: Option<throttle::Permit>,
-    /// Must be recorded or canceled on release.
+    /// The adaptive limiter's permit. It must be passed to `record` or `cancel` on release.
     pub(super) adaptive: Option<adaptive::Permit>,
     pub(super) hedge: Option<HedgeSchedule>,
     /// The fault injected into the current attempt.
@@ -76,7 +76,7 @@ pub(super) struct RetryState {
 }
 
 impl Permits {
-    /// Returns the rarely used state, initializing it on first use.
+    /// Returns the call's state for rarely used policies, initializing it on first use.
     #[inline(never)]
     pub(super) fn cold_mut(&mut self) -> &mut ColdPermits {
         self.cold.get_or_insert_default()
@@ -234,7 +234,7 @@ impl RetryState {
         }
     }
 
-    /// Makes the budget withdrawal non-refundable, because the retry is starting.
+    /// Makes the withdrawal from the retry budget non-refundable, because the retry is starting.
     pub(super) const fn commit_withdrawal(&mut self) {
         self.withdrawn_at = None;
     }

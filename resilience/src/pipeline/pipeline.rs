@@ -30,7 +30,7 @@ pub struct Pipeline {
 /// The storage of a pipeline's policies.
 #[derive(Clone)]
 pub(super) enum PolicySource {
-    /// Policies that never change.
+    /// The policies of a pipeline that cannot be reconfigured.
     Fixed(Arc<Shared>),
     /// Policies that a registry can replace.
     Reloadable(Arc<Reloadable>),

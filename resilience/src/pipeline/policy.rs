@@ -46,7 +46,8 @@ pub(super) enum Policy {
 /// The result of an attempt or call, as reported to each policy on release.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Completion {
-    /// `None` if the call was dropped while an attempt was running.
+    /// Whether the policies count the result as a success or a failure. `None` if the call was
+    /// dropped while an attempt was running.
     pub(super) classification: Option<Classification>,
     /// The retry delay requested by the service, or by the policy that rejected the call.
     pub(super) retry_after: Option<Duration>,
@@ -72,12 +73,12 @@ impl Completion {
 /// The amount of state lost by replacing a policy with a new instance, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum EvictionCost {
-    /// A new instance would behave identically.
+    /// Eviction loses nothing: a new instance of the policy would behave identically.
     #[default]
     Free,
-    /// Recorded statistics are lost.
+    /// Eviction loses recorded statistics, such as failure counts or used rate limit permits.
     Statistics,
-    /// A breaker is not closed, or calls may be in flight.
+    /// Eviction loses state that is in use: a breaker is not closed, or calls may be in flight.
     ActiveState,
 }
 

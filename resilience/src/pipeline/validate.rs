@@ -57,7 +57,7 @@ pub enum PipelineError {
     /// a failing service. Add the policy after the retry.
     #[error("{policy} must observe each attempt; add it after retry")]
     PolicyOutsideRetry {
-        /// The name of the policy.
+        /// The name of the policy that must be added after the retry.
         policy: &'static str,
     },
     /// The load shedder uses queue delay, but no outer policy queues calls in FIFO order. Add it
@@ -81,7 +81,7 @@ pub enum PipelineError {
     /// number of keys that are active at the same time.
     #[error("keyed pipeline capacity must be between 1 and u32::MAX - 1, got {capacity}")]
     InvalidCapacity {
-        /// The rejected capacity.
+        /// The configured maximum number of keys.
         capacity: usize,
     },
     /// The hedge wraps another policy, which could not distinguish the concurrent attempts. Add the

@@ -72,7 +72,8 @@ impl Meter for TokenBucket {
     }
 }
 
-/// Returns the range of ticks by which `reservation` advanced its bucket's `full_at`.
+/// Returns the span of time, in ticks of `rate`, by which `reservation` postponed the moment at
+/// which its token bucket is full again.
 fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
     reservation.position
         - rate
@@ -88,7 +89,8 @@ fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RefundableBucket {
     bucket: TokenBucket,
-    /// The ticks that were refunded but are still counted in `bucket`. Empty if there are none.
+    /// The refunded reservations that `bucket` still counts because later ones are outstanding, as
+    /// a span of time in ticks. Empty if there are none.
     pending_refund: Range<u128>,
 }
 

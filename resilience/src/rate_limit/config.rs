@@ -39,7 +39,8 @@ const MAX_KEYED_LOG_ENTRIES: u64 = 10_000_000;
 pub struct RateLimiterConfig {
     pub(super) permits: u32,
     pub(super) period: Duration,
-    /// `None` until set, so that `validate` can detect an unused burst.
+    /// The capacity of the token bucket. `None` until set, so that `validate` can detect a burst
+    /// that has no effect.
     pub(super) burst: Option<u32>,
     pub(super) algorithm: Algorithm,
     pub(super) max_wait: Duration,
@@ -146,7 +147,7 @@ pub enum RateLimiterConfigError {
     /// with a longer period.
     #[error("rate limit must allow at least 1 permit per {period:?}")]
     ZeroRate {
-        /// The configured period.
+        /// The configured period of the rate limit.
         period: Duration,
     },
     /// The period is zero, so the rate would be unlimited. Use a positive period or remove the
@@ -163,7 +164,7 @@ pub enum RateLimiterConfigError {
     /// burst or use a token bucket.
     #[error("rate limit `burst` ({burst}) has no effect with a sliding window: remove it")]
     UnusedBurst {
-        /// The configured burst.
+        /// The configured token bucket capacity, which a sliding window does not use.
         burst: u32,
     },
     /// The sliding window log would be too large. It needs `permits` entries for the last period
@@ -174,16 +175,17 @@ pub enum RateLimiterConfigError {
          bucket"
     )]
     WindowTooLarge {
-        /// The number of calls that the log would have to store, saturating at `u64::MAX`.
+        /// The number of calls that the sliding window would have to store, saturating at
+        /// `u64::MAX`.
         calls: u64,
-        /// The maximum number of calls that the log may store.
+        /// The maximum number of calls that the sliding window may store.
         limit: u64,
     },
     /// The key capacity of a keyed limiter is zero or greater than `u32::MAX - 1`. Set it to the
     /// number of clients that are active at the same time.
     #[error("keyed rate limiter capacity must be 1 to `u32::MAX - 1` keys, but is {capacity}")]
     InvalidCapacity {
-        /// The configured key capacity.
+        /// The configured maximum number of keys to track.
         capacity: usize,
     },
 }

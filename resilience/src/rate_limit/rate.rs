@@ -32,7 +32,7 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    /// Computes the parameters of `config`, which must be valid.
+    /// Precomputes the integer parameters of the rate limit in `config`, which must be valid.
     pub(super) fn new(config: &RateLimiterConfig) -> Self {
         debug_assert!(config.validate().is_ok(), "{config:?} must be valid");
         let (permits, period) = (u128::from(config.permits), config.period.as_nanos());
@@ -75,8 +75,8 @@ impl Rate {
         }
     }
 
-    /// Returns the result for a `cost` of zero or above the capacity, which does not depend on the
-    /// limiter's state.
+    /// Grants a `cost` of zero and rejects one above the capacity, regardless of the limiter's
+    /// state. Returns `None` for any other cost.
     #[inline]
     fn precheck(&self, cost: u32) -> Option<Result<Reservation, RateLimited>> {
         if cost == 0 {
@@ -93,7 +93,7 @@ impl Rate {
 /// The usage of a limit, independent of its rate and algorithm.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
-    /// The fraction of the capacity that is used, from 0 to 1.
+    /// The fraction of the rate limit's capacity that is used, from 0 to 1.
     pub(super) fraction: f64,
     /// The time until the latest reservation starts.
     pub(super) backlog: Duration,
@@ -123,7 +123,8 @@ pub(super) trait Meter: Default {
     /// Refunds the reservation of a call that did not start.
     fn refund(&mut self, rate: &Rate, reservation: &Reservation);
 
-    /// Returns whether the state is equivalent to the default from `now` on.
+    /// Returns whether all permits are replenished at `now`, so that this state can be replaced by
+    /// a new one.
     fn is_idle(&self, rate: &Rate, now: Duration) -> bool;
 
     /// Returns the number of permits that can be acquired at `now` without waiting.

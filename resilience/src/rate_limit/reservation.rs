@@ -14,11 +14,11 @@ use thiserror::Error;
 pub struct Reservation {
     pub(super) cost: u32,
     pub(super) delay: Duration,
-    /// The key for refunds: the new `full_at` of a token bucket, or the start time in a sliding
-    /// window log.
+    /// The value that identifies this reservation for a refund: the time at which it leaves a token
+    /// bucket full again, or its start time in a sliding window log.
     pub(super) position: u128,
-    /// The limiter's generation when the reservation was made. `position` is valid only in that
-    /// generation.
+    /// The number of times that reconfiguration had converted the limiter's state when the
+    /// reservation was made. `position` is invalid after another conversion.
     pub(super) generation: u32,
 }
 
@@ -67,7 +67,7 @@ pub enum RateLimited {
          call or raise the capacity"
     )]
     InsufficientCapacity {
-        /// The requested number of permits.
+        /// The number of rate limit permits that the call requested.
         cost: u32,
         /// The capacity: the burst of a token bucket, or the permits per period of a sliding
         /// window.

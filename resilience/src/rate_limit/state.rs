@@ -22,8 +22,8 @@ pub(super) struct RateLimiterCore {
     rate: Rate,
     last_now: Duration,
     state: State,
-    /// The number of times `reconfigure` has converted the state. Reservations from an earlier
-    /// generation cannot be refunded.
+    /// The number of times that reconfiguration has converted the limiter's state. Reservations
+    /// made before the latest conversion cannot be refunded.
     generation: u32,
 }
 
@@ -52,7 +52,8 @@ impl RateLimiterCore {
         })
     }
 
-    /// Implements [`super::RateLimiter::reconfigure`].
+    /// Validates and applies `config`, preserving the current usage; see
+    /// [`super::RateLimiter::reconfigure`].
     pub(super) fn reconfigure(
         &mut self,
         config: &RateLimiterConfig,
@@ -81,7 +82,8 @@ impl RateLimiterCore {
         Ok(())
     }
 
-    /// Implements [`super::RateLimiter::try_acquire`].
+    /// Reserves `cost` permits if they will be available within the maximum wait; see
+    /// [`super::RateLimiter::try_acquire`].
     // Inlined so that the reservation is written in place. Copying it costs more than the decision.
     #[inline(always)]
     pub(super) fn try_acquire(

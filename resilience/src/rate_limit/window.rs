@@ -9,8 +9,8 @@ use super::reservation::{RateLimited, Reservation};
 /// The calls that start at one instant, with their combined cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Entry {
-    /// The start time in nanoseconds since the clock's origin. It is in the future for waiting
-    /// calls.
+    /// The time at which this entry's calls start, in nanoseconds since the clock's origin. It is
+    /// in the future for waiting calls.
     start_at: u128,
     cost: u32,
 }

@@ -84,7 +84,7 @@ impl RetryBudgetConfig {
         self
     }
 
-    /// Returns the ratio if it is NaN or outside `[0, 1]`.
+    /// Returns the budget's ratio of retries to calls if it is invalid: NaN or outside `[0, 1]`.
     pub(crate) fn invalid_ratio(self) -> Option<f64> {
         let valid = (0.0..=1.0).contains(&self.ratio);
         (!valid).then_some(self.ratio)
@@ -148,7 +148,8 @@ pub struct RetryBudget {
     min_per_second: u64,
     /// The index of the newest bucket, counted from the clock's origin. It never decreases.
     current_index: u64,
-    /// A ring buffer with bucket `n` at `n % BUCKETS`. Expired buckets are zeroed.
+    /// The call and retry counts per 100 ms, as a ring buffer with bucket `n` at `n % BUCKETS`.
+    /// Expired buckets are zeroed.
     buckets: [Bucket; BUCKETS],
     /// The total calls in all buckets.
     calls: u64,

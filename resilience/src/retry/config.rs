@@ -185,7 +185,7 @@ pub enum RetryConfigError {
     /// `max_attempts` exceeds the maximum. Lower it, or retry in a loop outside the call.
     #[error("retry `max_attempts` ({attempts}) exceeds the maximum of {max}")]
     TooManyAttempts {
-        /// The configured number of attempts.
+        /// The configured maximum number of attempts per call.
         attempts: u32,
         /// The maximum number of attempts.
         max: u32,
@@ -198,7 +198,7 @@ pub enum RetryConfigError {
     /// [`no_budget`](RetryConfig::no_budget).
     #[error("retry budget `ratio` must be between 0 and 1, but is {ratio}")]
     InvalidBudgetRatio {
-        /// The configured ratio.
+        /// The configured ratio of retries to calls.
         ratio: f64,
     },
     /// The budget allows no retries: `min_per_second` is zero and the ratio rounds to zero parts

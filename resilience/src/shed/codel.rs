@@ -85,7 +85,7 @@ impl CodelConfig {
     }
 }
 
-/// A target of 5 ms, as used by Nichols and Jacobson and on Facebook's servers.
+/// A target queue delay of 5 ms, as used by Nichols and Jacobson and on Facebook's servers.
 impl Default for CodelConfig {
     fn default() -> Self {
         Self::target(Duration::from_millis(5))

@@ -91,7 +91,7 @@ impl UtilizationSignal {
     }
 }
 
-/// Compares the closures by identity.
+/// Two signals are equal only if they share the same closure instance.
 impl PartialEq for UtilizationSignal {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

@@ -19,7 +19,8 @@ pub enum LoadShedderConfigError {
     IntervalTooShort {
         /// The configured target delay.
         target: Duration,
-        /// The configured interval.
+        /// The configured time for which the queue delay must exceed the target before shedding
+        /// starts.
         interval: Duration,
     },
     /// The in-flight limit is 0, so every call would be shed.
@@ -34,9 +35,9 @@ pub enum LoadShedderConfigError {
     InvalidWatermarks {
         /// The criticality whose watermarks are invalid.
         criticality: Criticality,
-        /// The configured low watermark.
+        /// The configured utilization above which shedding starts.
         low: f64,
-        /// The configured high watermark.
+        /// The configured utilization from which all calls of this criticality are shed.
         high: f64,
     },
     /// A criticality would be shed before a less critical one. Raise its watermarks, or lower those
@@ -48,7 +49,7 @@ pub enum LoadShedderConfigError {
     InvertedWatermarks {
         /// The criticality that would be shed too early.
         criticality: Criticality,
-        /// The next lower criticality.
+        /// The next lower criticality, whose calls should be shed first.
         less_critical: Criticality,
     },
 }

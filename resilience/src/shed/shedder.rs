@@ -24,7 +24,7 @@ pub enum ShedReason {
     /// The call waited too long in an overloaded queue.
     #[error("the {criticality} call waited {waited:?} in an overloaded queue")]
     QueueDelay {
-        /// The call's criticality.
+        /// The criticality (importance level) of the call that was shed.
         criticality: Criticality,
         /// The call's queue delay.
         waited: Duration,
@@ -32,7 +32,7 @@ pub enum ShedReason {
     /// The utilization was too high for the call's criticality.
     #[error("the {criticality} call was shed at a utilization of {percent} %")]
     Utilization {
-        /// The call's criticality.
+        /// The criticality (importance level) of the call that was shed.
         criticality: Criticality,
         /// The utilization, in percent, rounded down.
         percent: u32,

@@ -24,7 +24,8 @@ pub struct ThrottleConfig {
     pub(super) per_criticality: bool,
 }
 
-/// A factor of 2 and a window of two minutes, with each criticality counted separately.
+/// Sends up to 2 calls for each call that the service accepted in the last two minutes, with each
+/// criticality counted separately.
 impl Default for ThrottleConfig {
     fn default() -> Self {
         Self {
@@ -98,11 +99,12 @@ impl ThrottleConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum ThrottleConfigError {
-    /// The factor is below 1 or not finite. Below 1, even a service that accepts every call would
-    /// be throttled down to zero. The recommended value is 2.
+    /// The throttle's factor, the number of calls sent per accepted call, is below 1 or not finite.
+    /// Below 1, even a service that accepts every call would be throttled down to zero. The
+    /// recommended value is 2.
     #[error("throttle `factor` must be finite and at least 1, got {factor}")]
     InvalidFactor {
-        /// The configured factor.
+        /// The configured number of calls to send for each call that the service accepts.
         factor: f64,
     },
     /// The window is zero, so no call would ever be counted.

@@ -34,7 +34,7 @@ pub struct Permit {
 #[error("client-side throttling is rejecting {percent}% of {criticality} calls")]
 #[non_exhaustive]
 pub struct Throttled {
-    /// The call's criticality.
+    /// The criticality (importance level) of the call that was rejected.
     pub criticality: Criticality,
     /// The current rejection probability for this criticality, in percent, rounded down.
     pub percent: u32,
@@ -62,7 +62,7 @@ struct RequestWindow {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
-    /// All requests, including those rejected by the throttle.
+    /// The number of requests, including those rejected by the throttle.
     requests: u64,
     accepts: u64,
 }
@@ -83,7 +83,8 @@ impl ThrottleCore {
         }
     }
 
-    /// Implements [`super::Throttle::reconfigure`].
+    /// Applies `config` and returns `true`, unless it changes the window length or whether
+    /// criticalities are counted separately.
     pub(super) fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let ThrottleConfig {

@@ -36,7 +36,7 @@ pub(super) enum AttemptFuture<S: Service<Req>, Req> {
         /// The request. `None` once it has been sent or reclaimed.
         request: Option<Req>,
     },
-    /// The inner service has been called.
+    /// The request was passed to the inner service, and its response is pending.
     Running(#[pin] S::Future),
 }
 
@@ -58,8 +58,8 @@ impl<S: Service<Req>, Req> Future for AttemptFuture<S, Req> {
     }
 }
 
-/// A factory that holds the service clone and the request for the next attempt, if there can be
-/// one.
+/// A factory for the attempts of one tower request. It holds the service clone and the request for
+/// the next attempt, if there can be one.
 pub(super) struct AttemptFactory<S, Req, Q> {
     next: Option<(S, Req)>,
     request_policy: Q,

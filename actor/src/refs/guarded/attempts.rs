@@ -36,7 +36,8 @@ pub(super) struct MakeAsk<'a, M: 'static, R: Send + 'static, F> {
     pub(super) timeout: Duration,
     pub(super) criticality: Criticality,
     pub(super) outer_deadline: OuterDeadline,
-    /// The previous attempt, if its message was never enqueued.
+    /// The previous attempt's ask, kept so that a retry can resend it if its message was never
+    /// enqueued.
     unsent: Option<Ask<'a, M, R>>,
     is_first_attempt: bool,
     /// Whether the only target has stopped, so that a retry cannot succeed.
@@ -66,7 +67,8 @@ impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a,
     }
 }
 
-/// One attempt of a guarded ask. The flag records whether it failed with `AskError::Stopped`.
+/// One attempt of an ask that is sent through a resilience pipeline. The `bool` records whether it
+/// failed with `AskError::Stopped`.
 pub(super) struct AskAttempt<'a, M: 'static, R: Send + 'static>(Option<Ask<'a, M, R>>, bool);
 
 impl<'a, M: Send + 'static, R: Send + 'static, F> MakeAttempt<R, AskError> for MakeAsk<'a, M, R, F>

@@ -20,7 +20,8 @@ pub(super) enum LazyCall<'a, A, K, Fut> {
     Running(#[pin] Call<&'a Pipeline, K, A, Fut>),
 }
 
-/// The inputs of a call that has not started.
+/// The inputs of a pipeline call that has not started: its options, the factory that creates each
+/// attempt, and the classifier of the attempts' results.
 pub(super) struct CallParts<A, K> {
     pub(super) options: CallOptions,
     pub(super) attempts: A,
@@ -37,7 +38,8 @@ impl<'a, A, K, Fut> LazyCall<'a, A, K, Fut> {
         Self::NotStarted(pipeline, Some(parts))
     }
 
-    /// Applies `f` to the parts of a call that has not started.
+    /// Transforms the call's inputs (options, attempt factory and classifier) with `f`. The call
+    /// must not have been polled yet.
     pub(super) fn map_parts<K2>(
         self,
         f: impl FnOnce(CallParts<A, K>) -> CallParts<A, K2>,

@@ -77,18 +77,21 @@ impl Drop for EncodedBody {
 /// The state of encoding or decoding one message.
 pub(in crate::remote) struct CodecScope {
     pub(in crate::remote) association: Arc<Association>,
-    /// When encoding, the descriptors emitted so far, in order. When decoding, those not yet
-    /// claimed.
+    /// The entries that list the message's actor references, replies and trace context. When
+    /// encoding, those emitted so far, in order; when decoding, those not yet matched to a value.
     pub(in crate::remote) descriptors: VecDeque<Descriptor>,
-    /// When decoding, the descriptors that the decoder passed over or rejected.
+    /// The listed references and replies of a received message that the decoder passed over or
+    /// rejected. The peer is asked to roll them back.
     pub(in crate::remote) skipped: Vec<Descriptor>,
     /// The ID of the reply that the sender awaits, if the message is an ask.
     pub(in crate::remote) ask_reply_id: Option<u64>,
-    /// When decoding, the number of times the peer had been lost when the message arrived.
+    /// When decoding, the number of times the peer had been declared lost when the message arrived.
+    /// A later loss invalidates the message's replies.
     pub(in crate::remote) loss_count: u64,
     /// When decoding, the trace context in which the message was sent.
     pub(in crate::remote) trace: Option<TraceParent>,
-    /// The attachment of an ask. When decoding, it is set once the ask's reply is decoded.
+    /// The metadata and callbacks that accompany the message through a mailbox. When decoding, it
+    /// is set once the reply of an ask is decoded.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
     /// Whether the message is being decoded. The codec then serializes it only to inspect it.
     is_reading: bool,
@@ -211,8 +214,9 @@ impl CodecScope {
         Ok(message)
     }
 
-    /// Claims `descriptor` from the message's list, and returns `false` if it is not listed.
-    /// Descriptors are expected in encoding order; those passed over move to `skipped`.
+    /// Matches a decoded reference or reply to its entry, `descriptor`, in the list that precedes
+    /// the message. Returns `false` if it is not listed. Entries are expected in encoding order;
+    /// those passed over move to `skipped`.
     pub(in crate::remote) fn claim_descriptor(&mut self, descriptor: Descriptor) -> bool {
         // Serde reads flattened fields last, so a reference may have been passed over.
         let mut skipped = self.skipped.iter().enumerate().rev().take(MAX_REORDERED);
@@ -302,9 +306,9 @@ fn codec_error(cause: impl Display) -> CodecError {
     CodecError::new(cause.to_string())
 }
 
-/// Reclaims the ask reply of the message being decoded after the decoder has dropped it. The sender
-/// then learns that the message was refused, instead of getting an unknown outcome. Returns `false`
-/// for any other reply.
+/// Marks the reply `reply_id`, which a failing decoder has dropped, for rollback. The asking node
+/// then learns that its message was refused, instead of getting an unknown outcome. Returns `false`
+/// unless the reply belongs to the ask that is being decoded.
 pub(in crate::remote) fn reclaim_reply(association: &Arc<Association>, reply_id: u64) -> bool {
     let reclaimed = SCOPE.try_with(|scope| match scope.try_borrow_mut().as_deref_mut() {
         Ok(Some(scope))

@@ -20,7 +20,8 @@ pub(in crate::remote) enum LinkCommand {
     Send(Packet),
     /// This imported (remote) actor has a new batch of messages for the link to send.
     BatchReady(Arc<Import>),
-    /// Sends a packet that was held back until earlier fragmented packets were written.
+    /// Sends an actor's termination packet, which was held back so that it would not overtake
+    /// earlier messages that were still being sent in fragments.
     SendDeferred(Packet),
     /// Sets the function with which the link opens connections from now on.
     SetDialer(Dialer),

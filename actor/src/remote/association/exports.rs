@@ -36,7 +36,8 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
     /// Drops all messages that are not yet in the mailbox and records them as dead letters.
     fn discard(self: Arc<Self>);
 
-    /// Holds `barrier` until all currently buffered messages are in the mailbox.
+    /// Keeps a clone of `barrier`, which delays its action, until all currently buffered messages
+    /// are in the mailbox.
     fn hold_barrier(&self, barrier: &Arc<DropBarrier>);
 
     /// Returns the actor as a boxed `ActorRef<M>`.
@@ -74,7 +75,8 @@ pub(in crate::remote) struct Export {
     queue: Arc<dyn AnyInboundQueue>,
     /// References sent to the peer, minus those that the peer has received and released.
     sent_refs: i64,
-    /// References that the peer reports having sent back, minus those received here.
+    /// The number of references to this local actor that are in flight from the peer: those that
+    /// the peer reports having put in messages to this node, minus those received.
     returning_refs: i64,
 }
 
@@ -159,7 +161,7 @@ impl ExportTable {
         queues.map(|(_, queue)| Arc::clone(queue)).collect()
     }
 
-    /// Removes a queue that has been drained.
+    /// Unregisters and returns the drained inbound queue of an exported actor.
     fn remove_queue(
         &mut self,
         owner: WatcherId,
@@ -175,7 +177,7 @@ impl ExportTable {
         &mut self.released
     }
 
-    /// Counts a reference that the peer has sent back.
+    /// Records that a message from the peer contained a reference to the local actor `export_id`.
     pub(in crate::remote) fn record_ref_returned(&mut self, export_id: &ExportId) {
         if let Some(export) = self.exports.get_mut(export_id) {
             // Saturating, because the counts come from the peer and are untrusted.
@@ -192,7 +194,8 @@ impl ExportTable {
         }
     }
 
-    /// Reverts the count of a sent reference that was encoded but that the peer will never decode.
+    /// Stops counting one reference to the local actor `export_id` as sent, because the peer will
+    /// never decode the message that contains it.
     pub(in crate::remote) fn rollback_sent_ref(&mut self, export_id: &ExportId) {
         if let Some(export) = self.exports.get_mut(export_id) {
             export.sent_refs = export.sent_refs.saturating_sub(1);

@@ -26,10 +26,10 @@ pub(in crate::remote) struct ImportTable {
 struct ImportEntry {
     id: TypedActorId,
     actor: Arc<Import>,
-    /// The number of live local references.
+    /// The number of live references on this node to the remote actor.
     ref_count: usize,
-    /// The numbers of references received and sent back, which are reported to the peer when the
-    /// last local reference is dropped.
+    /// How many references to the remote actor this node has received from, and sent to, the
+    /// actor's node. Reported to that node when the last local reference is dropped.
     release_counts: ReleaseCounts,
 }
 
@@ -73,8 +73,8 @@ impl ImportTable {
         self.entries.insert(actor.export_id, entry);
     }
 
-    /// Counts a reference that is sent back to the peer, and returns its export ID. Returns `None`
-    /// if the actor was not imported from this peer.
+    /// Records that a message to the peer contains a reference to the peer's own actor `id`, and
+    /// returns its export ID. Returns `None` if the actor was not imported from this peer.
     pub(in crate::remote) fn record_ref_sent_back(
         &mut self,
         id: &TypedActorId,
@@ -84,7 +84,8 @@ impl ImportTable {
         Some(export_id)
     }
 
-    /// Reverts the count of a reference that was sent back but that the peer will never decode.
+    /// Stops counting one reference to the peer's actor `export_id` as sent to the peer, because
+    /// the peer will never decode the message that contains it.
     pub(in crate::remote) fn rollback_sent_ref(&mut self, export_id: &ExportId) {
         if let Some(entry) = self.entries.get_mut(export_id) {
             entry.release_counts.sent_back -= 1;
@@ -99,7 +100,8 @@ impl ImportTable {
         }
     }
 
-    /// Takes the counts to send to the peer for an import that has no local references left.
+    /// Takes the numbers of references received and sent for a remote actor that has no local
+    /// references left. The peer needs them to decide when to stop exporting the actor.
     ///
     /// The entry stays until the peer confirms that nothing is in flight, so that a reference that
     /// arrives in the meantime continues with the same flow control state.

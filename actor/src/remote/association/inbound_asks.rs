@@ -40,7 +40,8 @@ pub(in crate::remote) struct RemoteReply {
     association: Arc<Association>,
     /// The ID under which the peer awaits the reply.
     reply_id: u64,
-    /// The number of times the peer had been lost when the ask arrived.
+    /// The number of times the peer had been declared lost when the ask arrived. A later loss
+    /// invalidates this reply.
     loss_count: u64,
 }
 

@@ -41,7 +41,8 @@ impl MessageMetadata {
         }
     }
 
-    /// Converts received metadata into an attachment whose deadline counts from `sent_at`.
+    /// Converts received metadata into the `Attachment` that carries a message's deadline and
+    /// criticality through the local mailbox. The timeout counts from `sent_at`.
     pub(in crate::remote) fn into_attachment(
         self,
         sent_at: Instant,

@@ -18,7 +18,7 @@ struct State {
     sweep_threshold: usize,
 }
 
-/// The smallest table size that triggers a sweep.
+/// The minimum number of pending asks at which the table is scanned to remove abandoned ones.
 const MIN_SWEEP_THRESHOLD: usize = 1_000;
 
 impl OutboundAsks {
@@ -46,7 +46,7 @@ impl OutboundAsks {
         reply_id
     }
 
-    /// Records that the message that contains this reply has been sent.
+    /// Records that the ask that awaits the reply `reply_id` has been sent to the peer.
     pub(in crate::remote) fn mark_sent(&self, reply_id: u64) {
         let slot = self.0.lock().slots.get(&reply_id).cloned();
         slot.inspect(|slot| slot.mark_sent());

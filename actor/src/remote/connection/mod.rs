@@ -57,7 +57,7 @@ pub(in crate::remote) struct Connection {
     write_buf: BytesMut,
     /// Whether there may be written data that has not yet been flushed to the network.
     needs_flush: bool,
-    /// The process at the other end.
+    /// The identity of the peer's process, which tells apart processes with the same node name.
     pub(in crate::remote) peer_instance: Instance,
 }
 

@@ -25,8 +25,8 @@ pub(in crate::remote) const INITIAL_WINDOW: u64 = 32;
 /// first grant arrived.
 pub(in crate::remote) const MAX_WINDOW: u64 = 4_096;
 /// The number of full windows that must be delivered for the flow control window to grow even
-/// though no sender was blocked. With the initial window every fourth ask causes a credit grant,
-/// which took a seventh of the time per ask.
+/// though no sender was blocked. A larger window needs fewer credit grants: at the initial size,
+/// every fourth ask causes one, and grants took a seventh of the time per ask.
 const WINDOW_GROWTH_ROUNDS: u64 = 16;
 /// The flow control window of an actor, in bytes. A single larger message is also accepted.
 const WINDOW_BYTES: u64 = 1 << 20;
@@ -183,12 +183,13 @@ pub(in crate::remote) struct RecvBuffer<T> {
     /// The upper bound of `window`, in messages.
     max_window: u64,
     received: Credit,
-    /// The part of `received` that has been moved into the mailbox.
+    /// The total messages and bytes that have moved from this buffer into the mailbox.
     delivered: Credit,
-    /// The last grant sent to the peer.
+    /// The flow control credit that was last granted to the sending node.
     last_grant: CreditGrant,
-    /// At the last checkpoint, the number of messages delivered from this buffer, and the number
-    /// that the mailbox had queued from all senders.
+    /// An earlier snapshot of two message totals: those delivered from this buffer, and those that
+    /// the mailbox had queued from all senders. Once the actor has handled the second total, the
+    /// first is known to be handled too.
     checkpoint: (u64, u64),
     /// Whether the sender has run out of credit since the buffer was last empty.
     was_exhausted: bool,
@@ -226,7 +227,8 @@ impl<T> RecvBuffer<T> {
         Ok(())
     }
 
-    /// Queues a non-message `item` behind the pending messages, or drops it if there are none.
+    /// Queues `item`, a marker that consumes no credit, behind the messages that still wait for the
+    /// mailbox. Drops it if there are none.
     pub(in crate::remote) fn push_if_pending(&mut self, item: T) {
         if self.has_pending() {
             self.queue.push_back(item);

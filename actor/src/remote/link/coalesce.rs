@@ -10,9 +10,9 @@ const MAX_YIELDS: u8 = 8;
 /// gains nothing from yielding.
 const INITIAL_SKIPS: u16 = 16;
 
-/// The maximum number of times that the number of writes without a yield doubles while yields
-/// produce no more commands. Each yield wakes another worker thread, to which the link task may
-/// migrate.
+/// The cap on the exponential backoff of yielding before a write. Each time a yield brings nothing
+/// more to send, twice as many writes skip it, because a yield wakes another worker thread, to
+/// which the link task may migrate.
 const MAX_BACKOFF_EXPONENT: u8 = 6;
 
 /// A policy that yields before a write so that other tasks can queue more messages. With 64
@@ -25,7 +25,8 @@ pub(super) struct WriteCoalescer {
 }
 
 impl WriteCoalescer {
-    /// Yields to other tasks, unless it is backing off. Returns `true` if more commands are queued.
+    /// Yields before a write so that other tasks can queue messages to share it, unless recent
+    /// yields brought none. Returns `true` if more commands are queued.
     pub(super) async fn yield_for_more<T>(&mut self, commands: &UnboundedReceiver<T>) -> bool {
         if self.skips_left > 0 {
             self.skips_left -= 1;

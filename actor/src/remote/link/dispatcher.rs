@@ -18,7 +18,8 @@ const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::remote) struct InboundDispatcher {
     association: Arc<Association>,
     reassembler: Reassembler,
-    /// The queues that have received messages since the last flush, in order of arrival.
+    /// The actors' inbound queues whose newly received messages have yet to be moved to their
+    /// mailboxes, in order of arrival.
     ready: Vec<(ExportId, Arc<dyn AnyInboundQueue>)>,
     /// The queues with messages that are not yet reported to the peer as handled.
     unreported: BTreeMap<ExportId, Arc<dyn AnyInboundQueue>>,

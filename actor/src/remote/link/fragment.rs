@@ -17,12 +17,13 @@ const MAX_INTERLEAVED_BODIES: usize = 16;
 /// The large packets that are waiting to be sent in fragments, queued by destination.
 #[derive(Default)]
 pub(in crate::remote) struct Fragmenter {
-    /// Each queue starts with a large packet. Later packets to its destination wait behind it.
+    /// The packets waiting to be sent, by destination. Each queue starts with a packet that needs
+    /// fragmenting; later packets wait behind it to stay in order.
     queues: BTreeMap<Destination, VecDeque<Packet>>,
     /// The deferred actions that wait until a destination's queue of packets is empty.
     barriers: BTreeMap<Destination, Vec<Arc<DropBarrier>>>,
-    /// The order in which destinations take turns. Only the first [`MAX_INTERLEAVED_BODIES`] have
-    /// started.
+    /// The order in which destinations take turns to send a fragment. Only the first
+    /// [`MAX_INTERLEAVED_BODIES`] have started sending.
     round_robin: VecDeque<Destination>,
     queued_bytes: usize,
 }
@@ -78,7 +79,8 @@ impl Fragmenter {
         next
     }
 
-    /// Holds `barrier` until the queues of all current destinations are empty.
+    /// Keeps clones of `barrier`, which delays its action, until every destination that now has
+    /// packets waiting has none left.
     pub(in crate::remote) fn hold_barrier(&mut self, barrier: &Arc<DropBarrier>) {
         for destination in &self.round_robin {
             self.barriers

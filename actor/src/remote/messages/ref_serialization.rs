@@ -204,9 +204,9 @@ impl Association {
         }
     }
 
-    /// Returns a stopped reference in place of a local actor that terminated while its reference
-    /// was being sent back, so that the enclosing message is still delivered. Forged references
-    /// also resolve to it.
+    /// Returns a stopped reference for use when a message from the peer refers to a local actor
+    /// that has since terminated, so that the message is still delivered. Forged references also
+    /// resolve to it.
     fn dead_ref<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
         let actor = self.dead_import.get_or_init(|| {
             let actor = Import::new(

@@ -79,7 +79,8 @@ pub struct Versions<M> {
     pub(in crate::remote) downgrades: Vec<Downgrade<M>>,
 }
 
-/// Another message version to which a lookup can fall back.
+/// Another version of the message type `M`, to which a remote lookup falls back if the actor does
+/// not accept `M`.
 pub(in crate::remote) struct Downgrade<M> {
     pub(in crate::remote) type_name: TypeName,
     pub(in crate::remote) lookup: LookupFn<M>,

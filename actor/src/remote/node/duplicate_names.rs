@@ -96,8 +96,8 @@ impl Shared {
         })
     }
 
-    /// Completes the handshake with another process that has this node's name, to learn from its
-    /// refusal whether this process must stop.
+    /// Completes the handshake with another process that has this node's name. That process refuses
+    /// it, and the refusal determines whether this process must stop.
     pub(super) async fn handshake_with_duplicate(
         &self,
         mut connection: Connection,

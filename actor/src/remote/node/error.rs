@@ -41,7 +41,7 @@ pub enum NodeError {
     Certificate {
         /// The name of this node.
         node: String,
-        /// The check that failed.
+        /// The reason why the certificate failed validation.
         #[source]
         error: io::Error,
     },
@@ -77,9 +77,9 @@ pub enum ConnectError {
     WrongNode {
         /// The address that was dialed.
         address: String,
-        /// The node that was requested.
+        /// The name of the node that the caller wanted to reach.
         expected: String,
-        /// The node that answered.
+        /// The name of the node that answered at the address.
         found: String,
     },
     /// The process at the address has the name of this node or of a connected peer.

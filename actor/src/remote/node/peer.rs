@@ -31,7 +31,7 @@ use crate::{codec, watch_channel};
 pub struct PeerEvent {
     /// The name of the peer.
     pub node: String,
-    /// The new state.
+    /// The state that the connection to the peer has entered.
     pub state: PeerState,
 }
 

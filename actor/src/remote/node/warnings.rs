@@ -14,7 +14,7 @@ const SUPPRESSION_INTERVAL: Duration = Duration::from_secs(30);
 /// connections.
 const MAX_WARNINGS_PER_INTERVAL: usize = 128;
 
-/// The times of recent warnings.
+/// A rate limiter for connection warnings. Holds the time of each recent one, by peer and cause.
 #[derive(Default)]
 pub(super) struct WarningLimiter(BTreeMap<(String, FailureCause), Duration>);
 

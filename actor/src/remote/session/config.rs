@@ -54,8 +54,9 @@ impl Default for SessionConfig {
 }
 
 impl SessionConfig {
-    /// Sets `down_after`. If it is effectively infinite, connections play no part in failure
-    /// detection, so idle ones are closed.
+    /// Sets `down_after`, how long a peer may be disconnected before it is considered lost. If it
+    /// is effectively infinite, connections play no part in failure detection, so idle ones are
+    /// closed.
     pub(in crate::remote) fn with_down_after(self, down_after: Duration) -> Self {
         /// The time without packets after which a connection is closed. It is longer than the
         /// interval at which members of a small cluster exchange messages.

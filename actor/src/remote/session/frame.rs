@@ -35,8 +35,8 @@ pub(in crate::remote) trait SessionPacket: Clone {
     /// Returns the number of bytes that the packet counts for until it is acknowledged.
     fn buffered_size(&self) -> u64;
 
-    /// Returns the copy to keep until the packet is acknowledged. It must be complete if the packet
-    /// is reliable.
+    /// Returns the copy of this packet to keep until the peer acknowledges it. It must be complete
+    /// if the packet is reliable, that is, retransmitted after a reconnect.
     fn retained_copy(&self) -> Self {
         self.clone()
     }

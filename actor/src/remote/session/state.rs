@@ -563,8 +563,8 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
-    /// Handles the peer's offer or agreement. Both sides saw the last packet at nearly the same
-    /// time, so half of the idle timeout is enough to accept.
+    /// Handles the peer's offer or agreement to close an idle connection. Both sides saw the last
+    /// packet at nearly the same time, so half of the idle timeout is enough to accept.
     fn handle_idle_close(&mut self, now: Duration) {
         if !self.is_idle(now, 0.5) {
             return;

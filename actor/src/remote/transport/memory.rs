@@ -78,7 +78,7 @@ struct State {
     /// The simulated machine behind each reassigned address. Injected faults apply to machines, not
     /// to addresses.
     hosts: BTreeMap<String, String>,
-    /// The number of node starts so far.
+    /// The number of node starts on this network, which stands in for a node's start time.
     last_generation: u64,
     streams: JoinSet<()>,
     /// The number of upcoming dials that will fail.

@@ -95,7 +95,7 @@ impl fmt::Debug for TestCa {
     }
 }
 
-/// Omits the private key.
+/// Formats the credentials without the private key, to keep it out of logs.
 impl fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IssuedCertificate")

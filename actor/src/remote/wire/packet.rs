@@ -48,7 +48,7 @@ pub(in crate::remote) enum Destination {
 pub(in crate::remote) struct ExportId {
     /// The actor's number on the exporting node.
     pub(in crate::remote) number: u64,
-    /// A random key that makes the ID unguessable.
+    /// A random number that keeps a peer from guessing the ID of an actor that it was never sent.
     pub(in crate::remote) key: u64,
 }
 
@@ -73,7 +73,8 @@ pub(in crate::remote) enum Descriptor {
     SenderHosted(ExportId),
     /// A reference to an actor on the receiving node.
     ReceiverHosted(ExportId),
-    /// The trace context in which the message was sent. If present, it comes first.
+    /// The trace context in which the message was sent. If present, it is the first entry of the
+    /// list that precedes the message.
     Trace(TraceParent),
 }
 
@@ -120,10 +121,10 @@ pub(in crate::remote) enum StopMode {
 /// references may still be in flight.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct ReleaseCounts {
-    /// The number of references that the node has received.
+    /// The number of references to a remote actor that the reporting node has received.
     pub(in crate::remote) received: u64,
-    /// The number of references that the node has sent back. Negative if one that was already
-    /// reported was then lost.
+    /// The number of references to a remote actor that the reporting node has sent to the actor's
+    /// own node. Negative if one that was already reported was then lost in transit.
     pub(in crate::remote) sent_back: i64,
 }
 
@@ -221,6 +222,6 @@ impl session::SessionPacket for Packet {
     }
 }
 
-/// Packets move through several queues. Above this size each move needs a separate copy call, which
-/// took a sixth of the sender's time.
+/// Limits the size of a packet value, which moves through several queues. Above 128 bytes each move
+/// needs a separate copy call, which took a sixth of the sender's time.
 const _: () = assert!(size_of::<session::Output<Packet>>() <= 128);

@@ -43,7 +43,7 @@ struct State {
     trace_hasher: DefaultHasher,
 }
 
-/// A source and destination address.
+/// One direction of a simulated link: its source address and destination address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Direction(Arc<str>, Arc<str>);
 
@@ -56,7 +56,7 @@ impl Direction {
         Self(Arc::clone(&self.1), Arc::clone(&self.0))
     }
 
-    /// Returns a key that is the same for both directions.
+    /// Returns a map key for this pair of addresses that is the same for both directions.
     fn undirected(&self) -> Self {
         self.clone().min(self.reversed())
     }

@@ -23,7 +23,7 @@ pub struct HybridTime {
 pub struct ClockSkewError {
     /// The amount by which the remote timestamp is ahead of the local wall clock.
     pub offset: Duration,
-    /// The maximum offset that the clock accepts.
+    /// The furthest that a remote timestamp may be ahead of the local wall clock.
     pub max_offset: Duration,
 }
 

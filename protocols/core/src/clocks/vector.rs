@@ -38,7 +38,8 @@ pub enum Causality {
 #[doc(alias = "VersionVector")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct VectorClock<N> {
-    /// Contains no zero counters, so that equivalent clocks compare and hash as equal.
+    /// The event counter of each node. Zeros are omitted, so that equivalent clocks compare and
+    /// hash as equal.
     counters: BTreeMap<N, u64>,
 }
 

@@ -20,8 +20,8 @@ use super::member::MemberState;
 use super::message::{Body, RangeSummary, SyncRange, Update};
 use super::table::MemberTable;
 
-/// The number of subranges that a range is split into, and the most members that a range may have
-/// to be sent in full instead.
+/// The number of subranges that anti-entropy splits a range of member names into. Also the most
+/// members that a range may have to be sent in full instead.
 const BRANCHING_FACTOR: usize = 16;
 
 /// The approximate encoded size of a range in bytes, excluding its end name.
@@ -107,10 +107,10 @@ impl<A: Clone + Eq> Gossip<A> {
 /// A builder for the reply to a `Body::Sync`.
 struct SyncReplyBuilder<'a, A> {
     table: &'a MemberTable<A>,
-    /// The position in name order up to which ranges have been processed.
+    /// The position in the name-ordered member table up to which the sync reply is built.
     cursor: usize,
-    /// The approximate space left in the reply. Ranges that do not fit are merged into one and
-    /// compared in the next exchange.
+    /// The approximate number of bytes left in the sync reply. Name ranges that do not fit are
+    /// merged into one and compared in the next exchange.
     remaining_bytes: usize,
     ranges: Vec<SyncRange<A>>,
     updates: Vec<Update<A>>,
@@ -138,7 +138,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         }
     }
 
-    /// Covers the unprocessed rest of the table with a single digest.
+    /// Completes the sync reply with a single digest of the members that it does not cover yet.
     fn finish(&mut self) {
         if self.ranges.last().is_none_or(|last| last.end.is_some()) {
             let rest = self.cursor..self.table.known_count();
@@ -146,8 +146,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         }
     }
 
-    /// Returns an update for every member in `span`, if there are few enough and they fit in the
-    /// reply.
+    /// Returns an update for every member at the name-order positions `span`, if there are few
+    /// enough and they fit in the sync reply.
     fn full_summary(&self, span: PositionRange<usize>) -> Option<Vec<Update<A>>> {
         if span.len() > BRANCHING_FACTOR {
             return None;
@@ -204,7 +204,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         }
     }
 
-    /// Adds the updates for `span` that the peer lacks, given `remote`, its full list of the range.
+    /// Adds to the sync reply the member updates that the peer lacks. `span` holds the members'
+    /// positions in name order, and `remote` is the peer's full list of the same name range.
     fn push_missing_updates(
         &mut self,
         span: PositionRange<usize>,

@@ -28,7 +28,8 @@ type Priority = (u32, Reverse<u64>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum QueuedUpdate {
-    /// The member at this table index. Its state is read when the update is sent.
+    /// An update about the member at this index of the member table. The member's state is read
+    /// when the update is sent.
     Member(u32),
     Broadcast(Broadcast),
 }

@@ -1,6 +1,7 @@
 //! Deduplication of user broadcasts by sequence number.
 
-/// The number of sequence numbers tracked exactly. Equals the capacity of the broadcast queue.
+/// The number of a member's latest broadcast sequence numbers that are tracked individually to
+/// detect duplicates. Equals the capacity of the broadcast queue.
 const WINDOW_SIZE: u32 = 256;
 
 /// A sliding window over the broadcasts received from one member, for at-most-once delivery. The
@@ -8,12 +9,12 @@ const WINDOW_SIZE: u32 = 256;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct DedupWindow {
     highest_seq: u32,
-    /// A ring buffer with one bit per sequence number.
+    /// A ring buffer with one bit per sequence number, set once that broadcast is received.
     bitmap: [u64; 4],
 }
 
 impl DedupWindow {
-    /// Records `seq`. Returns `false` if it is a duplicate or older than the window.
+    /// Marks broadcast `seq` as received. Returns `false` if it is a duplicate or too old to track.
     pub(super) fn insert(&mut self, seq: u32) -> bool {
         if seq > self.highest_seq {
             let oldest = seq.saturating_sub(WINDOW_SIZE - 1);

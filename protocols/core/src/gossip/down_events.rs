@@ -24,8 +24,8 @@ impl<A> DownEventBatch<A> {
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Emits the pending members as one `Event::Down`. Unless `force` is set, waits up to two probe
-    /// intervals for outstanding suspicions to resolve.
+    /// Emits the down members that have not been reported yet as one `Event::Down`. Unless `force`
+    /// is set, waits up to two probe intervals for outstanding suspicions to resolve.
     pub(super) fn flush_down_events(&mut self, now: Duration, force: bool) {
         if self.pending_down.0.is_empty() {
             return;

@@ -171,11 +171,12 @@ pub struct Gossip<A> {
     /// Addresses of members known to previous generations of this node.
     pub(super) rejoin_addresses: Vec<A>,
     pub(super) timers: Timers<Timer>,
-    /// The peer that declared this node down, and the number of local probes acked since then.
+    /// The peer that declared this node down, and the number of this node's probes acked since.
+    /// Enough acks show that the rest of the cluster disagrees with that peer.
     pub(super) declared_down_by: Option<(NodeName, u32)>,
     pub(super) phase: Phase,
     pub(super) stats: Stats,
-    /// The sequence number of this generation's latest broadcast.
+    /// The sequence number of this node's latest user broadcast since it started or rejoined.
     pub(super) broadcast_seq: u32,
     outputs: VecDeque<Output<A>>,
 }
@@ -333,7 +334,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.send_with_updates(to, body, updates);
     }
 
-    /// Sends `body` with exactly `updates`, bypassing the broadcast queue.
+    /// Sends `body` with only `updates` piggybacked, taking none from the broadcast queue.
     pub(super) fn send_with_updates(&mut self, to: A, body: Body<A>, updates: Vec<Update<A>>) {
         let message = Message {
             version: PROTOCOL_VERSION,

@@ -25,7 +25,7 @@ pub struct Member<A> {
 pub struct MemberId {
     /// The name of the node.
     pub name: NodeName,
-    /// The generation, which changes when the node restarts or rejoins.
+    /// Distinguishes runs of the same node: it changes when the node restarts or rejoins.
     pub generation: NodeGeneration,
 }
 
@@ -65,7 +65,7 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// The state of a member in the local view.
+/// The liveness of a cluster member, as seen by the local node.
 #[doc(alias = "MemberStatus", alias = "SiloStatus")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberState {

@@ -20,9 +20,9 @@ pub struct Message<A> {
     pub cluster: Arc<str>,
     /// The sender's identity.
     pub from: MemberId,
-    /// The message type and its fields.
+    /// The kind of gossip message, such as a ping or an ack, with its fields.
     pub body: Body<A>,
-    /// The piggybacked updates.
+    /// The membership updates and user broadcasts piggybacked on the message.
     pub updates: Vec<Update<A>>,
 }
 
@@ -33,7 +33,7 @@ pub enum Body<A> {
     Gossip,
     /// A probe, to be answered with [`Ack`](Self::Ack).
     Ping {
-        /// The sequence number of the probe.
+        /// The sequence number of the probe, which the `Ack` echoes.
         seq: u32,
         /// The generation of the intended target, since another node may have taken over its
         /// address.
@@ -41,7 +41,7 @@ pub enum Body<A> {
     },
     /// The response to a successful direct or indirect probe.
     Ack {
-        /// The sequence number of the probe.
+        /// The sequence number of the `Ping` or `PingReq` being answered.
         seq: u32,
         /// The digest of the sender's member table, for anti-entropy.
         digest: u64,
@@ -50,9 +50,9 @@ pub enum Body<A> {
     PingReq {
         /// The sequence number of the sender's probe.
         seq: u32,
-        /// The address of the target.
+        /// The address of the member to probe.
         address: A,
-        /// The generation of the target.
+        /// The generation of the member to probe, since another node may have taken its address.
         generation: NodeGeneration,
     },
     /// The response to the [`PingReq`](Self::PingReq) with this sequence number when the target did
@@ -62,7 +62,7 @@ pub enum Body<A> {
     Sync(Vec<SyncRange<A>>),
     /// A notification that the sender considers the recipient down.
     DeclaredDown {
-        /// The generation of the recipient that is down.
+        /// The recipient's generation (one run of that node) that the sender considers down.
         generation: NodeGeneration,
         /// The number of active members in the sender's view, including the sender.
         member_count: u32,
@@ -94,11 +94,12 @@ pub enum Update<A> {
 /// A user payload that is delivered at most once to each other member.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Broadcast {
-    /// The originating member.
+    /// The member that started the broadcast.
     pub from: MemberId,
-    /// The originator's sequence number, starting at 1.
+    /// The broadcast's sequence number at the member that started it, counted from 1. Receivers use
+    /// it to drop duplicates.
     pub seq: u32,
-    /// The user data.
+    /// The application data to deliver to the other members.
     pub payload: BroadcastPayload,
 }
 
@@ -166,20 +167,21 @@ impl TryFrom<Vec<u8>> for BroadcastPayload {
 /// A range of member names in an anti-entropy exchange. It starts where the previous range ends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SyncRange<A> {
-    /// The exclusive upper bound, or `None` if the range covers all remaining names.
+    /// The member name at which the range ends (exclusive), or `None` for all remaining names.
     pub end: Option<NodeName>,
-    /// The sender's summary of the members in the range.
+    /// The sender's view of the members in this name range, for comparison with the recipient's.
     pub summary: RangeSummary<A>,
 }
 
-/// A summary of the members in a [`SyncRange`].
+/// A node's view of the members in one [`SyncRange`] of names, which a peer compares with its own
+/// during anti-entropy.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RangeSummary<A> {
-    /// The range needs no further comparison.
+    /// Anti-entropy need not compare this range of member names any further.
     InSync,
-    /// The digest of the active members in the range.
+    /// A hash of the alive and suspected members in the name range, used to detect differences.
     Digest(u64),
-    /// One update for each known member in the range.
+    /// The full contents of the name range: one update for each member that the sender knows.
     Full(Vec<Update<A>>),
 }
 
@@ -257,7 +259,8 @@ impl<A> Update<A> {
 
     /// Returns the approximate encoded size in bytes.
     pub(super) fn size(&self) -> usize {
-        /// The approximate size of a generation, an address and the integer fields.
+        /// The approximate encoded size, in bytes, of an update's node generation, address and
+        /// integer fields.
         const OVERHEAD: usize = 40;
         let name_size = self.subject().map_or(0, |id| id.name.as_str().len());
         let payload_size = match self {

@@ -48,7 +48,7 @@ impl Metadata {
     /// need 10 MB, and the metadata of several members fits in one message.
     pub const MAX_SIZE: usize = 1_024;
 
-    /// Adds a tag.
+    /// Adds a tag: a label that the node advertises to the cluster, such as the name of a role.
     ///
     /// # Errors
     ///
@@ -79,7 +79,7 @@ impl Metadata {
         self
     }
 
-    /// Returns `true` if `tag` is present.
+    /// Returns `true` if the node advertises the label `tag`, such as the name of a role.
     #[must_use]
     pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.contains(tag)

@@ -43,7 +43,7 @@ pub(super) struct Relay<A> {
 const MAX_RELAYS: usize = 1_000;
 
 impl<A> Prober<A> {
-    /// Creates a prober whose sequence numbers start after `seq`.
+    /// Creates an idle prober whose ping sequence numbers start after `seq`.
     pub(super) const fn new(seq: u32) -> Self {
         Self {
             last_seq: seq,

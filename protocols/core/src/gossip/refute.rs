@@ -130,7 +130,8 @@ impl<A: Clone + Eq> Gossip<A> {
     /// member contacted declares the same, and this node rejoins. If other members keep acking
     /// probes, the sender has missed an update and is told to rejoin instead.
     pub(super) fn handle_declared_down(&mut self, now: Duration, from: A, sender: &MemberId) {
-        /// The number of acked probes that shows that other members disagree with the sender.
+        /// The number of acked probes after which this node concludes that the rest of the cluster
+        /// disagrees with the peer that declared it down.
         const MIN_ACKED_PROBES: u32 = 3;
         match &self.declared_down_by {
             _ if self.peer_count() < 2 => self.rejoin_via(now, from),

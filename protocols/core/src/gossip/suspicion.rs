@@ -24,8 +24,8 @@ impl Suspicion {
         }
     }
 
-    /// Adds `accusers` as confirmations. Returns `false` if none is new or there are already
-    /// enough.
+    /// Records `accusers`, the nodes whose own probes of the suspected member failed. Returns
+    /// `false` if none is new or the suspicion already has enough confirmations.
     pub(super) fn confirm(&mut self, accusers: &[NodeName], config: &GossipConfig) -> bool {
         let previous_len = self.accusers.len();
         for accuser in accusers {

@@ -20,7 +20,7 @@ pub(super) struct MemberTable<A> {
     entries: Vec<Entry<A>>,
     /// Entry indexes, sorted by member name.
     by_name: Vec<u32>,
-    /// Indexes of removed entries, available for reuse.
+    /// The slots in `entries` that removed members have vacated, available for reuse.
     free: Vec<u32>,
     active_count: usize,
     suspect_count: usize,
@@ -36,7 +36,8 @@ pub(super) struct Entry<A> {
     state: MemberState,
     pub(super) suspicion: Option<Box<Suspicion>>,
     pub(super) phi_accrual: PhiAccrual,
-    /// Allocated on first use, because few members send broadcasts.
+    /// The filter that drops duplicates of this member's broadcasts. Allocated on first use,
+    /// because few members send broadcasts.
     pub(super) dedup: Option<Box<DedupWindow>>,
 }
 
@@ -144,7 +145,7 @@ impl<A> MemberTable<A> {
         self.by_name.len()
     }
 
-    /// Returns the highest table index plus one.
+    /// Returns the number of slots in the member table, including vacant ones.
     pub(super) fn slot_count(&self) -> u32 {
         self.entries.len() as u32
     }
@@ -188,7 +189,7 @@ impl<A> MemberTable<A> {
         index
     }
 
-    /// Replaces the entry at `index` with a new generation of the same node.
+    /// Replaces the member at `index` with `member`: the same node after a restart or rejoin.
     pub(super) fn replace(
         &mut self,
         index: u32,
@@ -235,8 +236,8 @@ impl<A> MemberTable<A> {
         }
     }
 
-    /// Returns an entry for changes that affect neither the counts nor the digest, such as arrival
-    /// times and deduplication.
+    /// Returns the member entry at `index`, for changes that do not affect the table's cached
+    /// member counts or digest, such as arrival times and broadcast deduplication.
     pub(super) fn get_mut(&mut self, index: u32) -> &mut Entry<A> {
         &mut self.entries[index as usize]
     }
@@ -257,7 +258,7 @@ impl<A> MemberTable<A> {
         self.slice(0..self.by_name.len())
     }
 
-    /// Returns the entries at the positions `span` in name order.
+    /// Returns the member entries at positions `span` of the table when it is sorted by name.
     pub(super) fn slice(&self, span: Range<usize>) -> impl Iterator<Item = &Entry<A>> {
         let indexes = self.by_name[span].iter();
         indexes.map(|index| &self.entries[*index as usize])

@@ -214,7 +214,8 @@ impl<A: Clone + Eq> Gossip<A> {
         self.table.remove(index);
     }
 
-    /// Replaces the member at `index` with a later generation of the same node.
+    /// Replaces the member at `index` with `member`, the same node after a restart or rejoin.
+    /// Reports the old member as down if it was still active.
     fn replace_generation(
         &mut self,
         now: Duration,

@@ -25,7 +25,7 @@ pub struct Entry<C> {
     pub id: EntryId,
     /// The size of the command in bytes, as declared by the proposer.
     pub command_size: u32,
-    /// The contents of the entry.
+    /// The command, membership configuration or no-op that the log entry carries.
     pub payload: Payload<C>,
 }
 

@@ -26,7 +26,8 @@ pub(super) struct LeaderState {
     pub(super) transfer: Option<LeaderTransfer>,
     /// The number of `TimeoutNow` messages sent in this term.
     pub(super) transfer_seq: u64,
-    /// The first heartbeat round that may extend the lease. Advanced when a transfer is aborted.
+    /// The first heartbeat round that may extend the leader lease. Advanced when a leadership
+    /// transfer is aborted.
     pub(super) first_lease_round: u64,
 }
 

@@ -85,9 +85,9 @@ pub enum RaftOpenError {
     /// The journal belongs to a different Raft group.
     #[error("cannot open replica: the journal belongs to {found}, expected {expected}")]
     GroupMismatch {
-        /// The group recorded in the journal.
+        /// The ID of the Raft group that the journal belongs to.
         found: GroupId,
-        /// The group passed to [`Raft::open`].
+        /// The ID of the Raft group that was passed to [`Raft::open`].
         expected: GroupId,
     },
 }

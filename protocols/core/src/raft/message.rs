@@ -13,13 +13,13 @@ use super::snapshot::SnapshotChunk;
 pub struct Message<C> {
     /// The Raft group that the message belongs to.
     pub group: GroupId,
-    /// The sender.
+    /// The replica that sent the message.
     pub from: ReplicaId,
-    /// The recipient.
+    /// The replica that the message is addressed to.
     pub to: ReplicaId,
     /// The sender's current term.
     pub term: u64,
-    /// The contents of the message.
+    /// The Raft request or response that the message carries.
     pub body: Body<C>,
 }
 
@@ -93,7 +93,7 @@ pub enum ImmediateMessage<C> {
     },
     /// Rejects an `AppendEntries` because the follower's log does not match at `prev`.
     AppendRejected {
-        /// The `prev` of the rejected message.
+        /// The entry that the rejected `AppendEntries` expected to precede its new entries.
         prev: EntryId,
         /// The follower's last entry at which the two logs may match.
         hint: EntryId,
@@ -156,7 +156,8 @@ pub enum PersistedMessage {
         last_included: EntryId,
         /// The number of bytes persisted, counted from the start of the snapshot.
         length: u64,
-        /// Whether the chunk started beyond `length`, which indicates that an earlier one was lost.
+        /// Whether the snapshot chunk being answered started beyond the bytes received so far,
+        /// which indicates that an earlier chunk was lost.
         has_gap: bool,
     },
 }

@@ -47,7 +47,7 @@ pub enum Output<C> {
     Refused {
         /// The request ID of the proposal, read or membership change.
         id: u64,
-        /// The reason for the refusal.
+        /// The reason why the proposal, read or membership change was refused.
         reason: RequestError,
     },
     /// The outcome of the requests with these IDs is unknown, because the replica lost leadership.
@@ -155,7 +155,8 @@ pub(super) struct OutputQueue<C> {
     group: GroupId,
     local_id: ReplicaId,
     queue: VecDeque<Output<C>>,
-    /// The held-back messages, each with the sequence number of the write that it waits for.
+    /// The messages that must not be sent yet, each with the sequence number of the journal write
+    /// that must become durable first.
     awaiting_persist: VecDeque<(u64, Message<C>)>,
     /// The changes accumulated for the next write.
     staged: StorageWrite<C>,

@@ -48,7 +48,8 @@ pub(super) struct SnapshotTransfer {
     sent_bytes: u64,
     /// Whether the host is loading the next chunk. For an empty snapshot, whether it has been sent.
     is_loading: bool,
-    /// The highest offset sent before the last rewind. Pipelining resumes once it is acknowledged.
+    /// The highest snapshot offset sent before the transfer last went back to resend lost data.
+    /// Chunks are sent one at a time until it is acknowledged.
     recovery_offset: u64,
 }
 
@@ -63,7 +64,7 @@ impl SnapshotTransfer {
         self.is_loading || self.sent_bytes > self.acked_bytes
     }
 
-    /// Restarts sending from the last acknowledged byte.
+    /// Resumes the snapshot transfer from the last acknowledged byte, to resend lost chunks.
     fn rewind(&mut self) {
         self.recovery_offset = self.recovery_offset.max(self.sent_bytes);
         (self.sent_bytes, self.is_loading) = (self.acked_bytes, false);

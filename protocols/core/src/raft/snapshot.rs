@@ -24,9 +24,9 @@ pub struct SnapshotMeta {
 /// The length and checksum of a snapshot's data, or of the prefix received so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct SnapshotDigest {
-    /// The length of the data, in bytes.
+    /// The length of the snapshot data, in bytes.
     pub length: u64,
-    /// The CRC-32C of the data.
+    /// The CRC-32C checksum of the snapshot data.
     pub checksum: u32,
 }
 
@@ -37,7 +37,7 @@ pub struct SnapshotChunk {
     pub snapshot: Arc<SnapshotMeta>,
     /// The byte offset of the chunk within the snapshot.
     pub offset: u64,
-    /// The data of the chunk.
+    /// The snapshot data that starts at `offset`.
     pub bytes: Arc<[u8]>,
     /// The CRC-32C of `bytes`.
     pub checksum: u32,
@@ -48,7 +48,7 @@ pub struct SnapshotChunk {
 pub struct PartialSnapshot {
     /// The snapshot being received.
     pub snapshot: Arc<SnapshotMeta>,
-    /// The length and checksum of the data received so far.
+    /// The length and checksum of the snapshot data received so far.
     pub digest: SnapshotDigest,
 }
 
@@ -85,7 +85,8 @@ impl PartialSnapshot {
         }
     }
 
-    /// Adds `chunk` to the digest. Returns `false` if it is not the next chunk of this snapshot.
+    /// Extends the received length and checksum with `chunk`. Returns `false` if it is not the next
+    /// chunk of this snapshot.
     pub(super) fn append(&mut self, chunk: &SnapshotChunk) -> bool {
         let SnapshotDigest { length, checksum } = &mut self.digest;
         let is_next = chunk.offset == *length && chunk.snapshot == self.snapshot;

@@ -38,7 +38,7 @@ pub struct StorageWrite<C> {
 /// A journal record stating that a snapshot replaces a prefix of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Compaction {
-    /// The new snapshot.
+    /// The metadata of the snapshot that replaces the compacted log entries.
     pub snapshot: Arc<SnapshotMeta>,
     /// The new compaction point. Entries up to it are discarded; if the log does not contain this
     /// entry, the whole log is discarded.

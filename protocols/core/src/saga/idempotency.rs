@@ -71,8 +71,8 @@ impl<R> Default for IdempotencyTable<R> {
 }
 
 impl<R: Clone> IdempotencyTable<R> {
-    /// Returns the state for the executor of `key`, after advancing its epoch and watermark. Fails
-    /// if `key` is stale.
+    /// Returns the state kept for the executor that runs the saga of `key`, after recording the
+    /// key's epoch and finished sagas. Fails if the saga has finished or the epoch is outdated.
     fn executor_state(
         &mut self,
         key: &IdempotencyKey,

@@ -19,7 +19,8 @@ pub struct IdempotencyKey {
     /// The number below which all sagas have finished, except those in `open_below_watermark`.
     /// Receivers can discard the outcomes of finished sagas.
     pub watermark: u64,
-    /// The unfinished sagas with numbers below `watermark`.
+    /// The numbers of the sagas below `watermark` that are still running. Receivers must keep their
+    /// step outcomes.
     pub open_below_watermark: Vec<u64>,
 }
 

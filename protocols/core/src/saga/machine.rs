@@ -39,7 +39,8 @@ pub struct Saga<R> {
     graph: Arc<StepGraph>,
     config: SagaConfig,
     steps: Vec<StepState<R>>,
-    /// Whether compensation should start as soon as the pivot is known not to have completed.
+    /// Whether the saga should compensate as soon as its pivot (the irreversible step) is known not
+    /// to have completed.
     abort_requested: bool,
     /// Whether compensation has started. This is irreversible.
     is_compensating: bool,

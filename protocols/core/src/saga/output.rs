@@ -58,7 +58,8 @@ pub enum Output<R> {
 /// A FIFO queue that releases each output once all records written before it are durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct OutputQueue<R> {
-    /// The outputs, each with the sequence number of the write that it waits for.
+    /// The pending outputs, each with the sequence number of the log write that must become durable
+    /// before it is released.
     queue: VecDeque<(u64, Output<R>)>,
     staged: Vec<SagaLogRecord<R>>,
     /// The sequence number that the staged records will be written with.

@@ -37,7 +37,7 @@ impl<R: Clone> Progress<R> {
         Self(graph.steps().map(|_| None).collect())
     }
 
-    /// Returns the status of `step`, if it is known.
+    /// Returns the status of the saga step `step`, or `None` if this view has none for it.
     #[must_use]
     pub fn get(&self, step: usize) -> Option<&StepStatus<R>> {
         self.0.get(step)?.as_ref()

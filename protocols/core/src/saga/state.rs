@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The outcome of one attempt of a step or of its compensation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StepOutcome<R> {
-    /// The attempt succeeded with this result.
+    /// The attempt to run the saga step succeeded with this result.
     Completed(R),
     /// The receiver refused the step, which had no effect and never will.
     Refused,
@@ -20,12 +20,13 @@ pub(super) enum StepState<R> {
     Pending,
     /// The step has started and may have taken effect.
     Executing(u32),
-    /// The receiver is being asked to return the result or refuse the step permanently.
+    /// The step's outcome is unknown, so the service that runs it is being asked to return the
+    /// result or refuse the step permanently.
     Resolving(u32),
     Completed(R),
-    /// The step was refused or has been compensated.
+    /// The step has no remaining effect: it was refused, or its compensation has undone it.
     Compensated,
-    /// The compensation is in progress.
+    /// The step is being undone by its compensation.
     Compensating(u32),
     /// The compensation exhausted its retries and needs an operator.
     Stuck,

@@ -94,9 +94,9 @@ pub enum StepGraphError {
     /// retriable steps. The saga could have to abort after an irreversible step.
     #[error("step `{earlier}` must precede step `{later}`, which cannot be compensated")]
     InvalidOrder {
-        /// The step that must come first.
+        /// The name of the step that must complete before `later` starts.
         earlier: String,
-        /// The step that must depend on `earlier`, directly or transitively.
+        /// The name of the step that lacks a direct or transitive dependency on `earlier`.
         later: String,
     },
 }

@@ -106,7 +106,8 @@ pub fn rendezvous_assignment<N: Hash + Clone>(
 
 /// Returns the sorted tokens of all virtual nodes, each with its index in `members`.
 fn build_ring<N: Hash>(virtual_nodes: u32, members: &[WeightedNode<N>]) -> Vec<(u64, usize)> {
-    /// The limit per member. More virtual nodes do not improve the balance.
+    /// The maximum number of virtual nodes per member on the hash ring. More do not improve the
+    /// balance.
     const MAX_VIRTUAL_NODES: u32 = 10_000;
     let mut ring = Vec::new();
     for (index, member) in members.iter().enumerate() {

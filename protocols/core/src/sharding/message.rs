@@ -19,7 +19,7 @@ pub struct LeaseRenewal {
     pub weight: u32,
     /// The version of the [`ShardMap`](super::ShardMap) that the sender has.
     pub version: u64,
-    /// The handoff step that the sender knows to be in progress.
+    /// The step of a shard handoff that the sending region knows to be in progress, if any.
     pub seen_step: Option<HandoffStep>,
     /// The latest handoff step that the sender has completed.
     pub completed_step: Option<HandoffStep>,
@@ -32,7 +32,7 @@ pub struct LeaseGrant<N> {
     pub version: u64,
     /// The changes since the region's version: each new owner with its `(shard, epoch)` pairs.
     pub owners: Vec<(N, Vec<(u32, u64)>)>,
-    /// The handoff in progress, if any.
+    /// The transfer of shards to new owners that is in progress, if any.
     pub handoff: Option<Handoff>,
     /// Whether any node has a positive weight and can own shards.
     pub has_eligible_owner: bool,
@@ -41,7 +41,7 @@ pub struct LeaseGrant<N> {
 /// A transfer of shards to new owners.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Handoff {
-    /// The current step.
+    /// Identifies this shard handoff and the phase that it has reached.
     pub step: HandoffStep,
     /// The shards being moved, in ascending order.
     pub shards: Vec<u32>,
@@ -52,9 +52,9 @@ pub struct Handoff {
 pub struct HandoffStep {
     /// The epoch of the coordinator that started the handoff.
     pub coordinator_epoch: u64,
-    /// The sequence number of the handoff within that epoch.
+    /// The sequence number of the shard handoff among those started in `coordinator_epoch`.
     pub seq: u64,
-    /// The phase of the handoff.
+    /// The phase of the shard handoff that this step stands for.
     pub phase: HandoffPhase,
 }
 

@@ -17,13 +17,13 @@ pub struct ShardRegion<N> {
     local_id: N,
     config: ShardingConfig,
     owners: Vec<Option<Owner<N>>>,
-    /// The time until which `owners` can be trusted.
+    /// The end of the region's lease, until which its copy of the shard owners can be trusted.
     lease_expiry: Duration,
     /// Whether local entities may exist that must be evicted when the lease expires.
     holds_lease: bool,
     handoff: Option<Handoff>,
     has_eligible_owner: bool,
-    /// The next renewal to send.
+    /// The next lease renewal request to send to the shard coordinator.
     renewal: LeaseRenewal,
     /// The sequence number and send time of the latest renewal.
     last_sent: (u64, Duration),
@@ -41,7 +41,7 @@ pub enum RegionInput<N> {
     NotLeader(u64),
     /// The node has completed its part of this handoff step.
     HandoffStepDone(HandoffStep),
-    /// Sets the node's weight.
+    /// Sets the node's capacity relative to other nodes, which determines its share of the shards.
     SetWeight(u32),
 }
 
@@ -139,7 +139,8 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.lease_expiry
     }
 
-    /// Returns `true` if this node has released the shards of the handoff that `step` belongs to.
+    /// Returns `true` if this node has given up the shards that the handoff of `step` moves: it has
+    /// drained them, or they are already being reassigned.
     fn has_released(&self, step: HandoffStep) -> bool {
         let drain = HandoffStep {
             phase: HandoffPhase::Drain,

@@ -13,11 +13,11 @@ pub struct ShardMap<N> {
     /// The epoch of the only coordinator that may assign shards.
     coordinator_epoch: u64,
     version: u64,
-    /// The owners, indexed by shard. Empty until the first assignment.
+    /// The owner of each shard, indexed by shard number. Empty until shards are first assigned.
     owners: Vec<Owner<N>>,
 }
 
-/// The owner of a shard.
+/// The node that owns a shard, with the fencing token of its ownership.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Owner<N> {
     /// The owning node.

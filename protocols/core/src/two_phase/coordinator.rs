@@ -18,7 +18,8 @@ pub enum CoordinatorInput<N: Ord, W> {
     Begin {
         /// The caller's request ID.
         id: u64,
-        /// See [`PrepareInfo::conflict_retries`].
+        /// The number of earlier attempts at this transaction that were refused with a lock
+        /// conflict. See [`PrepareInfo::conflict_retries`].
         conflict_retries: u32,
         /// The operation for each participant.
         operations: BTreeMap<N, W>,
@@ -38,9 +39,9 @@ pub enum CoordinatorOutput<N: Ord, W> {
     /// once it is durable, because the transaction waits for it. Other records may be flushed with
     /// the next write.
     Persist {
-        /// The record's sequence number, starting at 1.
+        /// The log record's sequence number, starting at 1, to pass back in `Persisted`.
         seq: u64,
-        /// The record to append.
+        /// The record to append to the coordinator's log.
         record: CoordinatorRecord<N>,
         /// Whether the transaction waits for the record to be durable.
         is_forced: bool,
@@ -74,25 +75,27 @@ pub struct Coordinator<N: Ord + Clone, W> {
 /// A transaction that is undecided, or whose decision has not reached all participants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Transaction<N: Ord, W> {
-    /// The ID of the request to answer. `None` once it is answered, and after recovery.
+    /// The ID of the `Begin` request that awaits the transaction's result. `None` once it is
+    /// answered, and after recovery.
     client: Option<u64>,
     conflict_retries: u32,
     participants: BTreeSet<N>,
     /// The participants that have not voted, each with its operation.
     missing_votes: BTreeMap<N, W>,
-    /// The participants that voted yes and, after the decision, those still to be notified.
+    /// The participants to send the decision to: first those that voted yes and, after the
+    /// decision, those still to be notified.
     to_notify: BTreeSet<N>,
     phase: Phase,
-    /// The number of times messages were sent in the current phase.
+    /// The number of times the prepare request or the decision has been sent in the current phase.
     attempts: u32,
 }
 
 /// The phase of a transaction at the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Phase {
-    /// The initial record of presumed commit is being persisted.
+    /// Under presumed commit, the record that must precede voting is being persisted.
     Initiating,
-    /// Votes are being collected until this deadline.
+    /// The coordinator is collecting the participants' votes until this deadline.
     Voting(Duration),
     /// The commit decision is being persisted.
     Committing,
@@ -211,8 +214,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         }
     }
 
-    /// Returns the number below which all transactions of this epoch are decided and need no
-    /// further notifications.
+    /// Returns the low watermark: the transaction number below which all transactions of this
+    /// coordinator epoch are decided and need no further notifications.
     fn low_watermark(&self) -> u64 {
         let current_epoch = self.transactions.keys();
         let mut current_epoch =

@@ -29,7 +29,7 @@ impl<N: Ord> Default for CoordinatorLog<N> {
 }
 
 impl<N: Ord + Clone> CoordinatorLog<N> {
-    /// Applies `record` to the state.
+    /// Updates the coordinator's pending decisions with the log record `record`.
     pub fn apply(&mut self, record: &CoordinatorRecord<N>) {
         match record {
             CoordinatorRecord::Decision(transaction, decision, to_notify) => {
@@ -55,7 +55,7 @@ const MAX_COORDINATORS: usize = 5_000;
 pub enum ParticipantRecord<N: Ord> {
     /// The participant has prepared and can commit its branch.
     Prepared(TransactionId<N>, PrepareInfo<N>),
-    /// The branch finished with this outcome.
+    /// The participant's branch (its part of the transaction) finished with this outcome.
     Finished(TransactionId<N>, BranchOutcome),
 }
 
@@ -71,9 +71,11 @@ impl<N: Ord> ParticipantRecord<N> {
 /// The durable state of a participant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ParticipantLog<N: Ord> {
-    /// The transaction history of each coordinator.
+    /// The participant's history of each coordinator's transactions, which keeps it from preparing
+    /// a transaction twice.
     pub(super) coordinators: BTreeMap<N, CoordinatorHistory>,
-    /// The number of records applied, used as a logical clock for eviction.
+    /// The number of log records applied. Serves as a logical clock to find the least recently
+    /// active coordinator, whose history is evicted first.
     record_count: u64,
     /// The in-doubt transactions: the participant voted yes and does not know the decision.
     pub(super) prepared: BTreeMap<TransactionId<N>, PrepareInfo<N>>,
@@ -83,13 +85,15 @@ pub struct ParticipantLog<N: Ord> {
 /// transaction twice.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CoordinatorHistory {
-    /// The `record_count` of the latest record for this coordinator.
+    /// The log's `record_count` at this coordinator's latest record. The history with the lowest
+    /// value is evicted first.
     last_record: u64,
-    /// The highest epoch seen. Earlier epochs can start no more transactions.
+    /// The coordinator's highest epoch seen. Its earlier epochs can start no more transactions.
     pub(super) epoch: u64,
-    /// The number below which all transactions are decided or can no longer start here.
+    /// The transaction number below which all of the coordinator's transactions in `epoch` are
+    /// decided or can no longer start at this participant.
     pub(super) low_watermark: u64,
-    /// The outcomes of finished transactions at or above the watermark.
+    /// The outcomes of finished transactions by transaction number, from `low_watermark` onward.
     pub(super) finished: BTreeMap<u64, BranchOutcome>,
 }
 
@@ -103,7 +107,8 @@ impl CoordinatorHistory {
         }
     }
 
-    /// Advances the epoch and the low watermark, and prunes the outcomes that they supersede.
+    /// Records the coordinator's `epoch` and `low_watermark` (the number below which its
+    /// transactions are decided), and discards the outcomes of older transactions.
     pub(super) fn observe(&mut self, epoch: u64, low_watermark: u64) {
         if epoch > self.epoch {
             let last_record = self.last_record;
@@ -156,7 +161,7 @@ impl<N: Ord> Default for ParticipantLog<N> {
 }
 
 impl<N: Ord + Clone> ParticipantLog<N> {
-    /// Applies `record` to the state.
+    /// Updates the participant's in-doubt and finished transactions with the log record `record`.
     pub fn apply(&mut self, record: &ParticipantRecord<N>) {
         self.record_count += 1;
         self.history_mut(record.id()).last_record = self.record_count;

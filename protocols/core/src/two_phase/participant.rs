@@ -37,7 +37,7 @@ pub enum ParticipantOutput<N: Ord, W> {
     /// Commit or abort the prepared operation, if there is one, and persist the record atomically
     /// with that.
     Finish {
-        /// The record to persist, which contains the outcome to apply.
+        /// The log record to persist, which says whether to commit or abort the operation.
         record: ParticipantRecord<N>,
         /// Whether the participant waits for [`ParticipantInput::Finished`] to confirm that the
         /// record is durable.
@@ -74,14 +74,14 @@ pub struct InDoubt<'a, N: Ord> {
     pub since: Duration,
 }
 
-/// The state of the participant's branch of a transaction.
+/// The state of a branch: one participant's part of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum BranchState<N: Ord> {
     /// The operation is being prepared.
     Preparing(PrepareInfo<N>),
     /// The participant voted yes. Holds the time of the vote and the number of inquiries sent.
     InDoubt(PrepareInfo<N>, Duration, u32),
-    /// The outcome is being persisted.
+    /// The participant is persisting the outcome of its part of the transaction.
     Finishing(PendingOutcome<N>),
 }
 

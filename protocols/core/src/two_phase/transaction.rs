@@ -13,7 +13,7 @@ pub struct TransactionId<N> {
     pub coordinator: N,
     /// The coordinator's epoch, which increases each time it starts.
     pub epoch: u64,
-    /// The transaction's sequence number within the epoch.
+    /// The transaction's sequence number among those that its coordinator started in `epoch`.
     pub number: u64,
 }
 

@@ -32,7 +32,7 @@ pub enum RegisterOp<V> {
 pub enum RegisterRet<V> {
     /// The current value, or `None` if the register is empty.
     Value(Option<V>),
-    /// The new value was written.
+    /// The write or compare-and-swap stored its value in the register.
     Written,
 }
 

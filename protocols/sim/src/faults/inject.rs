@@ -96,7 +96,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Consumes one injection of a one-shot fault. Returns whether it was active.
+    /// Removes one active instance of `fault`, a fault that fires only once, and counts it in the
+    /// coverage. Returns whether it was active.
     pub(crate) fn take_one_shot(&mut self, fault: &Fault) -> bool {
         let position = self.faults.iter().position(|active| active == fault);
         if let Some(position) = position {

@@ -140,7 +140,7 @@ impl fmt::Debug for FaultMix {
 pub struct FaultSampler {
     rng: SeededRng,
     node_count: u32,
-    /// The nodes that may lose durable records.
+    /// The minority of nodes that faults which destroy durable records may target.
     minority: Vec<NodeId>,
 }
 

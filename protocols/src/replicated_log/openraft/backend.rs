@@ -34,8 +34,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// clone.
 pub struct Openraft<A: StateMachine, C: TypeConfig> {
     raft: Arc<Raft<C>>,
-    /// The actor that owns the state machine. The adapter is not stored here, because its claim on
-    /// the journal must end when openraft stops.
+    /// The actor that owns the state machine. It is held instead of the `StateMachineAdapter`,
+    /// whose exclusive use of the journal must end when openraft stops.
     state_machine: ActorRef<StateMachineFn<A>>,
     forward: Arc<ForwardFn<C>>,
     lease: Arc<LeaderLease>,

@@ -115,7 +115,8 @@ impl EventBus {
         Events::new(receiver, Arc::downgrade(self))
     }
 
-    /// Returns the counters. Counting starts on the first call of this method.
+    /// Returns the call and event counters for metrics. Counting starts on the first call of this
+    /// method.
     #[cfg(feature = "metrics")]
     pub(super) fn counters(&self) -> &Counters {
         self.counters.get_or_init(|| {

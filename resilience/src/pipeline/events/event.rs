@@ -52,7 +52,7 @@ pub enum EventKind {
     BreakerClosed,
     /// The circuit breaker's state was overridden manually.
     BreakerForced {
-        /// The new state.
+        /// The state that the manual override put the breaker in.
         state: BreakerState,
     },
     /// A policy rejected a call or an attempt.

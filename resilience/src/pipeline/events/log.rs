@@ -10,7 +10,8 @@ use crate::rate_limit::{RateLimiter, RateLimiterConfig};
 /// The rate limit for breaker transitions. Ten keyed breakers that open at once are all logged.
 const BREAKER_LINES_PER_SECOND: u32 = 10;
 
-/// The rate limit for budget exhaustion, which every failed call can trigger during an outage.
+/// The maximum rate of log lines about an exhausted retry budget, which every failed call can
+/// trigger during an outage.
 const BUDGET_LINES_PER_SECOND: u32 = 1;
 
 /// The logger of one pipeline. It is rate-limited so that a burst of events cannot flood the log.

@@ -20,14 +20,14 @@ use crate::registry::Registry;
 /// The values of the `result` label, in the order of [`Counters::calls`].
 const RESULT_LABELS: [&str; 3] = ["succeeded", "failed", "rejected"];
 
-/// The counts of calls and events since the first report.
+/// The counts of a pipeline's calls and events since its metrics were first reported.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     calls: [AtomicU64; 3],
     /// Event counts by policy and event name. Both are static strings, so the map has a few dozen
     /// entries at most.
     events: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
-    /// The gauges set by the previous report.
+    /// The gauges that the previous metrics report set.
     last_gauges: Mutex<Vec<GaugeKey>>,
 }
 

@@ -58,7 +58,7 @@ impl fmt::Display for Diagnostic {
 pub struct Diagnostics {
     /// The file name, as passed by the caller.
     pub file: Arc<str>,
-    /// The errors.
+    /// The errors found in the configuration file, in source order.
     pub list: Vec<Diagnostic>,
     /// The number of further errors that are not listed.
     pub omitted: usize,

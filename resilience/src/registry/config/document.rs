@@ -16,7 +16,7 @@ const DEFAULT_SET: &str = "default";
 /// A pipeline defined in a configuration file.
 #[derive(Debug)]
 pub(super) struct Instance {
-    /// The effective settings, including inherited ones.
+    /// The pipeline's effective settings, including those inherited from sets of defaults.
     pub(super) settings: SettingsMap,
     pub(super) builder: PipelineBuilder,
     /// The byte offset of the instance's name in the file.

@@ -24,7 +24,7 @@ pub enum ConfigError {
     /// The path refers to a directory, pipe or device instead of a regular file.
     #[error("{file}: configuration path is not a regular file")]
     NotAFile {
-        /// The path.
+        /// The path that was given as the configuration file.
         file: Arc<str>,
     },
     /// The file is larger than [`MAX_FILE_SIZE`]. Check the path, or split the configuration into

@@ -7,7 +7,7 @@ use super::fields;
 pub(super) struct FieldSpec {
     /// The path relative to the pipeline, such as `retry.max_attempts`.
     pub(super) path: &'static str,
-    /// The accepted value types.
+    /// The types of value that this configuration key accepts.
     pub(super) types: &'static [ValueType],
     /// The default value in TOML syntax. `None` if the key is required, is off by default, or has
     /// its default in `description`.

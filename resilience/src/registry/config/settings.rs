@@ -28,7 +28,7 @@ pub(super) struct Setting {
     /// The value as written in the file.
     pub(super) source_text: String,
     pub(super) span: Range<usize>,
-    /// The path including the section, such as `defaults.default.retry.max_attempts`.
+    /// The setting's full path in the file, such as `defaults.default.retry.max_attempts`.
     pub(super) full_path: String,
 }
 

@@ -54,7 +54,8 @@ pub struct ConfigWatcher {
     next_poll: Option<Instant>,
     /// The result of the most recent read.
     last_read: Option<ReadResult>,
-    /// The most recent read that was loaded or reported as an error.
+    /// The most recent version of the file that was loaded or reported as an error, kept so that it
+    /// is not processed twice.
     last_processed: Option<ReadResult>,
 }
 

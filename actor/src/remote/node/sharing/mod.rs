@@ -23,10 +23,10 @@ use crate::sync::Mutex;
 
 /// A resource, such as a listing or a topic, whose changes are propagated between nodes.
 trait SharedResource: Sized + Send + Sync + 'static {
-    /// A local change to the resource.
+    /// A local change to the shared listing or topic.
     type Event: Send + 'static;
 
-    /// The update that is sent to peers for a local change.
+    /// The message that tells peers about a local change to the shared listing or topic.
     type Update: Message + Clone;
 
     /// Subscribes the publisher actor to local changes.
@@ -35,7 +35,8 @@ trait SharedResource: Sized + Send + Sync + 'static {
     /// Returns the update to send to peers for `event`, if any.
     fn update_for(&self, event: Self::Event) -> Option<Self::Update>;
 
-    /// Sends the current state to a new peer, which is already subscribed to later updates.
+    /// Sends the current state of the shared listing or topic to a new peer, which is already
+    /// subscribed to later updates.
     fn send_initial_state(&self, peer: &ActorRef<SharingMsg<Self::Update>>);
 
     /// Applies an update from the peer `node`.
@@ -77,7 +78,7 @@ impl<'de> Deserialize<'de> for SenderName {
     }
 }
 
-/// The actor that applies updates from peers.
+/// The actor that applies updates from peers to the local copy of a shared listing or topic.
 struct UpdateReceiver<C: SharedResource>(Arc<PeerSet<C>>);
 
 impl<C: SharedResource> Actor for UpdateReceiver<C> {

@@ -18,14 +18,15 @@ pub(super) struct PeerSet<C: SharedResource> {
     pub(super) node: Node,
     pub(super) name: String,
     pub(super) resource: C,
-    /// The receiver actor of each peer, by node name.
+    /// The actor on each peer that receives updates to the shared listing or topic, by node name.
     pub(super) members: Mutex<BTreeMap<String, ActorRef<SharingMsg<C::Update>>>>,
     pub(super) updates: Topic<SharingMsg<C::Update>>,
     pub(super) slow_subscriber: SlowSubscriber,
 }
 
 impl<C: SharedResource> PeerSet<C> {
-    /// Looks up the peer's receiver actor and, if it exists, introduces the local `receiver` to it.
+    /// Starts sharing the listing or topic with `peer`, if the peer shares it too: looks up the
+    /// peer's `UpdateReceiver` and sends it a reference to the local one, `receiver`.
     async fn discover(&self, peer: Peer, receiver: ActorRef<SharingMsg<C::Update>>) {
         let remote_receiver: ActorRef<SharingMsg<C::Update>> = match peer.lookup(&self.name).await {
             Ok(remote_receiver) => remote_receiver,
@@ -74,11 +75,12 @@ impl<C: SharedResource> PeerSet<C> {
     }
 }
 
-/// The actor that tracks peers as they connect and leave. It is separate from the receiver, which
-/// can block on slow local subscribers and would then miss peer events.
+/// The actor that tracks the peers of a shared listing or topic as they connect and leave. It is
+/// separate from `UpdateReceiver`, which can block on slow local subscribers and would then miss
+/// peer events.
 pub(super) struct PeerWatcher<C: SharedResource> {
     pub(super) peer_set: Arc<PeerSet<C>>,
-    /// The local receiver actor, which is introduced to each peer.
+    /// The local actor that applies updates from peers. Each peer is sent a reference to it.
     pub(super) receiver: ActorRef<SharingMsg<C::Update>>,
 }
 

@@ -44,7 +44,8 @@ impl Node {
 struct SharedTopic<M> {
     topic: Topic<M>,
     slow_subscriber: SlowSubscriber,
-    /// The local publisher actor. Updates from peers skip it, so that they are not echoed back.
+    /// The ID of the subscriber that forwards this topic's messages to peers. Messages from peers
+    /// skip it, so that they are not echoed back.
     publisher_id: Mutex<Option<WatcherId>>,
 }
 
