@@ -48,8 +48,9 @@ impl AdaptiveLimiter {
 
     /// Applies a new configuration.
     ///
-    /// The current limit is kept, clamped to the new range. Calls in flight keep their permits but
-    /// are no longer measured. The no-load latency estimate is kept unless the algorithm changes.
+    /// The current limit is kept, clamped to the new range. During a probe, the limit from before
+    /// the probe is restored and clamped instead. Calls in flight keep their permits but are no
+    /// longer measured. The no-load latency estimate is kept unless the algorithm changes.
     ///
     /// # Errors
     ///

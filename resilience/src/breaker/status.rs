@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::window::Counts;
 
-/// The state of a circuit breaker.
+/// The state of a circuit breaker: closed, open or half-open in normal operation, and forced open,
+/// disabled or metrics-only under [`ManualControl`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "CircuitState")]

@@ -25,7 +25,7 @@ pub struct ThrottleConfig {
 }
 
 /// Sends up to 2 calls for each call that the service accepted in the last two minutes, with each
-/// criticality counted separately.
+/// criticality counted separately. Throttling starts once the window holds at least 10 calls.
 impl Default for ThrottleConfig {
     fn default() -> Self {
         Self {

@@ -79,7 +79,8 @@ pub(super) enum TypePosition {
     Reply,
 }
 
-/// Reports every non-`'static` borrow and every `impl Trait` in `ty`.
+/// Reports every non-`'static` borrow and every `impl Trait` in `ty`. Skips function pointers,
+/// the signatures of `Fn(..)` bounds, and `for<'a>` bounds.
 pub(super) fn check_owned(ty: &Type, position: TypePosition, errors: &mut Errors) {
     OwnershipChecker { position, errors }.visit_type(ty);
 }

@@ -95,7 +95,7 @@ pub fn check_commit_safety(
 ///
 /// - AC4: if all `participants` voted yes and no fault occurred at all (`is_faultless`), the
 ///   transaction commits.
-/// - AC5: all participants that are up have decided.
+/// - AC5: all `participants` have decided. The caller must leave out nodes that are down.
 ///
 /// # Errors
 ///
