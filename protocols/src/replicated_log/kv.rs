@@ -143,7 +143,7 @@ impl KvActor {
     }
 }
 
-#[actor(pub, remote = "greenroom/store@1")]
+#[actor(pub, remote = "greenroom/kv@1")]
 impl KvActor {
     /// Proposes `request`. A command is applied at most once per client ID and sequence number.
     #[message]

@@ -171,20 +171,20 @@ fn messages_of_one_sender_stay_ordered_when_the_mailbox_is_full() {
         let journal_store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = Arc::new(LocalEventStore::new(
             &journal_store.expect("the store opens"),
-            "clerks",
+            "receivers",
         ));
         let mut sender = Journaled::<Received>::local(&store, "writer");
         sender.recover().await.expect("an empty stream recovers");
         // Sends more messages than a mailbox can hold.
         for number in 0..3_000 {
-            let outbox = OutboxBatch::default().send("clerks", "reader", &number);
+            let outbox = OutboxBatch::default().send("receivers", "reader", &number);
             sender
                 .append_with_outbox(number, outbox)
                 .await
                 .expect("the event is persisted");
         }
         let entity_store = Arc::clone(&store);
-        let receivers = system.entities("clerks", move |name: &String| SlowReceiver {
+        let receivers = system.entities("receivers", move |name: &String| SlowReceiver {
             received: Journaled::local(&entity_store, name),
         });
         let receivers = receivers.await.expect("the name is free");

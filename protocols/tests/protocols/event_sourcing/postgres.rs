@@ -294,8 +294,8 @@ async fn role_without_create_privilege_uses_existing_tables() {
     let client = connect(&server.connection_string())
         .await
         .expect("connect succeeds");
-    let grants = "CREATE ROLE clerk LOGIN; REVOKE CREATE ON SCHEMA public FROM public;
-        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO clerk";
+    let grants = "CREATE ROLE app LOGIN; REVOKE CREATE ON SCHEMA public FROM public;
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO app";
     let setup_sql = format!("{}; {grants}", PostgresEventStore::SCHEMA_SQL);
     client
         .batch_execute(&setup_sql)
@@ -303,7 +303,7 @@ async fn role_without_create_privilege_uses_existing_tables() {
         .expect("the SQL succeeds");
     let address = server
         .connection_string()
-        .replace("user=greenroom", "user=clerk");
+        .replace("user=greenroom", "user=app");
     let (_system, store) = open_at(address, "node").await;
     assert!(store.load("account 1", Epoch::first(1)).await.is_ok());
     assert_eq!(append(&store, Epoch::first(1), 0).await, Ok(()));

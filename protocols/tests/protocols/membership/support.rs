@@ -20,7 +20,7 @@ pub(crate) const NODES: [&str; 5] = ["ann", "bea", "cal", "dot", "eve"];
 #[derive(Debug, Default)]
 pub(crate) struct Greeter;
 
-#[actor(pub(crate), remote = "test/clerk@1")]
+#[actor(pub(crate), remote = "test/greeter@1")]
 impl Greeter {
     #[message]
     fn greet(&mut self) {}

@@ -218,7 +218,7 @@ fn sharding_recovers_from_a_full_cluster_restart() {
 
 struct Greeter;
 
-#[actor(remote = "test/clerk@1")]
+#[actor(remote = "test/greeter@1")]
 impl Greeter {
     #[message]
     fn greet(&mut self) -> u32 {
@@ -228,7 +228,7 @@ impl Greeter {
 
 struct Sink;
 
-#[actor(remote = "test/porter@1")]
+#[actor(remote = "test/sink@1")]
 impl Sink {
     #[message]
     fn consume(&mut self) {}
@@ -261,7 +261,7 @@ fn message_type_mismatch_between_nodes_is_reported() {
             "about a third should be local"
         );
         assert!(
-            errors.iter().all(|error| error.contains("test/porter@1")),
+            errors.iter().all(|error| error.contains("test/sink@1")),
             "{errors:?}"
         );
     });
