@@ -33,7 +33,11 @@ impl System {
             }
             environment.fatal.replace(Some(failure.clone()));
         }
-        tracing::error!(system = self.name(), %failure, "fatal error");
+        let next = match environment.shutdown_on_fatal_error {
+            true => "shutting down the system",
+            false => "the system keeps running because `shutdown_on_fatal_error` is disabled",
+        };
+        tracing::error!(system = self.name(), %failure, "fatal error; {next}");
         if environment.shutdown_on_fatal_error
             && let Some(runtime) = environment.runtime()
         {
