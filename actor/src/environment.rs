@@ -15,7 +15,7 @@ use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::process::TaskSpawner;
 use crate::service_registry::ServiceRegistry;
-use crate::shutdown::ShutdownState;
+use crate::shutdown_hooks::ShutdownState;
 use crate::sync::Mutex;
 use crate::time::TimerDriver;
 use crate::watch_channel;

@@ -23,7 +23,7 @@ mod refs;
 pub mod remote;
 mod runtime;
 mod service_registry;
-mod shutdown;
+mod shutdown_hooks;
 mod signal;
 pub mod supervision;
 mod sync;
@@ -63,7 +63,7 @@ pub use refs::{
 #[cfg(feature = "tower")]
 pub use refs::{ActorService, ServiceAsk};
 pub use runtime::{Spawn, SpawnError};
-pub use shutdown::{ShutdownError, ShutdownPhase};
+pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder};
 pub use tree::ActorState;

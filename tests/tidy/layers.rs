@@ -17,7 +17,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "time",
     "dead_letters",
     "service_registry",
-    "shutdown",
+    "shutdown_hooks",
     "environment",
     "mailbox",
     "refs",

@@ -18,8 +18,8 @@ mod lanes;
 mod queue;
 mod receiver;
 mod sender;
-mod signals;
 mod state;
+mod termination_signals;
 #[cfg(feature = "remote")]
 mod trace_parent;
 mod waiters;
@@ -39,8 +39,8 @@ pub(crate) use receiver::Received;
 pub(crate) use sender::{
     Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield, poll_yield,
 };
-pub(crate) use signals::{QueuedSignal, SignalPayload, SupersededFlag};
 pub(crate) use state::Mailbox;
+pub(crate) use termination_signals::{QueuedSignal, SignalPayload, SupersededFlag};
 #[cfg(feature = "remote")]
 pub(crate) use trace_parent::TraceParent;
 #[cfg(feature = "remote")]

@@ -8,8 +8,8 @@ use super::batch::Batch;
 use super::dequeued_count::DequeuedCount;
 use super::envelope::Envelope;
 use super::queue::Queue;
-use super::signals::{OrderedSignals, QueuedSignal};
 use super::state::{Mailbox, State};
+use super::termination_signals::{OrderedSignals, QueuedSignal};
 
 /// The maximum number of messages per receive call. It is large enough to amortize the lock and the
 /// wakeup, and small enough that the capacity still limits how far a sender can get ahead.

@@ -7,7 +7,7 @@ use super::admission::{Admission, Wakers};
 use super::config::{Classifier, MailboxConfig, MailboxPolicy, Overflow};
 use super::dequeued_count::DequeuedCount;
 use super::queue::Queue;
-use super::signals::OrderedSignals;
+use super::termination_signals::OrderedSignals;
 use crate::sync::Mutex;
 
 /// A bounded queue of messages with one consumer.

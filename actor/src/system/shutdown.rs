@@ -9,7 +9,7 @@ use futures::future::{Either, select};
 
 use super::system::System;
 use crate::refs::AnyActor;
-use crate::shutdown::{ShutdownError, ShutdownHook, ShutdownPhase, run_phase};
+use crate::shutdown_hooks::{ShutdownError, ShutdownHook, ShutdownPhase, run_phase};
 use crate::watch_channel;
 
 impl System {

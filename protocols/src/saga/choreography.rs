@@ -15,7 +15,7 @@ use super::choreography_service::{ChoreographyService, ProgressMessage, ServiceM
 use super::definition::SagaDefinition;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
-use super::orchestrator::SagaError;
+use super::orchestrator_handle::SagaError;
 use crate::factory::once;
 use crate::journal::Journal;
 

@@ -23,7 +23,7 @@ use super::choreography::SagaStatus;
 use super::definition::SagaDefinition;
 use super::idempotency_keys::Executor;
 use super::input::{SagaInput, warn_unreadable};
-use super::orchestrator::SagaError;
+use super::orchestrator_handle::SagaError;
 use super::step_context::{StepContext, StepError, StepWrites};
 use crate::journal::{Journal, WriteBatch};
 use crate::opaque::Opaque;

@@ -8,7 +8,7 @@ use greenroom::System;
 use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
 
-use super::orchestrator::SagaError;
+use super::orchestrator_handle::SagaError;
 use crate::journal::{Journal, WriteBatch};
 
 /// The journal keyspace (section) that stores the name and epoch (restart count) of the

@@ -8,8 +8,8 @@ mod definition;
 mod history;
 mod idempotency_keys;
 mod input;
-mod orchestrator;
 mod orchestrator_actor;
+mod orchestrator_handle;
 mod saga_runner;
 mod step_context;
 
@@ -21,6 +21,6 @@ pub use greenroom_protocols_core::saga::{
     SemanticLocks, StepGraphError,
 };
 pub use history::{HistoryEvent, HistoryEventKind};
-pub use orchestrator::{Orchestrator, SagaError};
 pub use orchestrator_actor::ActiveSaga;
+pub use orchestrator_handle::{Orchestrator, SagaError};
 pub use step_context::{StepContext, StepError};

@@ -17,7 +17,7 @@ use super::definition::SagaDefinition;
 use super::history::{self, HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
 use super::input::{SagaInput, warn_unreadable};
-use super::orchestrator::SagaError;
+use super::orchestrator_handle::SagaError;
 use super::saga_runner::{
     RECORDS_KEYSPACE, SAGAS_KEYSPACE, SagaHeader, SagaHost, record_range, saga_of_record,
 };

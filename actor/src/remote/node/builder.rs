@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tracing::Span;
 
-use super::directory::{Directory, DirectoryRegistry};
+use super::directory_actor::{Directory, DirectoryRegistry};
 use super::error::NodeError;
 use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
@@ -24,7 +24,7 @@ use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 use crate::remote::transport::memory::MemoryNetwork;
 use crate::remote::transport::tcp::{AddressMapper, TcpAcceptor, TcpTransport};
 use crate::remote::transport::{Listener, TlsIdentity, Transport};
-use crate::shutdown::ShutdownPhase;
+use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::System;
 

@@ -2,7 +2,7 @@
 
 mod builder;
 mod dialer;
-mod directory;
+mod directory_actor;
 mod duplicate_names;
 mod error;
 mod listener;
@@ -41,7 +41,7 @@ use crate::refs::ActorRef;
 use crate::sync::Mutex;
 use crate::system::System;
 use dialer::DialTarget;
-use directory::{DirectoryRegistry, PrefixResolver};
+use directory_actor::{DirectoryRegistry, PrefixResolver};
 use peer::LinkHandle;
 use peer_table::PeerTable;
 use spawn::Spawner;
