@@ -36,6 +36,7 @@ pub enum ShutdownPhase {
 #[non_exhaustive]
 pub struct ShutdownError {
     /// The [fatal error](crate::System::fail), or the failure that escalated to the root.
+    #[source]
     pub failure: Option<Failure>,
     /// The actors that were abandoned because their handlers never yielded. Their threads are still
     /// busy. Check the handlers for busy loops and blocking calls, and move blocking work to

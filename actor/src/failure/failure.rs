@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::error::Error;
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use super::panic::{catch_panic, suppress_panic, take_panic_location};
@@ -16,7 +17,8 @@ pub type ActorResult = Result<(), Failure>;
 /// and callers can each receive it.
 ///
 /// `Failure` does not implement [`Error`], because that would conflict with the `From`
-/// implementation that lets `?` convert any error into it.
+/// implementation that lets `?` convert any error into it. Instead, it dereferences to the
+/// underlying error, or to an error that describes the panic.
 #[derive(Clone)]
 pub struct Failure(Arc<Cause>);
 
@@ -136,21 +138,46 @@ impl<E: Error + Send + Sync + 'static> From<E> for Failure {
     }
 }
 
+impl Deref for Failure {
+    type Target = dyn Error + Send + Sync;
+
+    fn deref(&self) -> &Self::Target {
+        match &*self.0 {
+            Cause::Error(SafeDropError(Some(error))) => &**error,
+            cause => cause,
+        }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.0 {
+        fmt::Display::fmt(&*self.0, f)
+    }
+}
+
+impl Error for Cause {}
+
+impl fmt::Debug for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
             // Failures are formatted by other actors and by the logger, which must not be affected
             // by a panicking `Display` implementation.
-            Cause::Error(error) => catch_panic(|| match &error.0 {
+            Self::Error(error) => catch_panic(|| match &error.0 {
                 Some(error) => error.fmt(f),
                 None => Ok(()),
             })
             .unwrap_or_else(|_| f.write_str("error whose `Display` implementation panicked")),
-            Cause::Panic {
+            Self::Panic {
                 message,
                 location: None,
             } => write!(f, "panicked: {message}"),
-            Cause::Panic {
+            Self::Panic {
                 message,
                 location: Some(location),
             } => write!(f, "panicked at {location}: {message}"),

@@ -236,7 +236,7 @@ pub enum AskError {
     NoReply,
     /// Unknown: the handler failed while handling the message.
     #[error("the handler failed: {0}")]
-    Failed(Failure),
+    Failed(#[source] Failure),
     /// Unknown: the handler was canceled, because the actor was killed or was restarted after a
     /// sibling failed.
     #[error("the handler was canceled because the actor was killed or restarted")]

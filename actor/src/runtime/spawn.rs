@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::{Future, IntoFuture};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,7 +39,7 @@ pub enum SpawnError {
     Mailbox(#[from] MailboxConfigError),
     /// The factory or `started` failed, or the closure that configures the mailbox panicked.
     #[error("actor failed to start: {0}")]
-    Failed(Failure),
+    Failed(#[source] Failure),
     /// The actor was stopped or killed before `started` completed.
     #[error("actor was stopped before it finished starting")]
     Stopped,
@@ -47,7 +48,7 @@ pub enum SpawnError {
     ShuttingDown,
     /// The operating system could not create the thread for a blocking actor.
     #[error("failed to create a thread for a blocking actor: {0}")]
-    Thread(String),
+    Thread(#[source] Arc<io::Error>),
     /// There is no current tokio runtime, or its time driver is disabled. Spawn from within a
     /// runtime built with `enable_time` or `enable_all`, as `#[tokio::main]` does.
     #[error("cannot spawn actor: no tokio runtime with timers; use one built with `enable_time`")]
@@ -249,7 +250,7 @@ impl SpawnOptions {
         let runtime = environment.runtime().ok_or(SpawnError::NoRuntime)?;
         if self.dedicated_thread {
             return run_on_thread(runtime, cell, task)
-                .map_err(|error| SpawnError::Thread(error.to_string()));
+                .map_err(|error| SpawnError::Thread(Arc::new(error)));
         }
         environment.spawner.spawn(runtime, task);
         Ok(())

@@ -5,6 +5,7 @@ use std::io;
 use greenroom_machine::InvalidNodeName;
 use thiserror::Error;
 
+use crate::codec::CodecError;
 use crate::discovery::TopicError;
 use crate::refs::AskError;
 use crate::runtime::SpawnError;
@@ -131,7 +132,7 @@ pub enum RemoteSpawnError {
     },
     /// The spec could not be encoded, for example because it contains actor references.
     #[error("failed to encode the actor spec: {0}")]
-    Encode(String),
+    Encode(#[source] CodecError),
     /// The actor failed to start on the peer. Contains the peer's error message.
     #[error("remote spawn failed on the peer: {0}")]
     Failed(String),

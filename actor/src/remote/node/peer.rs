@@ -223,8 +223,7 @@ impl Peer {
     ) -> Result<ActorRef<<S::Actor as Actor>::Msg>, RemoteSpawnError> {
         let directory: ActorRef<DirectoryMsg<ActorRef<_>>> = self.main.association.directory();
         let (type_name, name) = (TypeName::of_spec::<S>(), name.into());
-        let spec =
-            codec::encode(1, &spec).map_err(|error| RemoteSpawnError::Encode(error.to_string()))?;
+        let spec = codec::encode(1, &spec).map_err(RemoteSpawnError::Encode)?;
         let spawned = directory.ask(|reply| DirectoryMsg::Spawn {
             name,
             type_name,
