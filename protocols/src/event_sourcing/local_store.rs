@@ -166,7 +166,7 @@ impl EventStore for LocalEventStore {
                 .read(OUTBOX_KEYSPACE, (start, Bound::Unbounded))
                 .await?;
             let decode = |(_, record): (u64, Vec<u8>)| {
-                let corrupt = || StorageError("cannot decode a stored outbox message".to_owned());
+                let corrupt = || StorageError::new("cannot decode a stored outbox message");
                 postcard::from_bytes(&record).map_err(|_| JournalError::from(corrupt()).into())
             };
             records.into_iter().map(decode).collect()

@@ -62,7 +62,9 @@ impl PostgresEventStore {
 
 /// Maps a failed `ask` to a storage error: without a reply, the outcome of the write is unknown.
 fn flatten_reply<T>(reply: Result<Result<T, EventError>, AskError>) -> Result<T, EventError> {
-    let to_error = |error| JournalError::Storage(StorageError::from_error(&error)).into();
+    let to_error = |error: AskError| {
+        JournalError::Storage(StorageError::new(error.to_string()).with_source(error)).into()
+    };
     reply.unwrap_or_else(|error| Err(to_error(error)))
 }
 
@@ -184,11 +186,7 @@ impl PostgresWriter {
     ) -> StoreResult<Vec<OutboxMessage>> {
         let after = after.map_or(Vec::new(), |id| id.0.into_bytes());
         let entity_type = self.entity_type.clone().into_bytes();
-        let client = self
-            .pool
-            .get()
-            .await
-            .map_err(|error| storage_error(&error))?;
+        let client = self.pool.get().await.map_err(storage_error)?;
         let rows = client
             .query_typed(
                 SELECT_PENDING_MESSAGES,
@@ -199,9 +197,8 @@ impl PostgresWriter {
                 ],
             )
             .await;
-        let rows = rows.map_err(|error| storage_error(&error))?;
-        let decode =
-            |row: &Row| postcard::from_bytes(row.get(0)).map_err(|error| storage_error(&error));
+        let rows = rows.map_err(storage_error)?;
+        let decode = |row: &Row| postcard::from_bytes(row.get(0)).map_err(storage_error);
         rows.iter().map(decode).collect()
     }
 
@@ -402,7 +399,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_allocvec(value).expect("append requests and outbox messages always serialize")
 }
 
-fn storage_error(error: &(dyn std::error::Error + 'static)) -> EventError {
+fn storage_error(error: impl std::error::Error + Send + Sync + 'static) -> EventError {
     JournalError::Storage(StorageError::from_error(error)).into()
 }
 

@@ -94,7 +94,7 @@ impl Storage for MemoryStorage {
         let mut state = self.0.0.lock();
         let fault = state.next_write_fault.take();
         if fault == Some(false) {
-            return Err(StorageError("injected disk failure".to_owned()));
+            return Err(StorageError::new("injected disk failure"));
         }
         for op in ops {
             match op {
@@ -110,9 +110,7 @@ impl Storage for MemoryStorage {
                 }
             }
         }
-        fault.map_or(Ok(()), |_| {
-            Err(StorageError("injected disk failure".to_owned()))
-        })
+        fault.map_or(Ok(()), |_| Err(StorageError::new("injected disk failure")))
     }
 
     fn read(

@@ -255,12 +255,12 @@ impl PostgresStorage {
         match sequence - self.sequences[journal] {
             // An earlier attempt committed, but its response was lost.
             1 if epoch == self.epoch => Ok(()),
-            missing @ ..=-1 => Err(StorageError(format!(
+            missing @ ..=-1 => Err(StorageError::new(format!(
                 "PostgreSQL has lost {} acknowledged writes to {label}; it was restored from a \
                  backup, or failed over to an asynchronous replica",
                 -missing
             ))),
-            _ => Err(StorageError(format!(
+            _ => Err(StorageError::new(format!(
                 "this process (epoch {}) is fenced: another one (epoch {epoch}) has taken over \
                  {label}; run one process per journal name",
                 self.epoch
@@ -370,7 +370,7 @@ fn block_on<T>(operation: impl Future<Output = T>) -> Result<T, StorageError> {
     // The runtime cancels its tasks before it stops its timers.
     let cancelled = runtime.spawn(finished);
     match runtime.block_on(select(cancelled, pin!(operation))) {
-        Either::Left(_) => Err(StorageError(
+        Either::Left(_) => Err(StorageError::new(
             "the Tokio runtime shut down before PostgreSQL responded".to_owned(),
         )),
         Either::Right((output, _)) => Ok(output),

@@ -54,7 +54,7 @@ pub(super) fn check_format(records: &[(RecordKey, Vec<u8>)]) -> Result<(), Stora
         .iter()
         .filter_map(|(_, record)| record.split_last_chunk());
     match records.any(|(body, checksum)| crc32c(body) == u32::from_le_bytes(*checksum)) {
-        true => Err(StorageError(String::from(
+        true => Err(StorageError::new(String::from(
             "the storage has journal format 0, but this release reads format 1; no record \
              was changed: export the data with the release that wrote it, or use an empty storage",
         ))),

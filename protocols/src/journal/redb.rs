@@ -44,7 +44,7 @@ impl RedbStorage {
     /// Returns [`StorageError`] if the database is corrupt.
     pub fn from_database(mut database: Database) -> Result<Self, StorageError> {
         if !database.check_integrity().map_err(storage_error)? {
-            return Err(StorageError(
+            return Err(StorageError::new(
                 "the redb file failed its integrity check".to_owned(),
             ));
         }
@@ -65,7 +65,7 @@ fn begin_write(database: &Database) -> Result<WriteTransaction, StorageError> {
 }
 
 fn storage_error(error: impl Into<redb::Error>) -> StorageError {
-    StorageError::from_error(&error.into())
+    StorageError::from_error(error.into())
 }
 
 const fn table_key(key: &RecordKey) -> TableKey {

@@ -1,10 +1,11 @@
 //! [`Storage`]: the backend interface for journals.
 
+use std::error::Error;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use greenroom_protocols_core::sharding::stable_hash;
-use thiserror::Error;
 
 /// The key of a record in a [`Storage`]. Keys are ordered by journal, keyspace and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,23 +100,67 @@ pub trait Storage: Send + 'static {
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError>;
 }
 
-/// A failure of a [`Storage`], described by a message.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct StorageError(pub String);
+/// A failure of a [`Storage`]. Two errors are equal if their messages are equal.
+#[derive(Debug, Clone)]
+pub struct StorageError {
+    message: String,
+    source: Option<Arc<dyn Error + Send + Sync>>,
+}
 
 impl StorageError {
-    /// Creates an error from the messages of `error` and all of its sources.
-    pub fn from_error(error: &(dyn std::error::Error + 'static)) -> Self {
+    /// Creates an error that has no source.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            source: None,
+        }
+    }
+
+    /// Creates an error with `error` as its source. The message joins the messages of `error` and
+    /// all of its sources.
+    pub fn from_error(error: impl Error + Send + Sync + 'static) -> Self {
+        Self::new(Self::format_chain(&error)).with_source(error)
+    }
+
+    /// Sets the source without changing the message.
+    #[must_use]
+    pub fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
+        self.source = Some(Arc::new(source));
+        self
+    }
+
+    /// Joins the messages of `error` and all of its sources.
+    pub(crate) fn format_chain(error: &(dyn Error + 'static)) -> String {
         let mut text = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
             text = format!("{text}: {error}");
             cause = error.source();
         }
-        Self(text)
+        text
     }
 }
+
+impl fmt::Display for StorageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+// A derived implementation would return the `Arc`, which cannot be downcast to the original error.
+impl Error for StorageError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(self.source.as_deref()?)
+    }
+}
+
+impl PartialEq for StorageError {
+    fn eq(&self, other: &Self) -> bool {
+        self.message == other.message
+    }
+}
+
+impl Eq for StorageError {}
 
 impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -128,5 +173,28 @@ impl fmt::Display for RecordKey {
             f,
             "record {index} of keyspace {keyspace} in journal {journal:x}"
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use greenroom::{AskError, SpawnError};
+
+    use super::*;
+
+    #[test]
+    fn errors_expose_their_cause_as_source() {
+        let cause = || io::Error::other("disk full");
+        let errors: [&dyn Error; 3] = [
+            &StorageError::from_error(cause()),
+            &SpawnError::Failed(cause().into()),
+            &AskError::Failed(cause().into()),
+        ];
+        for error in errors {
+            assert!(error.source().unwrap().is::<io::Error>(), "{error}");
+        }
+        assert_eq!(errors[0].to_string(), "disk full");
     }
 }

@@ -37,10 +37,15 @@ pub struct Postgres {
 #[non_exhaustive]
 pub enum PostgresError {
     /// The URL, a file that it names, or a setting of the server is unusable.
-    #[error("invalid PostgreSQL configuration: {0}")]
-    Config(String),
+    #[error("invalid PostgreSQL configuration: {reason}")]
+    Config {
+        /// A description of the problem. Never contains the password.
+        reason: String,
+        /// The underlying error, if any.
+        source: Option<Box<dyn std::error::Error + Send + Sync>>,
+    },
     /// Connecting to the database or executing an SQL statement failed.
-    #[error("PostgreSQL request failed: {}", StorageError::from_error(.0))]
+    #[error("PostgreSQL request failed: {}", StorageError::format_chain(.0))]
     Request(#[from] tokio_postgres::Error),
     /// The server did not respond in time.
     #[error("PostgreSQL is unavailable: {0}")]
@@ -48,13 +53,30 @@ pub enum PostgresError {
 }
 
 impl PostgresError {
+    fn config(reason: impl Into<String>) -> Self {
+        Self::Config {
+            reason: reason.into(),
+            source: None,
+        }
+    }
+
+    fn config_caused_by(
+        reason: String,
+        source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+    ) -> Self {
+        Self::Config {
+            reason,
+            source: Some(source.into()),
+        }
+    }
+
     /// Returns whether the error is transient, so that a retry on a new connection may succeed.
     fn is_transient(&self) -> bool {
         // Connection failures, conflicts, shutdowns, too many connections, lock timeouts, a primary
         // that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "57", "53300", "55P03", "25006", "25P03"];
         match self {
-            Self::Config(_) => false,
+            Self::Config { .. } => false,
             Self::Request(error) => error.code().is_none_or(|state| {
                 TRANSIENT
                     .iter()
@@ -67,7 +89,7 @@ impl PostgresError {
 
 impl From<PostgresError> for StorageError {
     fn from(error: PostgresError) -> Self {
-        Self(error.to_string())
+        Self::new(error.to_string()).with_source(error)
     }
 }
 
@@ -79,8 +101,8 @@ impl Postgres {
     ///
     /// [`PostgresError::Config`] if a parameter is unknown or invalid, or a file cannot be read.
     pub fn new(url: &str) -> Result<Self, PostgresError> {
-        let (mut config, options) = url::parse(url).map_err(PostgresError::Config)?;
-        let (mode, tls) = options.connector().map_err(PostgresError::Config)?;
+        let (mut config, options) = url::parse(url)?;
+        let (mode, tls) = options.connector()?;
         config.ssl_mode(mode);
         // The defaults would wait for hours on a server that has disappeared.
         if config.get_connect_timeout().is_none() {

@@ -43,7 +43,7 @@ impl Pool {
                 .runtime(Runtime::Tokio1)
                 .create_timeout(timeout)
                 .build()
-                .map_err(|error| PostgresError::Config(error.to_string()))?;
+                .map_err(|error| PostgresError::config_caused_by(error.to_string(), error))?;
         let mut pool = Self {
             connections,
             begin_sql: "BEGIN".to_owned(),
@@ -109,7 +109,7 @@ impl Pool {
         if found.is_empty() {
             return Ok(());
         }
-        Err(PostgresError::Config(format!(
+        Err(PostgresError::config(format!(
             "table {table} has an older format; no row was changed: export its data with the \
              release that wrote it, or use another schema"
         )))

@@ -17,6 +17,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use super::PostgresError;
+
 /// The values of `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
 #[derive(Debug, Default)]
 pub(super) struct TlsOptions {
@@ -27,7 +29,7 @@ pub(super) struct TlsOptions {
 }
 
 impl TlsOptions {
-    pub(super) fn connector(&self) -> Result<(SslMode, MakeRustlsConnect), String> {
+    pub(super) fn connector(&self) -> Result<(SslMode, MakeRustlsConnect), PostgresError> {
         let root = self.root_certificate.as_deref();
         let default = if root == Some("system") {
             "verify-full"
@@ -37,30 +39,32 @@ impl TlsOptions {
         let name = self.mode.as_deref().unwrap_or(default);
         let mode = match (name, root) {
             ("verify-ca" | "verify-full", None) => {
-                return Err(format!(
+                return Err(PostgresError::config(format!(
                     "sslmode={name} needs sslrootcert=FILE or sslrootcert=system"
-                ));
+                )));
             }
             ("verify-full", _) => SslMode::Require,
             // Public authorities issue certificates to anyone, so the name must be checked.
             (_, Some("system")) => {
-                return Err("sslrootcert=system needs sslmode=verify-full".into());
+                return Err(PostgresError::config(
+                    "sslrootcert=system needs sslmode=verify-full",
+                ));
             }
             ("require" | "verify-ca", _) => SslMode::Require,
             ("allow" | "prefer", _) => SslMode::Prefer,
             ("disable", _) => SslMode::Disable,
             _ => {
-                return Err(format!(
+                return Err(PostgresError::config(format!(
                     "unknown sslmode {name:?}; use disable, prefer, require, verify-ca or \
                      verify-full"
-                ));
+                )));
             }
         };
         let provider = Arc::new(aws_lc_rs::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| PostgresError::config_caused_by(error.to_string(), error))?;
         let builder = match root.map(load_roots).transpose()? {
             Some(roots) if name == "verify-full" => builder.with_root_certificates(roots),
             roots => builder
@@ -70,13 +74,26 @@ impl TlsOptions {
         let mut config = match (&self.certificate, &self.key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(certificate), Some(path)) => {
-                let key = PrivateKeyDer::from_pem_file(path)
-                    .map_err(|error| format!("cannot read sslkey {path:?}: {error}"))?;
+                let key = PrivateKeyDer::from_pem_file(path).map_err(|error| {
+                    PostgresError::config_caused_by(
+                        format!("cannot read sslkey {path:?}: {error}"),
+                        error,
+                    )
+                })?;
                 builder
                     .with_client_auth_cert(load("sslcert", certificate)?, key)
-                    .map_err(|error| format!("cannot use sslcert with sslkey: {error}"))?
+                    .map_err(|error| {
+                        PostgresError::config_caused_by(
+                            format!("cannot use sslcert with sslkey: {error}"),
+                            error,
+                        )
+                    })?
             }
-            _ => return Err("sslcert and sslkey must be set together".into()),
+            _ => {
+                return Err(PostgresError::config(
+                    "sslcert and sslkey must be set together",
+                ));
+            }
         };
         // Required by `sslnegotiation=direct`.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
@@ -84,22 +101,27 @@ impl TlsOptions {
     }
 }
 
-fn load(parameter: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+fn load(parameter: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, PostgresError> {
     CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
-        .map_err(|error| format!("cannot read {parameter} {path:?}: {error}"))
+        .map_err(|error| {
+            PostgresError::config_caused_by(
+                format!("cannot read {parameter} {path:?}: {error}"),
+                error,
+            )
+        })
 }
 
-fn load_roots(source: &str) -> Result<RootCertStore, String> {
+fn load_roots(source: &str) -> Result<RootCertStore, PostgresError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(match source {
         "system" => rustls_native_certs::load_native_certs().certs,
         path => load("sslrootcert", path)?,
     });
     match roots.is_empty() {
-        true => Err(format!(
+        true => Err(PostgresError::config(format!(
             "sslrootcert {source:?} contains no usable PEM certificate"
-        )),
+        ))),
         false => Ok(roots),
     }
 }

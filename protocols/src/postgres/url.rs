@@ -3,16 +3,19 @@
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
 
+use super::PostgresError;
 use super::tls::TlsOptions;
 use crate::journal::StorageError;
 
 /// Parses a URL or a `key=value` connection string. Errors never quote `url`, which may contain a
 /// password.
-pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
+pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), PostgresError> {
     let trimmed = url.trim();
     let is_url = trimmed.starts_with("postgres://") || trimmed.starts_with("postgresql://");
     if !is_url && url.split('=').next().is_some_and(|key| key.contains(':')) {
-        return Err("the URL must start with postgres:// or postgresql://".into());
+        return Err(PostgresError::config(
+            "the URL must start with postgres:// or postgresql://",
+        ));
     }
     let (base, query) = split_query(trimmed);
     let parameters = if is_url {
@@ -39,9 +42,9 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
         true => format!("{base}?{}", rest.join("&").replace('@', "%40")),
         false => rest.join(" "),
     };
-    let mut config = rest
-        .parse::<Config>()
-        .map_err(|error| StorageError::from_error(&error).0)?;
+    let mut config = rest.parse::<Config>().map_err(|error| {
+        PostgresError::config_caused_by(StorageError::format_chain(&error), error)
+    })?;
     // tokio-postgres refuses TLS without a host name, even if the name is not checked.
     if config.get_hosts().is_empty() {
         let addresses = config.get_hostaddrs().to_vec();
@@ -143,13 +146,18 @@ mod tests {
 
     #[test]
     fn another_scheme_is_refused_without_quoting_the_password() {
-        let error = parse("postgresql+asyncpg://ann:secret@db?sslmode=require").unwrap_err();
+        let error = parse("postgresql+asyncpg://ann:secret@db?sslmode=require")
+            .unwrap_err()
+            .to_string();
         assert!(!error.contains("secret"), "{error}");
     }
 
     #[test]
     fn errors_name_the_parameter_but_not_the_password() {
         let error = parse("postgres://ann:secret@db?sslmod=require").unwrap_err();
+        assert!(std::error::Error::source(&error).is_some());
+        assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+        let error = error.to_string();
         assert!(
             error.contains("sslmod") && !error.contains("secret"),
             "{error}"

@@ -83,8 +83,13 @@ pub enum StartError {
     #[error(transparent)]
     Snapshot(#[from] CodecError),
     /// The journal was written by another replica or for another log.
-    #[error("the journal does not belong to this replica: {0}")]
-    JournalMismatch(String),
+    #[error("the journal does not belong to this replica: {reason}")]
+    JournalMismatch {
+        /// A description of the mismatch.
+        reason: String,
+        /// The decoding error, if a record could not be decoded.
+        source: Option<postcard::Error>,
+    },
     /// Records that the replica had persisted are missing. It can rejoin the log with an empty
     /// journal.
     #[error("the replica's journal is incomplete: {0}")]
@@ -110,8 +115,24 @@ pub enum StartError {
     /// The system had a [fatal error](greenroom::System::fail) while the log waited for its initial
     /// members.
     #[error("cannot start the replica because the actor system has failed: {0}")]
-    SystemFailed(Failure),
+    SystemFailed(#[source] Failure),
     /// The local node is not in the list of initial members.
     #[error("node {0} is not an initial member of the log; add it with `initial_member`")]
     NotAMember(String),
+}
+
+impl StartError {
+    pub(super) fn journal_mismatch(reason: String) -> Self {
+        Self::JournalMismatch {
+            reason,
+            source: None,
+        }
+    }
+
+    pub(super) fn undecodable_record(error: postcard::Error) -> Self {
+        Self::JournalMismatch {
+            reason: error.to_string(),
+            source: Some(error),
+        }
+    }
 }

@@ -75,7 +75,7 @@ pub(super) struct ReplicaJournal {
 }
 
 fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StartError> {
-    postcard::from_bytes(record).map_err(|error| StartError::JournalMismatch(error.to_string()))
+    postcard::from_bytes(record).map_err(StartError::undecodable_record)
 }
 
 fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
@@ -85,7 +85,7 @@ fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
 fn check_owner(replica: &ReplicaId, node: &NodeName) -> Result<(), StartError> {
     match replica.node == *node {
         true => Ok(()),
-        false => Err(StartError::JournalMismatch(format!(
+        false => Err(StartError::journal_mismatch(format!(
             "it was written by replica {replica}"
         ))),
     }
@@ -121,7 +121,7 @@ impl ReplicaJournal {
         };
         let (stored_name, initial_members): (String, Configuration) = decode(bootstrap_record)?;
         if stored_name != name {
-            return Err(StartError::JournalMismatch(format!(
+            return Err(StartError::journal_mismatch(format!(
                 "it was written for log {stored_name:?}"
             )));
         }

@@ -152,7 +152,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         if names.len() <= initial_members.len() / 2 {
             return Ok(());
         }
-        Err(StartError::JournalMismatch(format!(
+        Err(StartError::journal_mismatch(format!(
             "peers {} belong to a different log with the same name; start this node with an empty \
              journal to join it",
             names.join(", ")

@@ -406,7 +406,7 @@ fn is_read_only(failure: &Failure) -> bool {
 /// Adds the server's message, which the `Display` of a tokio-postgres error omits.
 fn with_cause(failure: Failure) -> Failure {
     match failure.downcast_ref::<tokio_postgres::Error>() {
-        Some(error) => StorageError::from_error(error).into(),
+        Some(error) => StorageError::new(StorageError::format_chain(error)).into(),
         None => failure,
     }
 }
@@ -584,7 +584,7 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
         ) => NoVoteReason::LockConflict,
         // PostgreSQL reports this when `max_prepared_transactions` is reached.
         Some(&SqlState::OUT_OF_MEMORY) => NoVoteReason::Overloaded,
-        _ => NoVoteReason::Declined(StorageError::from_error(error).to_string()),
+        _ => NoVoteReason::Declined(StorageError::format_chain(error)),
     })
 }
 

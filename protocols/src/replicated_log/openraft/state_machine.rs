@@ -141,7 +141,7 @@ async fn load_snapshot<C: TypeConfig>(
         return Ok(None);
     };
     let decoded = postcard::take_from_bytes(&record);
-    let (meta, state) = decoded.map_err(|error| StartError::JournalMismatch(error.to_string()))?;
+    let (meta, state) = decoded.map_err(StartError::undecodable_record)?;
     Ok(Some((meta, state.to_vec())))
 }
 

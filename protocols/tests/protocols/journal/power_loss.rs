@@ -12,7 +12,7 @@ fn open(disk: &FaultyDisk) -> RedbStorage {
 
 fn try_open(disk: &FaultyDisk) -> Result<RedbStorage, StorageError> {
     let database = Database::builder().create_with_backend(disk.clone());
-    RedbStorage::from_database(database.map_err(|error| StorageError(error.to_string()))?)
+    RedbStorage::from_database(database.map_err(StorageError::from_error)?)
 }
 
 const fn record_key(index: u64) -> RecordKey {

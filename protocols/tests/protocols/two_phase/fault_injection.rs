@@ -85,7 +85,7 @@ impl Storage for CrashingStorage {
         }
         self.writes_until_crash = self.writes_until_crash.saturating_sub(1);
         match crashes {
-            true => Err(StorageError("simulated crash".to_owned())),
+            true => Err(StorageError::new("simulated crash")),
             false => Ok(()),
         }
     }
