@@ -124,6 +124,8 @@ pub mod registry;
 pub mod retry;
 pub mod shed;
 mod sync;
+#[cfg(test)]
+mod test_support;
 pub mod throttle;
 pub mod timeout;
 #[cfg(feature = "tower")]

@@ -334,10 +334,7 @@ mod tests {
     use rand_core::SeedableRng;
 
     use super::*;
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::test_support::ms;
 
     fn exponential() -> Backoff {
         Backoff::exponential(ms(50)..=ms(1000))

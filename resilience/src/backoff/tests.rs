@@ -7,6 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::{Backoff, Jitter};
+use crate::test_support::ms;
 
 const JITTERS: [Jitter; 4] = [
     Jitter::None,
@@ -14,10 +15,6 @@ const JITTERS: [Jitter; 4] = [
     Jitter::Equal,
     Jitter::Decorrelated,
 ];
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn any_duration() -> impl Strategy<Value = Duration> {
     prop_oneof![

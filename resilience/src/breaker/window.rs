@@ -257,15 +257,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::test_support::ms;
 
     const FAILED: CallSample = CallSample {
         failed: true,
         slow: false,
     };
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
 
     #[test]
     fn count_window_evicts_oldest_call() {

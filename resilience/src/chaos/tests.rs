@@ -17,12 +17,9 @@ use crate::pipeline::{
     CallError, Pipeline, PipelineBuilder, PipelineError, RejectReason, Rejected,
 };
 use crate::retry::RetryConfig;
+use crate::test_support::ms;
 
 type TestResult = Result<u32, &'static str>;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn build(builder: PipelineBuilder) -> Pipeline {
     builder.build().expect("valid pipeline")

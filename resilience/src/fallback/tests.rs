@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::future::pending;
-use std::time::Duration;
 
 use futures::poll;
 use tokio::time::{Instant, sleep};
@@ -11,13 +10,10 @@ use crate::bulkhead::BulkheadConfig;
 use crate::classification::Classification;
 use crate::outcome::Outcome;
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
+use crate::test_support::ms;
 
 type TestResult = Result<u32, &'static str>;
 type TestError = CallError<&'static str>;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn build(builder: PipelineBuilder) -> Pipeline {
     builder.build().expect("valid pipeline")

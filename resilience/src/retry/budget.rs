@@ -332,6 +332,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::test_support::ms;
 
     #[test]
     fn default_is_20_percent_and_three_per_second() {
@@ -372,10 +373,6 @@ mod tests {
                 .iter()
                 .all(|ratio| RetryBudgetConfig::ratio(*ratio).ratio_ppm() == 1_000_000)
         );
-    }
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
     }
 
     fn secs(secs: u64) -> Duration {

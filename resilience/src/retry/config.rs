@@ -266,10 +266,7 @@ mod tests {
 
     use super::*;
     use crate::retry::RetryBudgetConfig;
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
+    use crate::test_support::ms;
 
     #[test]
     fn defaults_match_documentation() {

@@ -228,6 +228,7 @@ mod tests {
     use super::*;
     use crate::backoff::Jitter;
     use crate::retry::RetryBudgetConfig;
+    use crate::test_support::ms;
 
     const DELAY: Duration = Duration::from_millis(100);
 
@@ -240,10 +241,6 @@ mod tests {
         GiveUpReason::DeadlineTooNear,
         GiveUpReason::BudgetExhausted,
     ];
-
-    fn ms(millis: u64) -> Duration {
-        Duration::from_millis(millis)
-    }
 
     fn retry() -> RetryConfig {
         RetryConfig::constant(DELAY).jitter(Jitter::None)

@@ -12,10 +12,7 @@ use super::state::ThrottleCore;
 use super::*;
 use crate::classification::Classification;
 use crate::shed::Criticality::{self, Critical, Sheddable};
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 /// A throttle core with a manual clock.
 struct Client {

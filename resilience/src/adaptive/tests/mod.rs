@@ -10,7 +10,4 @@ use super::{
     AdaptiveLimiter, AdaptiveLimiterConfig, AdaptiveLimiterConfigError, LimitExceeded, Permit,
 };
 use crate::classification::Classification;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;

@@ -17,10 +17,7 @@ use super::permit::{CallResult, Permit};
 use super::state::BreakerCore;
 use super::{CallNotPermitted, CircuitBreakerConfig, HalfOpen};
 use crate::classification::Classification;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 /// A state machine with a seeded random number generator and a manual clock.
 #[derive(Clone)]

@@ -15,10 +15,7 @@ use super::super::semaphore::Admission;
 use super::super::{
     Acquire, AcquireError, Bulkhead, BulkheadConfig, BulkheadConfigError, BulkheadPermit,
 };
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 fn bulkhead(max_concurrent: usize, max_queued: usize) -> Bulkhead {
     let config = BulkheadConfig::max_concurrent_calls(max_concurrent)

@@ -1,14 +1,9 @@
 //! Unit tests of the bulkhead state machine.
 
-use std::time::Duration;
-
 use super::super::BulkheadConfig;
 use super::super::state::{AcquireOutcome, BulkheadCore, PollOutcome, RawPermit};
 use super::super::wait_queue::{Slot, Ticket};
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 fn config(max_concurrent: usize, max_queued: usize) -> BulkheadConfig {
     BulkheadConfig::max_concurrent_calls(max_concurrent)

@@ -4,17 +4,13 @@ mod caching;
 mod stale;
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use tokio::time::{advance, sleep};
 
 use super::*;
+use crate::test_support::ms;
 
 type TestResult = Result<u32, &'static str>;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn cache(config: CacheConfig) -> Cache<String, u32, &'static str> {
     Cache::new(&config).expect("valid config")

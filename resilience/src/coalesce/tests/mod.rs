@@ -9,15 +9,11 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
 use futures::poll;
 
 use super::*;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 fn single_flight<V: Clone>() -> SingleFlight<String, V> {
     SingleFlight::new(&SingleFlightConfig::new(10)).expect("valid config")

@@ -6,6 +6,4 @@ mod latencies;
 
 use std::time::Duration;
 
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;

@@ -26,12 +26,9 @@ use crate::breaker::{BreakerState, CircuitBreakerConfig, HalfOpen};
 use crate::classification::Classification;
 use crate::deadline::Deadline;
 use crate::outcome::Outcome;
+use crate::test_support::ms;
 
 type ServiceResult = Result<u32, &'static str>;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 /// Returns a breaker that opens for 1 s after two consecutive failures and allows one trial call.
 fn sensitive_breaker() -> CircuitBreakerConfig {

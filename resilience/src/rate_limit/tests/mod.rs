@@ -13,13 +13,10 @@ use std::time::Duration;
 
 use super::RateLimiterConfig;
 use super::state::RateLimiterCore;
+use crate::test_support::ms;
 
 /// The size of a simulated clock jump.
 const THIRTY_YEARS: Duration = Duration::from_secs(30 * 365 * 24 * 3_600);
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn ns(nanos: u64) -> Duration {
     Duration::from_nanos(nanos)

@@ -5,14 +5,9 @@ mod names;
 mod overload;
 mod state;
 
-use std::time::Duration;
-
 use super::{Registry, RegistryError};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 /// Returns a seeded builder, so that runs are reproducible.
 fn builder() -> PipelineBuilder {

@@ -14,7 +14,4 @@ use super::{
     Codel, CodelConfig, Criticality, LoadShedder, LoadShedderConfig, LoadShedderConfigError,
     ShedReason, Watermarks,
 };
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;

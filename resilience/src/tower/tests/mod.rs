@@ -20,16 +20,13 @@ use tower::{Service, ServiceBuilder, ServiceExt, service_fn};
 
 use super::*;
 use crate::pipeline::{CallError, CallOptions, PipelineBuilder, RejectReason, Rejected};
+use crate::test_support::ms;
 use crate::{
     BulkheadConfig, CircuitBreakerConfig, Classification, Jitter, Outcome, Pipeline,
     RateLimiterConfig, RetryConfig,
 };
 
 type ServiceResult = Result<u32, &'static str>;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 fn build(builder: PipelineBuilder) -> Pipeline {
     builder.build().expect("the policies are valid")

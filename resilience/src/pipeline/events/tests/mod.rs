@@ -5,15 +5,10 @@ mod log;
 #[cfg(feature = "metrics")]
 mod metrics;
 
-use std::time::Duration;
-
 use super::*;
 use crate::breaker::{CircuitBreakerConfig, HalfOpen};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder};
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 fn builder() -> PipelineBuilder {
     Pipeline::builder("shop").idempotent()

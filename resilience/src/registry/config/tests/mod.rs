@@ -18,10 +18,7 @@ use super::document::{self, Instances};
 use super::{ConfigChanges, ConfigError};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 use crate::registry::Registry;
-
-fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::test_support::ms;
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
