@@ -34,6 +34,8 @@ pub mod raft;
 pub mod saga;
 pub mod sharding;
 pub mod split_brain;
+#[cfg(test)]
+mod test_support;
 pub mod two_phase;
 
 pub use backoff::exponential_backoff;

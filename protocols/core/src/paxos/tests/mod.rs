@@ -5,13 +5,10 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::*;
+use crate::test_support::ms;
 
 mod cluster;
 mod fault_injection;
 mod peer;
 mod rules;
 mod test_node;
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}

@@ -7,6 +7,7 @@ use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, 
 
 use self::cluster::Cluster;
 use super::*;
+use crate::test_support::ms;
 
 mod arbitrary_messages;
 mod cluster;
@@ -25,10 +26,6 @@ mod snapshots;
 mod state_machine;
 mod test_node;
 mod topologies;
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 /// Returns the replica ID for `node`. `journal_id` is the boot count when its journal was created.
 fn replica(node: u32, journal_id: u32) -> ReplicaId {

@@ -6,16 +6,13 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::*;
+use crate::test_support::ms;
 
 mod assignment;
 mod cluster;
 mod handoff;
 mod peer;
 mod scenarios;
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 /// Returns a renewal with weight 1 from a node that has shard map `version`.
 fn renewal(version: u64) -> LeaseRenewal {

@@ -6,13 +6,10 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::*;
+use crate::test_support::ms;
 
 mod cluster;
 mod costs;
 mod fault_injection;
 mod peer;
 mod scenarios;
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
