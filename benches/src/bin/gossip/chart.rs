@@ -21,19 +21,20 @@ const LABELS_RIGHT: f64 = 290.0;
 const BARS_RIGHT: f64 = WIDTH - 60.0;
 const BAR_HEIGHT: f64 = 10.0;
 
+/// Returns each cluster size with the dissemination rounds of `system` over TCP, in order of size.
+fn rounds_by_size(scaling: &[ScalingResult], system: &str) -> Vec<(u32, f64)> {
+    let mut points: Vec<_> = scaling
+        .iter()
+        .filter(|result| result.system == system && result.kind == LinkKind::Stream)
+        .map(|result| (result.size, result.dissemination_rounds[1]))
+        .collect();
+    points.sort_by_key(|(size, _)| *size);
+    points
+}
+
 /// Draws the gossip rounds until a broadcast reaches all nodes, by cluster size on a log axis.
 pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
-    let points_of = |system| {
-        let scaling = scaling
-            .iter()
-            .filter(move |result| result.system == system && result.kind == LinkKind::Stream);
-        let mut points: Vec<_> = scaling
-            .map(|result| (result.size, result.dissemination_rounds[1]))
-            .collect();
-        points.sort_by_key(|(size, _)| *size);
-        points
-    };
-    let greenroom = points_of(Greenroom::NAME);
+    let greenroom = rounds_by_size(scaling, Greenroom::NAME);
     let points_by = |rounds: fn(u32) -> f64| {
         greenroom
             .iter()
@@ -42,7 +43,7 @@ pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
     };
     let lines: [(&str, &str, Vec<_>); 4] = [
         ("ours", "greenroom", greenroom.clone()),
-        ("actors", "foca", points_of(Foca::NAME)),
+        ("actors", "foca", rounds_by_size(scaling, Foca::NAME)),
         (
             "channel",
             "memberlist (model)",
