@@ -41,7 +41,7 @@ pub(crate) struct Environment {
     /// Actors that did not terminate when killed and whose tasks are still running.
     pub(crate) abandoned: Mutex<Vec<(ActorId, ActorPath)>>,
     pub(crate) shutdown: Mutex<ShutdownState>,
-    /// The first fatal error.
+    /// The first failure passed to `System::fail`, which marks the whole system as failed.
     pub(crate) fatal: watch_channel::Sender<Option<Failure>>,
     pub(crate) shutdown_on_fatal_error: bool,
     pub(crate) totals: Totals,

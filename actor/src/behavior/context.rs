@@ -31,7 +31,8 @@ use crate::tree::ActorCell;
 /// The way in which an actor has asked to stop itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SelfStop {
-    /// Stop after the current message. Used by permanent children, which are then restarted.
+    /// Stop after the current message and leave the mailbox open. Used when an actor with
+    /// `RestartType::Permanent` calls `Context::stop`, because its supervisor will restart it.
     Immediate,
     /// Stop after handling the messages that are already queued.
     AfterDrain,

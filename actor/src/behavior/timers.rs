@@ -60,9 +60,9 @@ struct Schedule {
     by_due_time: BTreeSet<(Instant, u64, Key)>,
     last_seq: u64,
     driver_timer: Option<(TimerId, Instant)>,
-    /// The time and the highest sequence number of the round of ticks that is being delivered. A
-    /// timer set by a tick's handler waits for the next round, so that very short delays cannot
-    /// starve the mailbox.
+    /// The current time and `last_seq` when delivery of the due timers began, or `None` if no
+    /// delivery is in progress. Timers that are set or become due later wait for the next delivery,
+    /// so that very short delays cannot starve the mailbox.
     firing: Option<(Instant, u64)>,
 }
 

@@ -32,14 +32,15 @@ struct Subscriber {
     missed: Arc<AtomicU64>,
 }
 
-/// The destination of remote messages that were lost in encoded form. Supplies the actor path and
-/// message type for their dead letters.
+/// The actor path and message type to report in the dead letter of a message between nodes. They
+/// are stored separately because a lost message may exist only as encoded bytes.
 #[cfg(feature = "remote")]
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Recipient {
     pub(crate) path: ActorPath,
     pub(crate) message_type: &'static str,
-    /// Whether senders recover from a loss, which is then logged at DEBUG instead of WARN.
+    /// Whether senders to this actor recover from lost messages themselves. If so, its dead letters
+    /// are logged at DEBUG instead of WARN.
     pub(crate) is_loss_tolerant: bool,
 }
 

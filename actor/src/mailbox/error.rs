@@ -21,7 +21,7 @@ pub enum MailboxConfigError {
     InvalidWeights {
         /// The number of lanes.
         lanes: usize,
-        /// The number of nonzero priority lane weights in the mailbox configuration.
+        /// The number of nonzero weights that were passed to `MailboxConfig::weights`.
         weights: usize,
     },
     /// The load shedding configuration is invalid.

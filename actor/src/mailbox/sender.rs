@@ -72,7 +72,8 @@ pub(crate) enum EvictionReason {
 pub(crate) enum Reservation {
     #[default]
     Idle,
-    /// No slot is requested yet, and the sender will wait for one whatever the overflow policy.
+    /// Like `Idle` (no capacity requested yet), but if the mailbox is full the sender will wait,
+    /// even if the overflow policy is to reject or drop messages.
     AlwaysWait,
     Waiting(u64),
     Granted,

@@ -157,8 +157,8 @@ pub(crate) trait Deliver<M>: AnyActor {
         self.push_cooperative(Envelope::new(message))
     }
 
-    /// Waits for a mailbox slot. Admission does not depend on the message, so a message is
-    /// converted or encoded only once it has a slot.
+    /// Reserves mailbox capacity for one message, waiting if necessary. The message itself is not
+    /// needed yet, so adapters and remote references convert or encode it only after the wait.
     fn poll_reserve(
         &self,
         reservation: &mut Reservation,

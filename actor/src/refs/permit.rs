@@ -27,8 +27,8 @@ impl<'a, M> Permit<'a, M> {
         }
     }
 
-    /// Waits for the slot. There is no timeout, so the waiting task must be canceled when its actor
-    /// stops.
+    /// Waits until mailbox capacity for one message is reserved. There is no timeout, so a task
+    /// that calls this on behalf of an actor must be canceled when that actor stops.
     pub(crate) async fn reserve(&mut self) -> Result<(), RefusalReason> {
         poll_fn(|cx| self.target.poll_reserve(&mut self.reservation, cx)).await
     }

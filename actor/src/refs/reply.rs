@@ -88,14 +88,14 @@ impl<R> Reply<R> {
         Reply::with_sink(AdaptedReply { reply, convert }).0
     }
 
-    /// Creates a reply that forwards its result to `sink`. Also returns the slot, to be used as the
-    /// message's attachment in a mailbox.
+    /// Creates a reply that forwards its result to `sink`. Also returns the ask's shared state, to
+    /// be enqueued with the message so that the mailbox can report whether it was handled.
     pub(crate) fn with_sink(sink: impl ReplySink<R> + 'static) -> (Self, Arc<ReplySlot<R>>) {
         let slot = Arc::new(ReplySlot::with_sink(Some(Box::new(sink))));
         (Self::new(Arc::clone(&slot)), slot)
     }
 
-    /// Returns the slot that the caller is waiting on, or `None` if the reply is detached.
+    /// Returns the state shared with the ask's caller, or `None` if this reply has no caller.
     #[cfg(feature = "remote")]
     pub(crate) fn slot(&self) -> Option<&Arc<ReplySlot<R>>> {
         self.0.as_ref()

@@ -16,7 +16,7 @@ use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::Mutex;
 use crate::time::{TimerCallback, instant_after};
 
-/// A destination that the result of an ask is forwarded to, instead of being stored in the slot.
+/// A destination that an ask's result is forwarded to, instead of being stored for the caller.
 pub(crate) trait ReplySink<R>: Send {
     fn forward(self: Box<Self>, result: Result<R, AskError>);
 
@@ -85,7 +85,7 @@ enum Notification<R> {
     Forward(Box<dyn ReplySink<R>>, Result<R, AskError>),
 }
 
-/// Allows `Arc::default()`, which initializes the slot in place and avoids a copy.
+/// Allows `Arc::default()`, which initializes an ask's shared state in place and avoids a copy.
 impl<R> Default for ReplySlot<R> {
     #[inline]
     fn default() -> Self {

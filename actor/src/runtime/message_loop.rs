@@ -271,7 +271,8 @@ impl<A: Actor> ActorTask<A> {
             .start_sampling(&self.typed.ctx.cell.header, self.typed.ctx.batch.len());
     }
 
-    /// Ends the time slice when there is no work. The consumer must already be parked.
+    /// Ends the time slice when there is no message to handle. The task must already be registered
+    /// with the mailbox to be woken by the next message.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
         self.core
             .sampler
@@ -479,7 +480,8 @@ pub(super) struct CurrentMessage {
     pub(super) span: Option<Box<Span>>,
     /// The time slice in which the message is handled.
     time_slice: TimeSlice,
-    /// Whether the consumer was parked during this poll, so that any new message wakes the task.
+    /// Whether the task registered with the mailbox during this poll to be woken by the next
+    /// message, so that it can go idle without checking the mailbox again.
     pub(super) wakeup_armed: bool,
     /// Whether the handler has returned `Pending` at least once.
     pub(super) has_suspended: bool,

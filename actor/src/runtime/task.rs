@@ -71,8 +71,8 @@ enum InstanceOrigin {
 enum RestartWait {
     /// The end of the backoff delay.
     Backoff(Duration),
-    /// The supervisor's command in a group restart. The actor first notifies the supervisor that it
-    /// has stopped its instance.
+    /// In a group restart, the actor reports that it has stopped its instance, and then waits for
+    /// the supervisor's command to start a new one.
     Supervisor,
 }
 

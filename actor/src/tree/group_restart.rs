@@ -40,8 +40,8 @@ pub(crate) enum GroupRestartStep {
     Done,
 }
 
-/// A member that was removed from the group. It may be the last reference to its cell, so it must
-/// be dropped after the `children` lock is released.
+/// A terminated child that was removed from a group restart, if any. This may be the last reference
+/// to the child, so it must be dropped after the parent's `children` lock is released.
 pub(crate) type RemovedMember = Option<Arc<dyn AnyCell>>;
 
 impl GroupRestart {

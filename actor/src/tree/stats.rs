@@ -41,7 +41,8 @@ impl ActorState {
 /// One in this many time slices is timed. The first is skipped, because many actors have no other.
 const SAMPLE_EVERY_N_SLICES: u32 = 64;
 
-/// The statistics of one actor. Only the actor's task writes them, except for claims on `dequeued`.
+/// The statistics of one actor. Only the actor's task writes them, except that a thread that
+/// abandons a stuck actor resets `dequeued` to count those messages as dead letters.
 #[derive(Debug, Default)]
 pub(crate) struct ActorStats {
     pub(crate) handled: AtomicU64,

@@ -13,7 +13,7 @@ pub(crate) enum WaitTargets {
     Many(Option<Box<TargetList>>),
 }
 
-/// Two or more wait targets.
+/// Two or more actors whose reply or mailbox capacity one actor is waiting for.
 pub(crate) struct TargetList(Vec<Arc<dyn AnyActor>>);
 
 impl Default for WaitTargets {
@@ -34,8 +34,8 @@ impl WaitTargets {
         };
     }
 
-    /// Removes the target with this `address`, and returns it so that the caller can drop it
-    /// outside the lock.
+    /// Ends one wait for the actor whose reference points to the memory `address`. Returns that
+    /// reference so that the caller can drop it after unlocking this list.
     pub(crate) fn remove(&mut self, address: usize) -> Option<Arc<dyn AnyActor>> {
         match self {
             Self::One(target) if address_of(target) == address => {
@@ -69,7 +69,7 @@ impl WaitTargets {
         }
     }
 
-    /// Returns the target that the actor has been waiting for the longest.
+    /// Returns the actor whose reply or mailbox capacity this actor has awaited the longest.
     pub(crate) fn first(&self) -> Option<&Arc<dyn AnyActor>> {
         match self {
             Self::One(target) => Some(target),
@@ -78,7 +78,8 @@ impl WaitTargets {
     }
 }
 
-/// Returns the address of `target`, which identifies that reference for as long as it is held.
+/// Returns the memory address that the actor reference `target` points to, which identifies it in
+/// `WaitTargets` for as long as it is held.
 fn address_of(target: &Arc<dyn AnyActor>) -> usize {
     Arc::as_ptr(target).addr()
 }

@@ -32,7 +32,8 @@ pub struct LocalEventStore {
 }
 
 impl LocalEventStore {
-    /// Creates a store for entities of type `entity_type`. Use `journals` only for events.
+    /// Creates an event store that keeps the events of `entity_type` entities in `journals`. Use a
+    /// `JournalStore` that is dedicated to event stores.
     #[must_use]
     pub fn new(journals: &JournalStore, entity_type: impl Into<String>) -> Self {
         Self {

@@ -49,8 +49,8 @@ pub enum AppendError {
 }
 
 impl EntityTypeState {
-    /// Returns the value in `fenced` and records its epoch (fencing token) for the shard. Fails if
-    /// a later owner of the shard has already recorded a higher epoch.
+    /// Checks a write's fencing token (the epoch of the shard's owner), records it as the shard's
+    /// highest epoch, and returns the unwrapped write. Fails if a higher epoch is already recorded.
     fn admit<T>(&mut self, fenced: Fenced<T, u32>) -> Result<T, AppendError> {
         let shard = *fenced.epoch().scope();
         let highest = self.epochs.entry(shard).or_default();
@@ -62,7 +62,8 @@ impl EntityTypeState {
         Ok(value)
     }
 
-    /// Appends to an entity's stream. Returns the outgoing messages with their recipients' types.
+    /// Appends `request` to the event stream of `entity`. Returns the outbox messages that the
+    /// request sends, each with its recipient's entity type.
     fn append(
         &mut self,
         entity_type: &str,

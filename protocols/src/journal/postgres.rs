@@ -362,8 +362,9 @@ const fn columns(key: &RecordKey) -> Columns {
     )
 }
 
-/// Waits for `operation`, unless the runtime shuts down first. A system that stops during an outage
-/// leaves this thread waiting, and polling a timer after the shutdown would panic.
+/// Blocks the calling thread until the database `operation` completes, or fails if the Tokio
+/// runtime shuts down first. Otherwise, an operation that is waiting out a database outage would
+/// poll its timer after the shutdown and panic.
 fn block_on<T>(operation: impl Future<Output = T>) -> Result<T, StorageError> {
     let runtime = Handle::current();
     let (_waiting, finished) = oneshot::channel::<()>();

@@ -85,7 +85,7 @@ pub enum StartError {
     /// The journal was written by another replica or for another log.
     #[error("the journal does not belong to this replica: {reason}")]
     JournalMismatch {
-        /// A description of the mismatch.
+        /// The reason why the journal's contents do not belong to the replica being started.
         reason: String,
         /// The decoding error, if a record could not be decoded.
         source: Option<postcard::Error>,

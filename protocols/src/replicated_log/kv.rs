@@ -187,7 +187,8 @@ impl KvActor {
     }
 }
 
-/// Runs `task` concurrently with later requests, so that the log can batch their commands.
+/// Spawns `task`, which answers one key-value request, in the background. The actor can then accept
+/// more requests, so the replicated log can batch their commands.
 fn spawn_reply(ctx: &mut Context<KvActor>, task: impl Future<Output = ()> + Send + 'static) {
     // If too many tasks are running, this drops the reply, so the client gets an error and the
     // request has no effect.

@@ -24,7 +24,8 @@ pub(super) struct RegionHost {
     coordinator_name: String,
     /// The shard coordinator that last answered a lease renewal, and the time of its response.
     coordinator: Option<(ActorRef<RenewLease>, Instant)>,
-    /// The coordinator's log, if this node has a replica of it.
+    /// This node's replica, if any, of the replicated log that stores the shard assignments. The
+    /// node runs the shard coordinator while it is the leader of that log.
     coordinator_log: Option<ReplicatedLog<ShardMap<MemberId>>>,
 }
 

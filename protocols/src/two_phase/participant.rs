@@ -162,8 +162,9 @@ impl<P: ResourceManager> fmt::Debug for Participant<P> {
     }
 }
 
-/// The upper bound on `max_in_flight`, because each transaction may need a task. Once this many
-/// tasks are running, writes that need not be durable (unforced writes) run inline instead.
+/// The cap on a participant's `max_in_flight` setting, because each transaction may need a
+/// background task. Once this many tasks are running, the participant awaits commits and aborts
+/// that need not be durable (unforced writes) instead of spawning more tasks.
 const MAX_IN_FLIGHT: usize = 5_000;
 
 /// The interval at which `wait_idle` checks the participant.

@@ -261,10 +261,11 @@ impl Session {
         Ok(log)
     }
 
-    /// Checks that this session still owns the participant, and records the transaction's outcome.
-    /// Returns `false` for a read-only transaction.
+    /// Inserts the outcome of transaction `id` into `greenroom_transactions`, and returns whether
+    /// it did. A read-only transaction is skipped unless `is_forced` is set.
     ///
-    /// This also fails in an aborted transaction, where `PREPARE TRANSACTION` would report success.
+    /// Fails if a later session has taken over the participant, or if the SQL transaction has
+    /// ended or been aborted. `PREPARE TRANSACTION` alone would not report an aborted transaction.
     async fn record_outcome(
         &self,
         client: &Client,

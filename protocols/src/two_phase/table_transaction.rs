@@ -22,7 +22,8 @@ pub(super) struct LockOwner {
 }
 
 impl LockOwner {
-    /// Returns whether `self` is older than `other` and may therefore wait for it.
+    /// Returns whether this transaction may wait for a row lock that `other` holds. Under wait-die,
+    /// only an older transaction may wait for a younger one.
     fn may_wait_for(&self, other: &Self) -> bool {
         (self.conflict_retries, &other.id) > (other.conflict_retries, &self.id)
     }

@@ -208,7 +208,7 @@ impl Backoff {
         self.delay(attempt, previous, fraction)
     }
 
-    /// Returns the start of the range, or its end if the range is inverted.
+    /// Returns the backoff's minimum delay, capped at its maximum in case the bounds are inverted.
     fn min_delay(&self) -> Duration {
         self.min.min(self.max)
     }

@@ -97,8 +97,8 @@ impl CircuitBreakerConfig {
         }
     }
 
-    /// Creates a configuration with either, both or neither of the thresholds. With neither,
-    /// [`slow_calls`](Self::slow_calls) must be set.
+    /// Creates a breaker configuration with optional thresholds for the failure rate and for
+    /// consecutive failures. If both are `None`, [`slow_calls`](Self::slow_calls) must be set.
     #[cfg(feature = "config")]
     pub(crate) const fn from_thresholds(
         failure_rate: Option<f64>,

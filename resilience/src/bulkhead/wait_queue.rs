@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     impl WaitQueue {
-        /// Returns the number of slots, including free ones.
+        /// Returns the number of entries in the queue's slab of waiters, including free ones.
         pub(in super::super) fn slot_count(&self) -> usize {
             self.slots.len()
         }
@@ -268,7 +268,8 @@ mod tests {
             self.slots.len() - self.slots.iter().filter(free).count()
         }
 
-        /// Returns the free slots in the order in which they will be reused.
+        /// Returns the indices of the free entries in the queue's slab of waiters, in order of
+        /// reuse.
         pub(in super::super) fn free_list(&self) -> Vec<usize> {
             let next = |index: &usize| match self.slots[*index].state {
                 State::Free { next } => next,

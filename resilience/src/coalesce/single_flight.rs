@@ -38,7 +38,7 @@ pub struct SingleFlight<K, V> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Number of calls that were started.
+    /// Number of callers that started their own call, including those that bypassed coalescing.
     pub executed: u64,
     /// Number of callers that received the result of another caller's call.
     pub coalesced: u64,

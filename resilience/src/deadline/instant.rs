@@ -96,7 +96,7 @@ impl Deadline {
         self.at <= Instant::now()
     }
 
-    /// Returns the earlier of `self` and `other`.
+    /// Returns the deadline that expires first, `self` or `other`.
     #[must_use]
     pub fn earlier(self, other: Self) -> Self {
         self.min(other)

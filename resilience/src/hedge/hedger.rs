@@ -40,7 +40,8 @@ pub(crate) struct HedgeSchedule {
     started_at: Instant,
     /// Time between attempts, or `None` if this call is not hedged.
     delay: Option<Duration>,
-    /// Number of attempts started so far, including any that were skipped.
+    /// Number of attempts that have come due so far, including the first attempt and any hedged
+    /// attempts that were not sent, for example because the budget was exhausted.
     attempts_started: u32,
     max_attempts: u32,
 }

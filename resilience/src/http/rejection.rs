@@ -42,7 +42,8 @@ pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
     response
 }
 
-/// Rounds up to whole seconds, so that the client does not retry too early.
+/// Rounds `duration` up to whole seconds for the `Retry-After` header, so that the client does not
+/// retry too early.
 fn ceil_seconds(duration: Duration) -> u64 {
     let round_up = u64::from(duration.subsec_nanos() > 0);
     duration.as_secs().saturating_add(round_up)

@@ -46,7 +46,8 @@ pub(super) enum Stage {
     Finished,
 }
 
-/// The facts about a finished attempt that the attempt factory reports.
+/// A summary of a finished attempt for the retry decision: whether it reached the service, and
+/// whether another attempt can be created.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AttemptSummary {
     /// Whether the attempt reached the service. If not, it had no effect.

@@ -66,7 +66,7 @@ pub enum Lint {
         threshold: Duration,
         /// The timeout policy that expires first: `timeout` or `attempt_timeout`.
         policy: &'static str,
-        /// The duration of that timeout.
+        /// The configured duration of the timeout that expires first.
         timeout: Duration,
     },
     /// Calls time out before the hedge delay elapses, so no hedged attempt ever starts.
@@ -75,7 +75,7 @@ pub enum Lint {
         delay: Duration,
         /// The timeout policy that expires first: `timeout` or `attempt_timeout`.
         policy: &'static str,
-        /// The duration of that timeout.
+        /// The configured duration of the timeout that expires first.
         timeout: Duration,
     },
 }

@@ -208,8 +208,8 @@ impl Permits {
         self.cold.as_ref()?.hedge.as_ref()?.next_attempt_at()
     }
 
-    /// Returns whether the call has entered the chaos policy. From then on, delays and failures are
-    /// attributed to the service.
+    /// Returns whether the chaos policy has chosen the latency and failure, if any, to inject into
+    /// the current attempt. The attempt then counts as started, even during the injected delay.
     pub(super) fn has_injected_fault(&self) -> bool {
         #[cfg(feature = "chaos")]
         if self.injected_fault().is_some() {

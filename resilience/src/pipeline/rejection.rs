@@ -21,7 +21,9 @@ pub(super) struct PolicyRejection {
 }
 
 impl PolicyRejection {
-    /// Returns how outer policies count this rejection if it interrupted or simulated an attempt.
+    /// Classifies an attempt that ended with this rejection, for policies such as the circuit
+    /// breaker. A timeout is `Unknown`, an injected failure is `Unknown` or `Refused` as
+    /// configured, and any other rejection is `Ignored`.
     pub(super) fn classification(&self) -> Classification {
         match self.reason {
             #[cfg(feature = "chaos")]
@@ -36,7 +38,7 @@ impl PolicyRejection {
     }
 }
 
-/// Converts the reason of a policy that cannot predict when it will admit calls again.
+/// Creates a rejection with the given reason and no retry-after time.
 impl From<RejectReason> for PolicyRejection {
     fn from(reason: RejectReason) -> Self {
         Self {

@@ -22,7 +22,8 @@ use super::validate::PipelineError;
 /// The policy list is swapped atomically, so a call sees either the old or the new list. A policy
 /// that is in both lists shares its statistics and outstanding permits between them.
 pub(super) struct Reloadable {
-    /// Stored outside `current` so that subscriptions survive reconfiguration.
+    /// The pipeline's event bus, kept apart from the replaceable policy list so that subscriptions
+    /// survive reconfiguration.
     event_bus: Arc<EventBus>,
     current: ArcSwap<Shared>,
     /// The configuration of the current policies. The lock serializes reconfiguration.

@@ -93,11 +93,13 @@ pub(in crate::remote) struct CodecScope {
     /// The metadata and callbacks that accompany the message through a mailbox. When decoding, it
     /// is set once the reply of an ask is decoded.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
-    /// Whether the message is being decoded. The codec then serializes it only to inspect it.
+    /// Whether the message is being decoded. Decoding may serialize the value again to inspect it,
+    /// which must not have side effects such as exporting an actor.
     is_reading: bool,
 }
 
-/// The error for serializing a reference or reply elsewhere, such as to a log or a file.
+/// The error for serializing an actor reference or reply outside a message to another node, such as
+/// to a log or a file.
 const OUTSIDE_SCOPE: &str =
     "an actor reference or reply can only be serialized in a message to another node";
 
@@ -106,8 +108,8 @@ pub(in crate::remote) const UNLISTED_DESCRIPTOR: &str =
     "the message contains a reference or reply that is missing from its descriptor list";
 
 impl CodecScope {
-    /// Creates a scope. It is boxed because it moves into and out of the thread-local for each
-    /// message, and copying the freshly written struct is slower than allocating it.
+    /// Creates the context for encoding or decoding one message. It is boxed because it moves into
+    /// and out of a thread-local, and copying the freshly written struct is slower than allocating.
     pub(in crate::remote) fn new(association: &Arc<Association>) -> Box<Self> {
         Box::new(Self {
             association: Arc::clone(association),
@@ -235,7 +237,8 @@ impl CodecScope {
         false
     }
 
-    /// Runs `f` with this scope as the current one. Restores the outer scope, even if `f` panics.
+    /// Runs `f` with `self` as the thread's `CodecScope`, where serde implementations can reach it.
+    /// Restores the previous one afterward, even if `f` panics.
     fn enter<T>(self: Box<Self>, f: impl FnOnce() -> T) -> (T, Box<Self>) {
         struct RestoreGuard(Option<Box<CodecScope>>);
 
@@ -295,7 +298,8 @@ pub(in crate::remote) fn with_side_effects<S: Serializer, T: Serialize>(
     serializer.serialize_newtype_struct(codec::OPAQUE, &Deferred(&export))
 }
 
-/// Calls `f` with the current scope, or returns an error if there is none.
+/// Calls `f` with the context of the message that this thread is encoding or decoding. Fails if
+/// there is no such message.
 pub(in crate::remote) fn try_with_current<T>(
     f: impl FnOnce(&mut CodecScope) -> Result<T, &'static str>,
 ) -> Result<T, &'static str> {
@@ -323,7 +327,8 @@ pub(in crate::remote) fn reclaim_reply(association: &Arc<Association>, reply_id:
     reclaimed.unwrap_or(false)
 }
 
-/// Calls `f` with the current scope, or returns `None` if there is none.
+/// Calls `f` with the context of the message that this thread is encoding or decoding. Returns
+/// `None` if there is no such message.
 pub(in crate::remote) fn with_current<T>(f: impl FnOnce(&mut CodecScope) -> T) -> Option<T> {
     SCOPE.with_borrow_mut(|scope| scope.as_deref_mut().map(f))
 }

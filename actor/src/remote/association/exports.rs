@@ -51,7 +51,8 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
 /// The local actors to which the peer may send messages. An entry lasts until the actor terminates
 /// or the peer releases its last reference.
 pub(in crate::remote) struct ExportTable {
-    /// A dedicated RNG for export keys, so that no other random value reveals its state.
+    /// Generates the random part of each export ID, which keeps the peer from guessing IDs. Used
+    /// for nothing else, so that no other random value reveals its state.
     key_rng: ChaCha12Rng,
     exports: BTreeMap<ExportId, Export>,
     /// The reverse index, so that an actor that is exported twice keeps one ID.

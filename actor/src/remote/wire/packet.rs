@@ -104,8 +104,9 @@ pub(in crate::remote) enum Header {
     Fragment(Destination),
     /// Requests that this actor be stopped or killed.
     Stop(ExportId, StopMode),
-    /// Asks the receiver to roll back a message that was not fully decoded. The body holds the
-    /// error and the affected descriptors.
+    /// Tells the peer that a message it sent was not fully decoded. The body holds the error and
+    /// the affected reply IDs and actor references, so that the peer can fail those asks and undo
+    /// its reference counting.
     DecodeFailed,
 }
 
@@ -117,8 +118,8 @@ pub(in crate::remote) enum StopMode {
     Kill,
 }
 
-/// The reference counts that a node reports when it drops its last reference to an import. Further
-/// references may still be in flight.
+/// The counts that a node reports to a remote actor's node when it drops its last reference to that
+/// actor. They let the actor's node detect references that are still in flight.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct ReleaseCounts {
     /// The number of references to a remote actor that the reporting node has received.

@@ -366,7 +366,9 @@ impl<A: Clone + Eq> Gossip<A> {
         self.phase = Phase::Stopped;
     }
 
-    /// Flushes down events, or clears the timers of a stopped node, after each input or timeout.
+    /// Reports the members newly marked down in one `Event::Down`, unless others are still
+    /// suspected. If this node has stopped, cancels all timers instead. Runs after each input or
+    /// timeout.
     fn flush(&mut self, now: Duration) {
         match self.phase {
             Phase::Stopped => self.timers = Timers::new(),

@@ -66,8 +66,8 @@ pub enum Body<A> {
         generation: NodeGeneration,
         /// The number of active members in the sender's view, including the sender.
         member_count: u32,
-        /// The digest of those members. It breaks ties between equally large sides of a network
-        /// partition, because all nodes on one side have the same digest.
+        /// A hash of the active members in the sender's view. It breaks ties between equally large
+        /// sides of a network partition, because all nodes on one side have the same digest.
         digest: u64,
     },
     /// A notification that the sender refuses the recipient's messages.

@@ -70,9 +70,9 @@ impl<C> Raft<C> {
             .send_after_persist(self.hard_state.term, &from, response);
     }
 
-    /// Returns whether the log lacks the last entry that this replica acknowledged to the leader.
-    /// An old copy of the log can be long enough and yet hold uncommitted entries of an earlier
-    /// term.
+    /// Returns whether this follower has lost entries that it acknowledged to the leader. Checks
+    /// the term at the heartbeat's `match_index` as well as the log length, because a journal
+    /// restored from an old copy may hold a different entry at that index.
     fn has_lost_entries(&self, heartbeat: &Heartbeat) -> bool {
         let terms = self
             .log

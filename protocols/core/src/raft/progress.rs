@@ -46,7 +46,8 @@ pub(super) struct SnapshotTransfer {
     acked_bytes: u64,
     /// The number of bytes sent, which is also the offset of the next chunk.
     sent_bytes: u64,
-    /// Whether the host is loading the next chunk. For an empty snapshot, whether it has been sent.
+    /// Whether the host is loading the next snapshot chunk. An empty snapshot needs no loading, so
+    /// the flag stays set after its only chunk is sent, to prevent duplicates.
     is_loading: bool,
     /// The highest snapshot offset sent before the transfer last went back to resend lost data.
     /// Chunks are sent one at a time until it is acknowledged.

@@ -11,8 +11,9 @@ pub struct SagaConfig {
     /// value. Default: 100 ms.
     pub initial_backoff: Duration,
     /// The number of attempts with an unknown outcome after which a compensatable step is abandoned
-    /// and the saga compensates. A pivot is resolved or rejected instead. Default: 10, which is
-    /// about a minute of backoff.
+    /// and the saga compensates. For the pivot (the irreversible step), the saga instead asks the
+    /// receiver to return the result, or to refuse the step permanently if it never executed.
+    /// Default: 10, which is about a minute of backoff.
     pub max_attempts: u32,
     /// The number of failed attempts after which a compensation is stuck and needs an operator.
     /// Default: 45, which is about an hour of backoff.

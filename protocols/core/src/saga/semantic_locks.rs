@@ -20,7 +20,7 @@ pub struct SemanticLocks<K: Ord>(BTreeMap<K, (String, u64)>);
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("resource is locked by unfinished saga {saga} of executor {executor}")]
 pub struct LockConflict {
-    /// The executor of the saga that holds the lock.
+    /// The name of the executor (the process that runs sagas) whose saga holds the lock.
     pub executor: String,
     /// The number of the saga that holds the lock.
     pub saga: u64,

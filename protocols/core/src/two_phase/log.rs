@@ -85,8 +85,9 @@ pub struct ParticipantLog<N: Ord> {
 /// transaction twice.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CoordinatorHistory {
-    /// The log's `record_count` at this coordinator's latest record. The history with the lowest
-    /// value is evicted first.
+    /// The position in the participant's log of the latest record for this coordinator. When too
+    /// many coordinators are remembered, the one with the lowest position and no in-doubt
+    /// transaction is forgotten.
     last_record: u64,
     /// The coordinator's highest epoch seen. Its earlier epochs can start no more transactions.
     pub(super) epoch: u64,

@@ -91,7 +91,8 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Returns `TimedOut` for a timeout, and `Rejected` for any other reason.
+    /// Returns the event for a policy rejection: `TimedOut` if the call or attempt timeout expired,
+    /// and `Rejected` otherwise.
     pub(in crate::pipeline) const fn from_rejection(
         reason: RejectReason,
         retry_after: Option<Duration>,

@@ -25,8 +25,8 @@ pub enum ConfigChange {
         pipeline: Arc<str>,
         /// The path of the setting, such as `retry.max_attempts`.
         path: &'static str,
-        /// The previous value as written in the instance or its defaults, or `None` if it was
-        /// unset.
+        /// The setting's previous value as written in the configuration file, possibly in inherited
+        /// defaults, or `None` if it was unset.
         old: Option<String>,
         /// The new value as written, or `None` if it is now unset.
         new: Option<String>,

@@ -10,7 +10,7 @@ use super::tree::{Entry, Node, NodeKind};
 use super::{json, pipelines, toml};
 use crate::pipeline::PipelineBuilder;
 
-/// The name of the set of defaults that every instance inherits.
+/// The name of the `defaults.<name>` table whose settings every pipeline in the file inherits.
 const DEFAULT_SET: &str = "default";
 
 /// A pipeline defined in a configuration file.
@@ -19,11 +19,11 @@ pub(super) struct Instance {
     /// The pipeline's effective settings, including those inherited from sets of defaults.
     pub(super) settings: SettingsMap,
     pub(super) builder: PipelineBuilder,
-    /// The byte offset of the instance's name in the file.
+    /// The byte offset of the pipeline's name in the configuration file.
     pub(super) offset: usize,
 }
 
-/// The instances of a file, by name.
+/// The pipelines defined in a configuration file, by name.
 pub(super) type Instances = BTreeMap<String, Instance>;
 
 /// Parses `text` in the format given by the extension of `file`, and reports errors to

@@ -32,7 +32,8 @@ pub(super) struct Setting {
     pub(super) full_path: String,
 }
 
-/// The settings of one instance or set of defaults, keyed by their path relative to the pipeline.
+/// The settings of one pipeline or `defaults.<name>` table in a configuration file, keyed by
+/// relative path, such as `retry.max_attempts`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SettingsMap {
     pub(super) by_path: BTreeMap<&'static str, Setting>,
