@@ -150,7 +150,8 @@ where
     }
 }
 
-/// Returns the function that spawns the entity for a key, initially passivated.
+/// Returns the function that spawns the entity for a key. The entity starts passivated: it has a
+/// mailbox, but its actor instance is not created until the first message arrives.
 fn entity_spawner<K, A>(
     spec: Arc<EntitySpec<K, A>>,
     limits: Arc<PassivationLimits>,

@@ -665,8 +665,8 @@ impl TimeSlice {
         self.messages == 0
     }
 
-    /// Returns whether more messages are likely, because this time slice has handled many, or has
-    /// found some right after a busy one.
+    /// Returns whether more messages are likely: the actor handled at least `BUSY_SLICE_MESSAGES`
+    /// messages in this time slice, or at least one if the previous time slice was busy.
     fn is_busy(&self) -> bool {
         self.messages >= BUSY_SLICE_MESSAGES || (self.is_recheck && self.messages > 0)
     }

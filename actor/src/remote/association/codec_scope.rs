@@ -163,8 +163,8 @@ impl CodecScope {
         (body, scope)
     }
 
-    /// Decodes a body produced by [`encode`](Self::encode). The peer is asked to roll back any
-    /// descriptors left unclaimed because decoding failed or skipped them.
+    /// Decodes a body produced by [`encode`](Self::encode). If decoding fails on or skips any of
+    /// its actor references or replies, tells the peer to stop counting them as sent.
     pub(in crate::remote) fn decode<M: Serialize + DeserializeOwned>(
         self: Box<Self>,
         body: &[u8],

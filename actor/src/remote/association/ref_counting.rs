@@ -163,8 +163,9 @@ impl Association {
         }
     }
 
-    /// Asks the peer to roll back the `descriptors` of a message that was not fully decoded. The
-    /// affected asks on the peer fail with `error`.
+    /// Tells the peer that the actor references and replies listed in `descriptors` were never
+    /// decoded, so that it stops counting them as sent. The affected asks on the peer fail with
+    /// `error`.
     pub(in crate::remote) fn reject_descriptors(
         self: &Arc<Self>,
         descriptors: &[Descriptor],

@@ -25,7 +25,8 @@ pub(in crate::remote) struct Packet {
     pub(in crate::remote) message_count: u16,
     /// The time at which the link received the packet, in microseconds of local uptime.
     pub(in crate::remote) enqueued_at_micros: u64,
-    /// The references and replies in the body, which the sender rolls back if the packet is lost.
+    /// The actor references and replies in the body. If the packet is lost, the sender stops
+    /// counting them as sent.
     pub(in crate::remote) descriptors: Box<[Descriptor]>,
     /// The recipient of the messages, for dead letters. Not sent. The packet holds it because it
     /// can outlive the recipient's entry in the import table.

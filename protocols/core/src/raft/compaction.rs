@@ -48,9 +48,9 @@ impl<C> Raft<C> {
         self.snapshot = Some(snapshot);
     }
 
-    /// Returns whether a follower that is making progress has not yet reached `index`. To bound the
-    /// log, returns `false` once it reaches the size of the snapshot or `max_uncommitted_size`,
-    /// whichever is larger.
+    /// Returns whether to defer compaction because a follower that is making progress has not yet
+    /// reached `index`. Returns `false` once the log's size reaches the larger of the snapshot size
+    /// and `max_uncommitted_size`, so that a slow follower cannot make the log grow without bound.
     fn follower_needs_entries_before(&self, index: u64) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
