@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use greenroom::remote::{Node, PeerRef};
+use greenroom::remote::{Node, ReconnectingRef};
 use greenroom::testkit::TestCa;
 use greenroom::{ActorRef, System};
 use greenroom_protocols::saga::IdempotencyTable;
@@ -27,7 +27,7 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Deployment {
     pub nodes: ProcessCluster<NodeStatus>,
     /// References from the external node to each node's gateway.
-    pub gateways: Vec<PeerRef<GatewayMsg>>,
+    pub gateways: Vec<ReconnectingRef<GatewayMsg>>,
     /// A random number that identifies this run.
     pub run_id: u64,
     pub bank: ActorRef<BankMsg>,
@@ -75,7 +75,7 @@ impl Deployment {
             .wait_until(WAIT_TIMEOUT, |cluster| all_converged(cluster).then_some(()))
             .await?;
         let gateway = |node: usize| {
-            PeerRef::new(&external_node, &nodes.nodes()[node].name, GATEWAY)
+            ReconnectingRef::new(&external_node, &nodes.nodes()[node].name, GATEWAY)
                 .address(&nodes.address(node))
         };
         Ok(Self {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use greenroom::remote::PeerRef;
+use greenroom::remote::ReconnectingRef;
 use hdrhistogram::Histogram;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -117,7 +117,7 @@ impl LoadGenerator {
     }
 
     /// Repeatedly transfers a few cents from the wallet of node `n` to that of node `n + 2`.
-    async fn run_transfers(&self, gateways: &[PeerRef<GatewayMsg>]) {
+    async fn run_transfers(&self, gateways: &[ReconnectingRef<GatewayMsg>]) {
         let mut enabled = self.enabled.subscribe();
         for index in 0.. {
             if enabled.wait_for(|is_enabled| *is_enabled).await.is_err() {
@@ -142,7 +142,7 @@ impl LoadGenerator {
         Some(order)
     }
 
-    async fn run_client(&self, node: usize, gateway: &PeerRef<GatewayMsg>) {
+    async fn run_client(&self, node: usize, gateway: &ReconnectingRef<GatewayMsg>) {
         let mut enabled = self.enabled.subscribe();
         while enabled.wait_for(|is_enabled| *is_enabled).await.is_ok() {
             // Increment before checking `enabled` again. A task that disables the load then either
@@ -180,7 +180,7 @@ impl LoadGenerator {
 
 /// Submits `order` until a reply arrives, because its outcome is unknown without one. Returns
 /// whether the order completed.
-async fn submit_with_retry(order: &Order, gateway: &PeerRef<GatewayMsg>) -> bool {
+async fn submit_with_retry(order: &Order, gateway: &ReconnectingRef<GatewayMsg>) -> bool {
     loop {
         if let Ok(actor) = gateway.resolve().await {
             let request = actor.order(order.clone()).timeout(Duration::from_secs(5));

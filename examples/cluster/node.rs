@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::routing::get;
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::remote::{PeerRef, TlsIdentity};
+use greenroom::remote::{ReconnectingRef, TlsIdentity};
 use greenroom_protocols::event_sourcing::{EventStoreState, Journaled, ReplicatedEventStore};
 use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::membership::Membership;
@@ -63,7 +63,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         spawn_inventories(&sharding, &event_log, "customers", INITIAL_CUSTOMER_CENTS).await?;
 
     let pipeline = bank_pipeline()?;
-    let bank = PeerRef::new(&node, "external", BANK).address(&fs::read_to_string(BANK)?);
+    let bank = ReconnectingRef::new(&node, "external", BANK).address(&fs::read_to_string(BANK)?);
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
     let saga = order_saga(is_upgraded, &articles, &customers, &bank, &pipeline)?;
     let journal = runtime.journal("orders");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Entities;
-use greenroom::remote::PeerRef;
+use greenroom::remote::ReconnectingRef;
 use greenroom_protocols::saga::{
     SagaConfig, SagaDefinition, StepContext, StepError, StepGraphError,
 };
@@ -94,7 +94,7 @@ pub fn order_saga(
     is_upgraded: bool,
     articles: &Inventories,
     customers: &Inventories,
-    bank: &PeerRef<BankMsg>,
+    bank: &ReconnectingRef<BankMsg>,
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
     let funds_dependency = is_upgraded.then_some("stock");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::ActorRef;
-use greenroom::remote::PeerRef;
+use greenroom::remote::ReconnectingRef;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -68,7 +68,7 @@ impl Deployment {
     }
 
     async fn resolve_gateways(&self) -> Result<Vec<ActorRef<GatewayMsg>>, Box<dyn Error>> {
-        let gateways = self.gateways.iter().map(PeerRef::resolve);
+        let gateways = self.gateways.iter().map(ReconnectingRef::resolve);
         Ok(try_join_all(gateways).await?)
     }
 

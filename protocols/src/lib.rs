@@ -21,10 +21,10 @@
 
 #[doc = include_str!("../docs/cluster.md")]
 pub mod cluster {}
+mod actor_factory;
 mod driver;
 mod event_publisher;
 pub mod event_sourcing;
-mod factory;
 pub mod inspect;
 pub mod journal;
 pub mod lock;

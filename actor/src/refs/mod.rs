@@ -7,10 +7,10 @@ mod blocking;
 pub(crate) mod current_actor;
 mod deliver;
 mod error;
-mod guarded;
 mod permit;
 mod reply;
 pub(crate) mod reply_slot;
+mod resilience;
 #[cfg(feature = "tower")]
 mod service;
 mod sink;
@@ -25,11 +25,11 @@ pub(crate) use deliver::{
     AnyActor, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
 };
 pub use error::{AskError, SendError, TrySendError};
-pub use guarded::{
-    ClassifyReply, GuardedAsk, GuardedCause, GuardedError, GuardedRef, GuardedTell, MakeMessage,
-};
 pub(crate) use permit::Permit;
 pub use reply::Reply;
+pub use resilience::{
+    ClassifyReply, GuardedAsk, GuardedCause, GuardedError, GuardedRef, GuardedTell, MakeMessage,
+};
 #[cfg(feature = "tower")]
 pub use service::{ActorService, ServiceAsk};
 pub use sink::ActorSink;

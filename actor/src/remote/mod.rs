@@ -23,7 +23,7 @@ pub use messages::lookup::RemoteLookupError;
 pub use messages::remote_message::RemoteMessage;
 pub use messages::versions::Versions;
 pub use node::{
-    ActorSpec, ConnectError, Node, NodeBuilder, NodeError, Peer, PeerEvent, PeerRef,
+    ActorSpec, ConnectError, Node, NodeBuilder, NodeError, Peer, PeerEvent, ReconnectingRef,
     RemoteSpawnError, ResolveError, ShareError,
 };
 pub use transport::{IdentityError, TlsIdentity};

@@ -17,7 +17,7 @@ use tokio_postgres::types::Type;
 
 use super::outbox::{OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE};
-use crate::factory::once;
+use crate::actor_factory::once;
 use crate::journal::{JournalError, StorageError};
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 

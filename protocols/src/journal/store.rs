@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use super::record::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::writer::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
-use crate::factory::once;
+use crate::actor_factory::once;
 
 /// How long a caller waits for the storage. It exceeds the maximum PostgreSQL reconnect timeout.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);

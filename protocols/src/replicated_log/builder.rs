@@ -33,8 +33,8 @@ use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
 use super::transport::{Peers, Resolver, Transport};
+use crate::actor_factory::once;
 use crate::driver::Driver;
-use crate::factory::once;
 use crate::journal::Journal;
 
 /// The capacity of a replica's mailbox. When it is full, clients wait. Messages from in-process

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use greenroom::remote::{Node, PeerRef};
+use greenroom::remote::{Node, ReconnectingRef};
 use greenroom::{ActorRef, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::GroupId;
@@ -133,8 +133,8 @@ impl Transport {
             }
         };
         let actor = |name: String| {
-            let actor = PeerRef::<ReplicaRpc>::new(node, target.as_str(), &name);
-            address.into_iter().fold(actor, PeerRef::address)
+            let actor = ReconnectingRef::<ReplicaRpc>::new(node, target.as_str(), &name);
+            address.into_iter().fold(actor, ReconnectingRef::address)
         };
         Ok(PeerChannels {
             data: actor(data_name(log)).resolve().await?,

@@ -16,7 +16,7 @@ use super::definition::SagaDefinition;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
 use super::orchestrator_handle::SagaError;
-use crate::factory::once;
+use crate::actor_factory::once;
 use crate::journal::Journal;
 
 /// A handle to one service in a choreographed saga, which has no central orchestrator. Cheap to

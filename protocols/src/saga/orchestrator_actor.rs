@@ -21,8 +21,8 @@ use super::orchestrator_handle::SagaError;
 use super::saga_runner::{
     RECORDS_KEYSPACE, SAGAS_KEYSPACE, SagaHeader, SagaHost, record_range, saga_of_record,
 };
+use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg};
-use crate::factory::once;
 use crate::journal::{Journal, WriteBatch};
 
 /// The number of finished sagas to retain. While a saga is retained, repeating its ID returns its

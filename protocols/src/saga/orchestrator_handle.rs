@@ -18,7 +18,7 @@ use super::history::HistoryEvent;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
 use super::orchestrator_actor::{ActiveSaga, OrchestratorActor, OrchestratorMsg, recover};
-use crate::factory::once;
+use crate::actor_factory::once;
 use crate::journal::{Journal, JournalError};
 
 /// A handle to the orchestrator that runs the sagas of one [`SagaDefinition`]. Cheap to clone.

@@ -18,8 +18,8 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use super::routing::RoutingTable;
+use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg, Host};
-use crate::factory::once;
 use crate::membership::MemberId;
 use crate::replicated_log::{KillOnDrop, Leadership, ProposeError, ReplicatedLog, StateMachine};
 

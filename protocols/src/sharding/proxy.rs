@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom::codec::{decode_key, encode_key};
 use greenroom::prelude::*;
-use greenroom::remote::{PeerRef, RemoteLookupError, RemoteMessage, ResolveError};
+use greenroom::remote::{ReconnectingRef, RemoteLookupError, RemoteMessage, ResolveError};
 use greenroom::supervision::{OnFailure, Strategy};
 use greenroom::{Actor, Entities, SpawnError, System};
 use greenroom_protocols_core::sharding::shard_of;
@@ -125,7 +125,7 @@ impl<M: RemoteMessage> EntityProxy<M> {
             (self.local_lookup)(&self.key)
         } else {
             let name = format!("{}/{}", self.entity_type, self.key);
-            let entity = PeerRef::new(&self.routing.node, route.owner.node.name(), &name);
+            let entity = ReconnectingRef::new(&self.routing.node, route.owner.node.name(), &name);
             match entity.resolve().await {
                 Err(ResolveError::Lookup(error @ RemoteLookupError::TypeMismatch { .. })) => {
                     return Err(error);

@@ -15,8 +15,8 @@ use super::decision_log::DecisionBackend;
 use super::decision_log::DecisionLog;
 use super::discovery::{EndpointName, registered_names};
 use super::recovery::Recover;
+use crate::actor_factory::once;
 use crate::driver::DriverMsg;
-use crate::factory::once;
 use crate::replicated_log::{KillOnDrop, ReplicatedLog};
 
 /// The time for which a coordinator must be missing before it is replaced. This is longer than a

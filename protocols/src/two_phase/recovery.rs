@@ -7,8 +7,8 @@ use greenroom::supervision::RestartType;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, SpawnError, System};
 
 use super::discovery::{EndpointName, validate_name};
+use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg, Host};
-use crate::factory::once;
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 

@@ -273,7 +273,9 @@ mod tests {
         pub(in super::super) fn free_list(&self) -> Vec<usize> {
             let next = |index: &usize| match self.slots[*index].state {
                 State::Free { next } => next,
-                State::Queued(_) | State::Granted => panic!("slot {index} is not free"),
+                State::Queued(_) | State::Granted => {
+                    panic!("wait queue slot {index} is on the free list but in use")
+                }
             };
             std::iter::successors(self.free_head, next).collect()
         }

@@ -7,8 +7,8 @@ mod duplicate_names;
 mod error;
 mod listener;
 mod peer;
-mod peer_ref;
 mod peer_table;
+mod reconnecting_ref;
 mod sharing;
 mod spawn;
 mod warnings;
@@ -50,7 +50,7 @@ use warnings::WarningLimiter;
 pub use builder::NodeBuilder;
 pub use error::{ConnectError, NodeError, RemoteSpawnError};
 pub use peer::{Peer, PeerEvent};
-pub use peer_ref::{PeerRef, ResolveError};
+pub use reconnecting_ref::{ReconnectingRef, ResolveError};
 pub use sharing::ShareError;
 #[cfg(test)]
 pub(super) use sharing::{SenderName, SharingMsg};

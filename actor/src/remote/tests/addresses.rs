@@ -1,7 +1,7 @@
 //! Tests of DNS names with several addresses, and of addresses that move to another node.
 
 use super::*;
-use crate::remote::{PeerRef, ResolveError};
+use crate::remote::{ReconnectingRef, ResolveError};
 
 #[tokio::test(start_paused = true)]
 async fn connect_skips_its_own_address_and_those_that_do_not_answer() {
@@ -30,7 +30,7 @@ async fn peer_ref_follows_its_node_and_not_the_address() {
     let network = MemoryNetwork::default();
     let local = start_node(&network, "here", "shop").await;
     let first = start_node_at(&network, "there", "there").await;
-    let counter = PeerRef::<Msg>::new(&local.node, "there", "sum");
+    let counter = ReconnectingRef::<Msg>::new(&local.node, "there", "sum");
     assert!(matches!(
         counter.resolve().await,
         Err(ResolveError::NoAddress(_))

@@ -83,7 +83,7 @@ pub enum RaftOpenError {
     #[error(transparent)]
     LogGap(#[from] LogGapError),
     /// The journal belongs to a different Raft group.
-    #[error("cannot open replica: the journal belongs to {found}, expected {expected}")]
+    #[error("cannot open replica: the journal belongs to Raft {found}, not to {expected}")]
     GroupMismatch {
         /// The ID of the Raft group that the journal belongs to.
         found: GroupId,

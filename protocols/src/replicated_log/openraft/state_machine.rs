@@ -16,7 +16,7 @@ use openraft::{
 };
 
 use super::type_config::{AppliedState, Meta, TypeConfig};
-use crate::factory::once;
+use crate::actor_factory::once;
 use crate::journal::{Journal, PendingWrite, WriteBatch};
 use crate::replicated_log::state_machine::{decode_command, decode_state, encode_response};
 use crate::replicated_log::{StartError, StateMachine};

@@ -56,7 +56,7 @@ fn open_rejects_journal_of_another_group() {
         PersistentState::bootstrap(GroupId(0xbad), replica(0, 1), voters(3));
     let rng = ChaCha8Rng::seed_from_u64(0);
     let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
-    let expected = "cannot open replica: the journal belongs to group bad, expected group 7";
+    let expected = "cannot open replica: the journal belongs to Raft group bad, not to group 7";
     assert_eq!(error.to_string(), expected);
 }
 

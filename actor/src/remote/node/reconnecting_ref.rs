@@ -1,4 +1,4 @@
-//! [`PeerRef`]: a reference to a published actor that survives restarts of its node.
+//! [`ReconnectingRef`]: a reference to a published actor that survives restarts of its node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,24 +14,25 @@ use crate::sync::Mutex;
 
 /// A reference to the actor that a named node [publishes](Node::publish) under a name.
 ///
-/// An [`ActorRef`] is permanently dead once its node restarts or is lost. Keep a `PeerRef` instead,
-/// and [resolve](Self::resolve) it for each use. It never resolves to a different node, even if
-/// that node takes over the address. Clones share the cached result.
+/// An [`ActorRef`] is permanently dead once its node restarts or is lost. Keep a `ReconnectingRef`
+/// instead, and [resolve](Self::resolve) it for each use. It never resolves to a different node,
+/// even if that node takes over the address. Clones share the cached result.
 ///
 /// ```
 /// use greenroom::prelude::*;
-/// use greenroom::remote::{Node, PeerRef};
+/// use greenroom::remote::{Node, ReconnectingRef};
 ///
 /// # #[derive(Default)] struct Counter(u64);
 /// # #[actor(remote = "shop/counter@1")]
 /// # impl Counter { #[message] fn add(&mut self, n: u64) -> u64 { self.0 += n; self.0 } }
 /// # async fn demo(node: Node) -> Result<(), Box<dyn std::error::Error>> {
-/// let counter = PeerRef::<CounterMsg>::new(&node, "shop-2", "counter").address("shop-2:7401");
+/// let counter = ReconnectingRef::<CounterMsg>::new(&node, "shop-2", "counter")
+///     .address("shop-2:7401");
 /// counter.resolve().await?.add(3).await?;
 /// # Ok(()) }
 /// ```
 #[doc(alias = "ActorSelection")]
-pub struct PeerRef<M: RemoteMessage> {
+pub struct ReconnectingRef<M: RemoteMessage> {
     node: Node,
     peer: Arc<str>,
     actor: Arc<str>,
@@ -41,7 +42,7 @@ pub struct PeerRef<M: RemoteMessage> {
 
 type Resolved<M> = (Peer, ActorRef<M>);
 
-/// The error of [`PeerRef::resolve`]. A later attempt may succeed.
+/// The error of [`ReconnectingRef::resolve`]. A later attempt may succeed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ResolveError {
@@ -56,7 +57,7 @@ pub enum ResolveError {
     Lookup(#[from] RemoteLookupError),
 }
 
-impl<M: RemoteMessage> PeerRef<M> {
+impl<M: RemoteMessage> ReconnectingRef<M> {
     /// Creates a reference from `node` to what the node `peer` publishes as `actor`. Does no I/O.
     #[must_use]
     pub fn new(node: &Node, peer: &str, actor: &str) -> Self {
@@ -109,7 +110,7 @@ impl<M: RemoteMessage> PeerRef<M> {
     }
 }
 
-impl<M: RemoteMessage> Clone for PeerRef<M> {
+impl<M: RemoteMessage> Clone for ReconnectingRef<M> {
     fn clone(&self) -> Self {
         Self {
             node: self.node.clone(),
@@ -121,9 +122,9 @@ impl<M: RemoteMessage> Clone for PeerRef<M> {
     }
 }
 
-impl<M: RemoteMessage> fmt::Debug for PeerRef<M> {
+impl<M: RemoteMessage> fmt::Debug for ReconnectingRef<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerRef")
+        f.debug_struct("ReconnectingRef")
             .field("peer", &self.peer)
             .field("actor", &self.actor)
             .field("address", &self.address)
