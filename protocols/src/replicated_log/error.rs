@@ -18,9 +18,9 @@ pub enum ProposeError {
     /// deduplicate it with [`Sessions`](super::Sessions).
     #[error("proposal outcome unknown: lost the leader before it responded")]
     Unknown,
-    /// There is no leader, because no majority of the voters can communicate. The request had no
-    /// effect.
-    #[error("the replicated log has no leader: a quorum of replicas is unreachable")]
+    /// No leader served the request: none is elected, it is unreachable from this replica, or it is
+    /// transferring leadership. The request had no effect.
+    #[error("no Raft leader is available; check that a quorum of replicas is reachable and retry")]
     NoLeader,
     /// The encoded command exceeds the size limit. It was not applied.
     #[error("command of {bytes} bytes exceeds the limit of {limit} bytes")]

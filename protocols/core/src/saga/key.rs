@@ -4,8 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The unique identifier of a saga step, which is the same for every attempt. Its `Display` form
-/// can be passed to external services as their idempotency key.
+/// The unique identifier of a saga step. Its `Display` form is the same for every attempt, and can
+/// be passed to external services as their idempotency key. `Eq` and `Hash` also cover the epoch
+/// and the watermark, which can change between attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IdempotencyKey {
     /// The name of the executor that runs the saga.

@@ -40,8 +40,9 @@ pub enum NoVoteReason {
     /// The participant declined the operation for the given reason.
     #[error("{0}")]
     Declined(String),
-    /// A required lock is held by an older transaction or was held for too long. Retry with a
-    /// higher [`conflict_retries`](super::PrepareInfo::conflict_retries).
+    /// A required lock is held by an older transaction or was held for too long, or the database
+    /// reported a deadlock or a serialization failure. Retry with a higher
+    /// [`conflict_retries`](super::PrepareInfo::conflict_retries).
     #[error("lock conflict: another transaction holds a required lock")]
     LockConflict,
     /// The participant has reached its `max_in_flight` limit.
