@@ -10,11 +10,11 @@ mod dead_letters;
 mod discovery;
 mod entities;
 mod environment;
+mod erased_key;
 mod failure;
 pub mod guide;
 mod id;
 mod inspect;
-mod key;
 mod mailbox;
 mod pool;
 mod process;
@@ -43,6 +43,7 @@ pub use discovery::{
     TopicError,
 };
 pub use entities::{Entities, EntityError, SpawnEntities};
+pub use erased_key::Key;
 pub use failure::{ActorResult, Failure, panic};
 #[doc = include_str!("../docs/macro.md")]
 #[doc(inline)]
@@ -52,7 +53,6 @@ pub use greenroom_macros::{message, signal, started, stopped, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
 pub use inspect::{ActorInfo, Snapshot};
-pub use key::Key;
 pub use mailbox::{MailboxConfig, MailboxConfigError, Overflow};
 pub use pool::{Autoscale, AutoscaleError, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
 pub use refs::{

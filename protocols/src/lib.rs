@@ -22,6 +22,7 @@
 #[doc = include_str!("../docs/cluster.md")]
 pub mod cluster {}
 mod actor_factory;
+mod compact_encoding;
 mod driver;
 mod event_publisher;
 pub mod event_sourcing;
@@ -29,7 +30,6 @@ pub mod inspect;
 pub mod journal;
 pub mod lock;
 pub mod membership;
-mod opaque;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 pub mod replicated_log;

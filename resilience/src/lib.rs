@@ -109,13 +109,14 @@ mod clock;
 pub mod coalesce;
 #[doc = include_str!("../docs/coming_from.md")]
 pub mod coming_from {}
+mod bucketed_window;
 mod classification;
 pub mod deadline;
 pub mod fallback;
 pub mod hedge;
 #[cfg(feature = "http")]
 pub mod http;
-mod lock;
+mod lock_backoff;
 mod lru;
 mod outcome;
 pub mod pipeline;
@@ -130,7 +131,6 @@ pub mod throttle;
 pub mod timeout;
 #[cfg(feature = "tower")]
 pub mod tower;
-mod window;
 
 pub use adaptive::AdaptiveLimiterConfig;
 pub use backoff::{Backoff, BackoffError, Jitter};

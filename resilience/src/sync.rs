@@ -5,7 +5,7 @@
 
 #[cfg(not(all(test, greenroom_loom)))]
 pub(crate) use {
-    crate::lock::lock_with_backoff,
+    crate::lock_backoff::lock_with_backoff,
     parking_lot::Mutex,
     std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize},
 };

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::actor::Actor;
 use super::context::Context;
-use crate::key::Key;
+use crate::erased_key::Key;
 use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
 /// The maximum number of timers per actor. Timers are meant to be set per pending event, not per

@@ -6,7 +6,7 @@ use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
 
 use super::lost_fields::{Mark, Marks, check_unset};
-use super::raw::RAW;
+use super::raw_value::RAW;
 use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
 
 type Result<T = ()> = std::result::Result<T, Error>;

@@ -6,7 +6,7 @@ mod de;
 mod entity_key;
 mod error;
 mod lost_fields;
-mod raw;
+mod raw_value;
 mod ser;
 
 use std::any::type_name;
@@ -19,7 +19,7 @@ use de::Deserializer;
 pub use entity_key::{decode_key, encode_key};
 pub use error::CodecError;
 use error::Error;
-pub use raw::RawValue;
+pub use raw_value::RawValue;
 use ser::{Mode, Serializer};
 
 /// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one

@@ -6,7 +6,7 @@ use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
 use serde::ser::{self, Serialize};
 
-use super::raw::RAW;
+use super::raw_value::RAW;
 use super::{Error, MAX_DEPTH, OPAQUE, SET, SOME, U8_ARRAY};
 
 type Result<T = ()> = std::result::Result<T, Error>;

@@ -8,8 +8,8 @@ use greenroom_resilience::shed::CodelConfig;
 
 use super::error::MailboxConfigError;
 use super::lanes::Lanes;
+use crate::erased_key::Key;
 use crate::failure::catch_panic;
-use crate::key::Key;
 
 /// The policy for a message that is sent to a full mailbox.
 ///

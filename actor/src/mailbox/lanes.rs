@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::config::MessageAttrs;
 use super::envelope::Envelope;
-use crate::key::Key;
+use crate::erased_key::Key;
 
 struct Slot {
     criticality: Criticality,

@@ -9,13 +9,13 @@
 //!   record it as a dead letter.
 
 mod admission;
-mod batch;
 mod config;
 mod dequeued_count;
 mod envelope;
 mod error;
 mod lanes;
 mod queue;
+mod receive_buffer;
 mod receiver;
 mod sender;
 mod state;
@@ -29,12 +29,12 @@ mod loom_tests;
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;
 
-pub(crate) use batch::Batch;
 pub(crate) use config::MailboxPolicy;
 pub use config::{MailboxConfig, Overflow};
 pub(crate) use dequeued_count::DequeuedCount;
 pub(crate) use envelope::{Attachment, Envelope, HandlerStatus, StartDecision};
 pub use error::MailboxConfigError;
+pub(crate) use receive_buffer::Batch;
 pub(crate) use receiver::Received;
 pub(crate) use sender::{
     Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield, poll_yield,

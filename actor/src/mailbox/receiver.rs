@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 
-use super::batch::Batch;
 use super::dequeued_count::DequeuedCount;
 use super::envelope::Envelope;
 use super::queue::Queue;
+use super::receive_buffer::Batch;
 use super::state::{Mailbox, State};
 use super::termination_signals::{OrderedSignals, QueuedSignal};
 

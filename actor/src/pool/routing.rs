@@ -4,7 +4,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use crate::key::Key;
+use crate::erased_key::Key;
 use crate::refs::ActorRef;
 
 type KeyFn<M> = Arc<dyn Fn(&M) -> Key + Send + Sync>;

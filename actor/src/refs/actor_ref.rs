@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::ask::Ask;
-use super::deliver::{AnyActor, Deliver, Route, Watcher, WatcherId};
+use super::delivery_traits::{AnyActor, Deliver, Route, Watcher, WatcherId};
 use super::error::TrySendError;
 use super::reply::Reply;
 use super::tell::Tell;

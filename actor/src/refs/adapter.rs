@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use super::deliver::{AnyActor, Deliver, Forwarder, Undelivered};
+use super::delivery_traits::{AnyActor, Deliver, Forwarder, Undelivered};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic};
 use crate::id::ActorId;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
 use super::current_actor::{self, WaitGuard};
-use super::deliver::{AnyActor, Route, Router, Undelivered};
+use super::delivery_traits::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
 use super::reply_slot::{AskDeadline, ReplySlot};

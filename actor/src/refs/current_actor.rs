@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use super::deliver::AnyActor;
+use super::delivery_traits::AnyActor;
 
 thread_local! {
     static CURRENT: Cell<Option<Arc<dyn AnyActor>>> = const { Cell::new(None) };

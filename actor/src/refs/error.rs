@@ -5,7 +5,7 @@ use std::fmt;
 use greenroom_resilience::Outcome;
 use thiserror::Error;
 
-use super::deliver::Undelivered;
+use super::delivery_traits::Undelivered;
 use crate::failure::Failure;
 use crate::mailbox::{RefusalReason, Refused};
 

@@ -4,8 +4,9 @@ mod actor_ref;
 mod adapter;
 mod ask;
 mod blocking;
+mod call_target;
 pub(crate) mod current_actor;
-mod deliver;
+mod delivery_traits;
 mod error;
 mod permit;
 mod reply;
@@ -14,14 +15,14 @@ mod resilience;
 #[cfg(feature = "tower")]
 mod service;
 mod sink;
-mod target;
 mod tell;
 
 pub use actor_ref::ActorRef;
 pub(crate) use actor_ref::terminated;
 pub(crate) use adapter::Adapter;
 pub use ask::Ask;
-pub(crate) use deliver::{
+pub use call_target::Target;
+pub(crate) use delivery_traits::{
     AnyActor, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
 };
 pub use error::{AskError, SendError, TrySendError};
@@ -33,7 +34,6 @@ pub use resilience::{
 #[cfg(feature = "tower")]
 pub use service::{ActorService, ServiceAsk};
 pub use sink::ActorSink;
-pub use target::Target;
 pub use tell::Tell;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@
 
 use std::future::poll_fn;
 
-use super::deliver::{Deliver, Undelivered};
+use super::delivery_traits::{Deliver, Undelivered};
 use crate::mailbox::{Envelope, RefusalReason, Reservation};
 
 /// A pending or granted reservation of a mailbox slot, released on drop.

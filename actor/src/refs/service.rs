@@ -11,7 +11,7 @@ use tower_service::Service;
 
 use super::actor_ref::ActorRef;
 use super::ask::Ask;
-use super::deliver::Route;
+use super::delivery_traits::Route;
 use super::error::AskError;
 use super::reply::Reply;
 

@@ -9,7 +9,7 @@ use futures::Sink;
 use tokio::task::coop;
 
 use super::actor_ref::ActorRef;
-use super::deliver::Deliver;
+use super::delivery_traits::Deliver;
 use super::error::SendError;
 use crate::mailbox::{Envelope, Reservation};
 

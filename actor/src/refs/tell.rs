@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
 use super::current_actor::{self, WaitGuard};
-use super::deliver::{AnyActor, Deliver, Route, Router, Undelivered};
+use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::SendError;
 use crate::mailbox::{
     Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision, poll_yield,

@@ -9,11 +9,11 @@ mod flow_control;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "used only by the fuzz targets")]
 pub mod fuzzing;
-mod inbound;
+mod inbound_queue;
 mod link;
 mod messages;
 mod node;
-mod outbound;
+mod remote_ref;
 mod session;
 mod transport;
 mod wire;

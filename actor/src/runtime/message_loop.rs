@@ -19,7 +19,7 @@ use crate::mailbox::{
     poll_yield,
 };
 use crate::signal::Signal;
-use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, spans};
+use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, message_spans};
 
 /// The control flags that the message loop must handle before the next message.
 const CONTROL_FLAGS: u16 =
@@ -533,7 +533,7 @@ impl CurrentMessage {
     #[cold]
     fn open_span(&mut self, header: &CellHeader) {
         let variant = self.variant.unwrap_or_default();
-        let span = spans::message_span(&header.path(), variant, self.attachment.as_ref());
+        let span = message_spans::message_span(&header.path(), variant, self.attachment.as_ref());
         self.span = Some(Box::new(span));
     }
 

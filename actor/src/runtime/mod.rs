@@ -4,7 +4,7 @@
 //! instances and feeds them messages from the actor's cell.
 
 mod dedicated_thread;
-mod erased;
+mod erased_actor;
 mod interrupt;
 mod message_loop;
 #[cfg(test)]

@@ -23,7 +23,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 
-use super::erased::{ErasedActor, TypedState};
+use super::erased_actor::{ErasedActor, TypedState};
 use super::interrupt::{Interrupt, interruptible};
 use super::message_loop::{CurrentMessage, Exit};
 use crate::behavior::{Actor, Context, SelfStop};

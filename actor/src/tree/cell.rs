@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use super::header::{CellHeader, Watchers, flag};
-use super::spans;
+use super::cell_header::{CellHeader, Watchers, flag};
+use super::message_spans;
 use super::termination::{self, StopStage};
 use super::wait_graph;
 use crate::dead_letters::DeadLetterReason;
@@ -166,7 +166,7 @@ impl<M: Send + 'static> ActorCell<M> {
     #[inline]
     fn with_span(&self, mut envelope: Envelope<M>) -> Envelope<M> {
         if self.header.spec.traced {
-            spans::attach_sender_span(&mut envelope.attachment);
+            message_spans::attach_sender_span(&mut envelope.attachment);
         }
         envelope
     }

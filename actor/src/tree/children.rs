@@ -8,8 +8,8 @@ use hashbrown::hash_table::Entry;
 use hashbrown::{DefaultHashBuilder, HashTable};
 
 use super::cell::AnyCell;
+use super::cell_header::CellHeader;
 use super::group_restart::GroupRestart;
-use super::header::CellHeader;
 use crate::failure::Failure;
 use crate::id::ActorId;
 use crate::signal::Signal;

@@ -8,8 +8,8 @@ use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
 use super::cell::AnyCell;
-use super::header::flag;
-use super::supervise::handle_child_events;
+use super::cell_header::flag;
+use super::child_events::handle_child_events;
 use crate::failure::Failure;
 use crate::id::ActorId;
 use crate::signal::StopReason;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::cell::AnyCell;
+use super::cell_header::flag;
 use super::command::Command;
-use super::header::flag;
 use super::stats::ActorState;
 use super::termination::{StopStage, start_grace_period};
 use crate::id::ActorId;

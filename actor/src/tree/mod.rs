@@ -2,23 +2,23 @@
 //! supervisors and children. This module does not run tasks or hooks; `runtime` does.
 
 mod cell;
+mod cell_header;
+mod child_events;
 mod children;
 mod command;
 mod group_restart;
-mod header;
-pub(crate) mod spans;
+pub(crate) mod message_spans;
 mod stats;
-mod supervise;
 pub(crate) mod termination;
 mod wait_graph;
 mod wait_targets;
 
 pub(crate) use cell::{ActorCell, AnyCell};
+pub(crate) use cell_header::{CellHeader, ChildSpec, flag};
+pub(crate) use child_events::{handle_child_events, stop_children};
 pub(crate) use children::Children;
 pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command};
-pub(crate) use header::{CellHeader, ChildSpec, flag};
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;
-pub(crate) use supervise::{handle_child_events, stop_children};
 pub(crate) use termination::{finalize, notify_parent};
 pub(crate) use wait_graph::is_deadlocked;

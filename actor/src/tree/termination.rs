@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use super::cell::AnyCell;
+use super::cell_header::{CellHeader, ControlChannel, Watchers, flag};
 use super::command::{ChildEvent, ChildEventKind};
-use super::header::{CellHeader, ControlChannel, Watchers, flag};
 use crate::failure::suppress_panic;
 use crate::signal::{StopReason, Terminated};
 use crate::sync::MutexGuard;

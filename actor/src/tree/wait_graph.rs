@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::cell::AnyCell;
-use super::header::flag;
+use super::cell_header::flag;
 use crate::id::ActorId;
 use crate::refs::AnyActor;
 

@@ -5,7 +5,7 @@ use std::env;
 use std::fmt;
 use std::ops::{AddAssign, Index};
 
-use crate::seeds::SEED_VAR;
+use crate::seed_runner::SEED_VAR;
 
 /// Named event counters, with which a scenario verifies that it exercised the intended cases.
 ///

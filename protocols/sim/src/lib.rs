@@ -66,16 +66,16 @@ pub mod check;
 mod clock;
 mod coverage;
 mod disk;
+mod event_queue;
 mod faults;
-mod lifecycle;
 mod link;
 mod link_delay;
 mod network;
 mod node;
-mod queue;
-mod seeds;
+mod node_lifecycle;
+mod seed_runner;
 mod stream;
-mod trace;
+mod trace_hash;
 mod world;
 
 #[doc = include_str!("../docs/guide.md")]
@@ -86,5 +86,5 @@ pub use faults::{Fault, FaultMix, FaultSampler, Schedule, ScheduledFault};
 pub use link::Link;
 pub use link_delay::LinkDelayModel;
 pub use node::{Boot, DiskRecord, Effect, Node, NodeId, Received};
-pub use seeds::{for_schedules, for_seeds};
+pub use seed_runner::{for_schedules, for_seeds};
 pub use world::World;

@@ -10,13 +10,13 @@ use greenroom_machine::SeededRng;
 use crate::clock::Clock;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
+use crate::event_queue::{EventQueue, Next};
 use crate::faults::Fault;
 use crate::link::Link;
 use crate::network::Blocked;
 use crate::node::{Boot, Effect, Node, NodeId, Received};
-use crate::queue::{EventQueue, Next};
 use crate::stream::{StreamId, Streams};
-use crate::trace::TraceHasher;
+use crate::trace_hash::TraceHasher;
 
 /// Maximum number of steps without time advancing. Reaching it is treated as a livelock.
 const MAX_STEPS_PER_INSTANT: u32 = 10_000_000;

@@ -2,28 +2,28 @@
 //!
 #![doc = include_str!("../../docs/journal.md")]
 
-mod checkpoint;
+mod checkpointed_log;
 #[cfg(feature = "testkit")]
 mod conformance;
+mod group_commit;
 mod memory;
 #[cfg(feature = "postgres")]
 mod postgres;
-mod record;
+mod record_format;
 #[cfg(feature = "redb")]
 mod redb;
 mod storage;
 mod store;
-mod writer;
 
-pub(crate) use checkpoint::CheckpointedLog;
+pub(crate) use checkpointed_log::CheckpointedLog;
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
+pub(crate) use group_commit::WriteCompleted;
 pub use memory::{MemoryDisk, MemoryStorage};
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
-pub use record::{CorruptRecord, CorruptionKind};
+pub use record_format::{CorruptRecord, CorruptionKind};
 #[cfg(feature = "redb")]
 pub use redb::RedbStorage;
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
 pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};
-pub(crate) use writer::WriteCompleted;

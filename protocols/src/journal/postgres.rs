@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
-use super::record::verify_and_strip_trailer;
+use super::record_format::verify_and_strip_trailer;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::OWNER_KEYSPACE;
 use crate::postgres::{Pool, Postgres, PostgresError, retry};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use redb::{Database, ReadOnlyDatabase, ReadableDatabase, TableDefinition, WriteTransaction};
 
-use super::record::check_format;
+use super::record_format::check_format;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 
 /// All records, keyed by journal, keyspace and index.

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use super::record::{CorruptRecord, append_trailer, verify_and_strip_trailer};
+use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
+use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
-use super::writer::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
 use crate::actor_factory::once;
 
 /// How long a caller waits for the storage. It exceeds the maximum PostgreSQL reconnect timeout.

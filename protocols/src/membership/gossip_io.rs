@@ -13,7 +13,7 @@ use greenroom_protocols_core::gossip::{
     Event as GossipEvent, Gossip, Input, MemberId, MemberState, Message, Output,
 };
 
-use super::transport::{
+use super::peer_sender::{
     GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
 };
 use super::{Event, Member};

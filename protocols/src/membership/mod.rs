@@ -4,8 +4,8 @@
 
 mod builder;
 mod gossip_io;
+mod peer_sender;
 mod split_brain;
-mod transport;
 
 use std::fmt;
 use std::sync::Arc;

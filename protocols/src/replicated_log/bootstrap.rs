@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::error::StartError;
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::transport::Resolver;
-use crate::opaque::Opaque;
+use crate::compact_encoding::Opaque;
 
 /// The delay between two rounds of querying the other initial members.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -26,10 +26,10 @@ use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
 use super::transport::{Peers, Resolution};
+use crate::compact_encoding::Opaque;
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::event_publisher::EventPublisher;
 use crate::journal::WriteCompleted;
-use crate::opaque::Opaque;
 
 /// A message for the replica's I/O side ([`ReplicaHost`]), as opposed to an input for the Raft
 /// core.

@@ -12,7 +12,7 @@ use greenroom_protocols_core::raft::{
 use serde::{Deserialize, Serialize};
 
 use super::error::ProposeError;
-use crate::opaque::Opaque;
+use crate::compact_encoding::Opaque;
 
 /// The maximum size of a command in bytes, so that it fits into a remote message.
 pub(super) const MAX_COMMAND_SIZE: usize = 3 << 20;

@@ -25,8 +25,8 @@ use super::idempotency_keys::Executor;
 use super::input::{SagaInput, warn_unreadable};
 use super::orchestrator_handle::SagaError;
 use super::step_context::{StepContext, StepError, StepWrites};
+use crate::compact_encoding::Opaque;
 use crate::journal::{Journal, WriteBatch};
-use crate::opaque::Opaque;
 
 /// The journal keyspace (section) that stores saga headers, indexed by saga number.
 pub(super) const SAGAS_KEYSPACE: u8 = 0;

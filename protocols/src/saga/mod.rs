@@ -10,7 +10,7 @@ mod idempotency_keys;
 mod input;
 mod orchestrator_actor;
 mod orchestrator_handle;
-mod saga_runner;
+mod saga_io;
 mod step_context;
 
 pub use choreography::{Choreography, SagaStatus};

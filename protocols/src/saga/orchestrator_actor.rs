@@ -18,7 +18,7 @@ use super::history::{self, HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
 use super::input::{SagaInput, warn_unreadable};
 use super::orchestrator_handle::SagaError;
-use super::saga_runner::{
+use super::saga_io::{
     RECORDS_KEYSPACE, SAGAS_KEYSPACE, SagaHeader, SagaHost, record_range, saga_of_record,
 };
 use crate::actor_factory::once;

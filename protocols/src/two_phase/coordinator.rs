@@ -24,7 +24,7 @@ use super::discovery::{
     EncodedOperations, EndpointDirectory, EndpointName, InvalidName, ParticipantKey, PeerEvent,
     validate_name,
 };
-use super::recovery::{Recover, RecoveryMsg, RecoverySupervisor};
+use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::journal::Journal;
 use crate::replicated_log::ReplicatedLog;

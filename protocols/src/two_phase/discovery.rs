@@ -13,7 +13,7 @@ use greenroom_protocols_core::two_phase::Message;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::opaque::Opaque;
+use crate::compact_encoding::Opaque;
 
 /// The name of a participant or coordinator. It identifies the endpoint's durable state, regardless
 /// of the node, and must be unique in the cluster. A coordinator's name ends with its journal ID.

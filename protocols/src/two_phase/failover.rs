@@ -14,7 +14,7 @@ use super::coordinator::{CoordinatorFactory, CoordinatorHost};
 use super::decision_log::DecisionBackend;
 use super::decision_log::DecisionLog;
 use super::discovery::{EndpointName, registered_names};
-use super::recovery::Recover;
+use super::recovery_supervisor::Recover;
 use crate::actor_factory::once;
 use crate::driver::DriverMsg;
 use crate::replicated_log::{KillOnDrop, ReplicatedLog};

@@ -11,10 +11,10 @@ mod failover;
 mod participant;
 #[cfg(feature = "postgres")]
 mod postgres_resource;
-mod recovery;
+mod recovery_supervisor;
 mod resource_manager;
-mod table;
 mod table_transaction;
+mod transactional_table;
 
 use greenroom_protocols_core::two_phase as core;
 
@@ -30,8 +30,8 @@ pub use participant::{InDoubt, Participant};
 #[cfg(feature = "postgres")]
 pub use postgres_resource::{DatabaseError, PostgresResource, SqlOperation};
 pub use resource_manager::ResourceManager;
-pub use table::{TableOperation, TransactionalTable};
 pub use table_transaction::{RowLocked, TableTransaction};
+pub use transactional_table::{TableOperation, TransactionalTable};
 
 /// The ID of a transaction: its coordinator's name and epoch, and its number within that epoch.
 pub type TransactionId = core::TransactionId<EndpointName>;

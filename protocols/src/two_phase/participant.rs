@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::discovery::{
     EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent,
 };
-use super::recovery::{Recover, RecoveryMsg, RecoverySupervisor};
+use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
 use crate::driver::{Driver, DriverMsg, Host};

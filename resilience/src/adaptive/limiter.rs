@@ -3,10 +3,10 @@
 use parking_lot::Mutex;
 
 use super::config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
-use super::state::{AdaptiveLimiterCore, LimitExceeded, Permit};
+use super::state_machine::{AdaptiveLimiterCore, LimitExceeded, Permit};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
-use crate::lock::lock_with_backoff;
+use crate::lock_backoff::lock_with_backoff;
 
 /// An adaptive concurrency limiter that can be shared by any number of callers. It does not
 /// allocate after construction.

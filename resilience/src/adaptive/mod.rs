@@ -5,11 +5,11 @@
 mod algorithm;
 mod config;
 mod limiter;
-mod state;
+mod state_machine;
 
 pub use config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
 pub use limiter::AdaptiveLimiter;
-pub use state::{LimitExceeded, Permit};
+pub use state_machine::{LimitExceeded, Permit};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

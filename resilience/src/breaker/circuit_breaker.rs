@@ -11,7 +11,7 @@ use rand_core::SeedableRng;
 use super::config::CircuitBreakerConfig;
 use super::fast_path::{FastPathCounter, saturating_nanos};
 use super::permit::{CallNotPermitted, CallResult, Permit};
-use super::state::BreakerCore;
+use super::state_machine::BreakerCore;
 use super::status::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};

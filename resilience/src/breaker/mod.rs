@@ -7,7 +7,7 @@ mod config;
 mod fast_path;
 mod half_open;
 mod permit;
-mod state;
+mod state_machine;
 mod status;
 mod window;
 

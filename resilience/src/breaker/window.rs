@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::window::BucketedWindow;
+use crate::bucketed_window::BucketedWindow;
 
 /// The maximum size of a count-based window. It bounds memory, because every call is stored.
 pub(super) const MAX_WINDOW_CALLS: u32 = 1_000_000;

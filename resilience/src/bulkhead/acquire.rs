@@ -7,7 +7,7 @@ use pin_project::pin_project;
 use tokio::time::{Sleep, sleep_until};
 
 use super::semaphore::{AcquireError, Admission, Bulkhead};
-use super::state::RawPermit;
+use super::state_machine::RawPermit;
 use super::waiter::Waiter;
 use crate::Deadline;
 

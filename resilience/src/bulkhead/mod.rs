@@ -5,7 +5,7 @@
 mod acquire;
 mod config;
 mod semaphore;
-mod state;
+mod state_machine;
 mod wait_queue;
 mod waiter;
 
@@ -13,7 +13,7 @@ pub use acquire::{Acquire, BulkheadPermit};
 pub use config::{BulkheadConfig, BulkheadConfigError, HIGHEST_PRIORITY, MAX_QUEUE_LEN};
 pub(crate) use semaphore::Admission;
 pub use semaphore::{AcquireError, Bulkhead, Occupancy};
-pub(crate) use state::RawPermit;
+pub(crate) use state_machine::RawPermit;
 pub(crate) use waiter::Waiter;
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use thiserror::Error;
 
 use super::acquire::{Acquire, BulkheadPermit};
 use super::config::{BulkheadConfig, BulkheadConfigError, validate_max_concurrent};
-use super::state::{AcquireOutcome, BulkheadCore, RawPermit};
+use super::state_machine::{AcquireOutcome, BulkheadCore, RawPermit};
 use super::wait_queue::{Slot, Ticket, WaiterStatus};
 use super::waiter::Waiter;
 use crate::clock::Clock;
-use crate::lock::lock_with_backoff;
+use crate::lock_backoff::lock_with_backoff;
 
 /// The error returned when a bulkhead rejects a call. The call never started, so its outcome is
 /// [`Refused`](crate::Outcome::Refused) and it is safe to retry later or elsewhere.

@@ -4,7 +4,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::semaphore::{AcquireError, Bulkhead};
-use super::state::{PollOutcome, RawPermit};
+use super::state_machine::{PollOutcome, RawPermit};
 use super::wait_queue::Ticket;
 
 /// A queued caller. The owner provides the timer, so that calls that never wait do not store one,

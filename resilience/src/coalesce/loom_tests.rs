@@ -6,7 +6,7 @@ use loom::sync::Arc;
 use loom::thread;
 
 use super::SingleFlightConfig;
-use super::state::{FlightTable, Waiter, forget};
+use super::flight_table::{FlightTable, Waiter, forget};
 use crate::sync::Mutex;
 
 /// A caller joins the existing flight if and only if `forget` has not invalidated its token.

@@ -4,13 +4,13 @@
 #![doc = include_str!("../../docs/coalesce.md")]
 
 mod config;
+mod flight_table;
 mod single_flight;
-mod state;
 
 pub use config::{SingleFlightConfig, SingleFlightConfigError};
-pub use single_flight::{SingleFlight, Stats};
 #[cfg(feature = "cache")]
-pub(crate) use state::ValidityToken;
+pub(crate) use flight_table::ValidityToken;
+pub use single_flight::{SingleFlight, Stats};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

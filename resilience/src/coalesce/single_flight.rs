@@ -14,7 +14,7 @@ use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::config::{SingleFlightConfig, SingleFlightConfigError};
-use super::state::{FlightTable, ValidityToken, Waiter, forget};
+use super::flight_table::{FlightTable, ValidityToken, Waiter, forget};
 use crate::sync::Mutex;
 
 /// A request coalescer that merges concurrent calls for the same key into one call.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::config::{HedgeConfig, HedgeConfigError, HedgeDelay};
-use super::latencies::LatencyWindow;
+use super::latency_window::LatencyWindow;
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
 use crate::retry::RetryBudget;

@@ -5,7 +5,7 @@ use loom::thread;
 
 use super::HedgeConfig;
 use super::hedger::Hedger;
-use super::latencies::MIN_SAMPLES;
+use super::latency_window::MIN_SAMPLES;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
 

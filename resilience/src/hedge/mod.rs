@@ -4,7 +4,7 @@
 
 mod config;
 mod hedger;
-mod latencies;
+mod latency_window;
 
 pub use config::{HedgeConfig, HedgeConfigError};
 pub(crate) use hedger::{HedgeSchedule, Hedger};

@@ -4,12 +4,12 @@
 
 mod classifier;
 mod rejection;
-mod request;
+mod request_options;
 mod retry_after;
 
 pub use classifier::{StatusClassifier, StatusOrErrorClassifier};
 pub use rejection::rejection_response;
-pub use request::call_options;
+pub use request_options::call_options;
 pub use retry_after::retry_after;
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use super::policy::EvictionCost;
 use super::reloadable::PolicyGuard;
 use super::validate::PipelineError;
 use crate::clock::CachedNow;
-use crate::lock::lock_with_backoff;
+use crate::lock_backoff::lock_with_backoff;
 use crate::lru::{LruMap, MAX_KEYS};
 
 /// A bounded map with one pipeline per key, all built from one builder. Use it for a circuit

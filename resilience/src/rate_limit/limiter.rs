@@ -14,9 +14,9 @@ use tokio::time::sleep;
 
 use super::config::{RateLimiterConfig, RateLimiterConfigError};
 use super::reservation::{RateLimited, Reservation};
-use super::state::RateLimiterCore;
+use super::state_machine::RateLimiterCore;
 use crate::clock::{CachedNow, Clock};
-use crate::lock::lock_with_backoff;
+use crate::lock_backoff::lock_with_backoff;
 
 /// A rate limiter that can be shared between tasks and threads, and used without a pipeline.
 ///

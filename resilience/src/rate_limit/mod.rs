@@ -9,7 +9,7 @@ mod keyed;
 mod limiter;
 mod rate;
 mod reservation;
-mod state;
+mod state_machine;
 mod window;
 
 pub use config::{RateLimiterConfig, RateLimiterConfigError};

@@ -10,7 +10,7 @@ use super::budget::RetryBudget;
 use super::config::{RetryConfig, RetryConfigError};
 use super::decision::{Decision, FailedAttempt};
 use crate::clock::{CachedNow, Clock};
-use crate::lock::lock_with_backoff;
+use crate::lock_backoff::lock_with_backoff;
 
 /// The configuration, budget and random number generator shared by the calls through one retry
 /// policy.

@@ -3,11 +3,11 @@
 #![doc = include_str!("../../docs/throttle.md")]
 
 mod config;
-mod state;
+mod state_machine;
 mod throttler;
 
 pub use config::{ThrottleConfig, ThrottleConfigError};
-pub use state::{Permit, Throttled};
+pub use state_machine::{Permit, Throttled};
 pub use throttler::Throttle;
 
 #[cfg(test)]

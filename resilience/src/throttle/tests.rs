@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::time::advance;
 
-use super::state::ThrottleCore;
+use super::state_machine::ThrottleCore;
 use super::*;
 use crate::classification::Classification;
 use crate::shed::Criticality::{self, Critical, Sheddable};

@@ -5,10 +5,10 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::config::{ThrottleConfig, ThrottleConfigError};
-use super::state::{Permit, ThrottleCore, Throttled};
+use super::state_machine::{Permit, ThrottleCore, Throttled};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
-use crate::lock::lock_with_backoff;
+use crate::lock_backoff::lock_with_backoff;
 use crate::shed::Criticality;
 
 /// A client-side throttle that can be shared by any number of callers. It does not allocate after

@@ -9,7 +9,7 @@ use pin_project::pin_project;
 use tower_service::Service;
 
 use super::attempt::{AttemptFactory, AttemptFuture};
-use super::reject::RejectionHandler;
+use super::rejection_handler::RejectionHandler;
 use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify, Pipeline};
 

@@ -2,7 +2,7 @@
 
 use tower_layer::Layer;
 
-use super::reject::{AsErrors, AsResponse};
+use super::rejection_handler::{AsErrors, AsResponse};
 use super::request_policy::{CloneWith, Cloned, Once, OptionsFor};
 use super::service::PipelineService;
 use crate::pipeline::{CallOptions, Pipeline, Rejected, RetryAfter, Unclassified};

@@ -7,8 +7,8 @@ mod deadline;
 mod dedup;
 mod future;
 mod layer;
-mod policies;
-mod reject;
+mod policy_layers;
+mod rejection_handler;
 mod request_policy;
 mod service;
 
@@ -16,7 +16,7 @@ pub use deadline::{DeadlineLayer, DeadlineService};
 pub use dedup::{DedupLayer, DedupService, ResponseSource};
 pub use future::ResponseFuture;
 pub use layer::PipelineLayer;
-pub use reject::{AsErrors, AsResponse, RejectionHandler};
+pub use rejection_handler::{AsErrors, AsResponse, RejectionHandler};
 pub use request_policy::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
 pub use service::PipelineService;
 

@@ -7,7 +7,7 @@ use tower_service::Service;
 use super::attempt::AttemptFactory;
 use super::future::ResponseFuture;
 use super::layer::PipelineLayer;
-use super::reject::RejectionHandler;
+use super::rejection_handler::RejectionHandler;
 use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify};
 

@@ -10,9 +10,9 @@ use super::error::GuardedError;
 use super::make_message::{Arguments, Once, Repeatable};
 use super::tell::{self, GuardedTell};
 use crate::refs::actor_ref::ActorRef;
-use crate::refs::deliver::{Deliver, Route, Router};
+use crate::refs::call_target::Target;
+use crate::refs::delivery_traits::{Deliver, Route, Router};
 use crate::refs::reply::Reply;
-use crate::refs::target::Target;
 
 /// A reference to an actor or pool that sends every call through a resilience pipeline. See
 /// [`ActorRef::guarded`].

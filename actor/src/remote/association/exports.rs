@@ -9,7 +9,7 @@ use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 
 use super::Association;
-use super::barrier::DropBarrier;
+use super::drop_barrier::DropBarrier;
 use super::ref_counting::TypedActorId;
 use crate::refs::WatcherId;
 use crate::remote::flow_control::{Credit, CreditState, FlowControlError};

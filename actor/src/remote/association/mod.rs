@@ -1,18 +1,18 @@
 //! [`Association`]: the state shared by all references, replies and messages for one peer.
 
-pub(super) mod barrier;
+mod attachment_metadata;
 pub(super) mod batcher;
 pub(super) mod codec_scope;
 pub(super) mod command;
 pub(super) mod draining_queues;
+pub(super) mod drop_barrier;
 pub(super) mod exports;
 pub(super) mod imports;
 pub(super) mod inbound_asks;
-mod metadata;
 pub(super) mod outbound_asks;
 pub(super) mod ref_counting;
-pub(super) mod reply;
-pub(super) mod trace;
+pub(super) mod trace_propagator;
+pub(super) mod wire_reply;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -31,15 +31,15 @@ use crate::id::ActorId;
 use crate::refs::{AskError, WatcherId};
 use crate::signal::StopReason;
 use crate::sync::Mutex;
-use barrier::DropBarrier;
 use codec_scope::{CodecScope, Message};
 use command::LinkCommand;
+use drop_barrier::DropBarrier;
 use exports::{AnyInboundQueue, Export, ExportTable};
 use imports::{Import, ImportTable};
 use inbound_asks::InboundAsks;
 use outbound_asks::OutboundAsks;
-use reply::{WireReply, WireStopReason};
-use trace::TracePropagator;
+use trace_propagator::TracePropagator;
+use wire_reply::{WireReply, WireStopReason};
 
 /// The peer and channel of an association, and the peer's permissions.
 #[derive(Clone)]

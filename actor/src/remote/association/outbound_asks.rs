@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::reply::PendingReply;
+use super::wire_reply::PendingReply;
 use crate::refs::AskError;
 use crate::sync::Mutex;
 

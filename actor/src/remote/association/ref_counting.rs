@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Association;
 use super::imports::Import;
-use super::reply::WireReply;
+use super::wire_reply::WireReply;
 use crate::dead_letters::Recipient;
 use crate::refs::{AskError, WatcherId};
 use crate::remote::wire::{Descriptor, ExportId, Header, Packet};

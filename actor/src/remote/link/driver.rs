@@ -13,15 +13,15 @@ use rand_core::SeedableRng;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Sleep, sleep};
 
-use super::coalesce::WriteCoalescer;
 use super::dispatcher::InboundDispatcher;
 use super::fragment::Fragmenter;
 use super::peer_state::{LinkObserver, PeerState};
+use super::write_coalescer::WriteCoalescer;
 use crate::refs::ActorRef;
 use crate::remote::association::Association;
-use crate::remote::association::barrier::DropBarrier;
 use crate::remote::association::codec_scope::Message;
 use crate::remote::association::command::{Dialer, LinkCommand};
+use crate::remote::association::drop_barrier::DropBarrier;
 use crate::remote::connection::{Channel, Connection};
 use crate::remote::session::{
     Event, Frame, Hello, Input, NodeIdentity, Output, Session, SessionConfig,

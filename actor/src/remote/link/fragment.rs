@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::remote::association::barrier::DropBarrier;
+use crate::remote::association::drop_barrier::DropBarrier;
 use crate::remote::flow_control::{FlowControlError, MAX_FRAGMENT_SIZE, MAX_MESSAGE_SIZE};
 use crate::remote::wire::{Destination, Header, MAX_ENTRY_HEADER_SIZE, Packet};
 

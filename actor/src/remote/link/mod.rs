@@ -1,7 +1,7 @@
 //! The link task, which runs a session over successive connections and applies backpressure.
 
-mod coalesce;
 mod dispatcher;
 pub(super) mod driver;
 mod fragment;
 pub(super) mod peer_state;
+mod write_coalescer;

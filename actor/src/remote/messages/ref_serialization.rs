@@ -17,9 +17,9 @@ use crate::remote::association::codec_scope::{self, Message};
 use crate::remote::association::imports::Import;
 use crate::remote::association::inbound_asks::RemoteReply;
 use crate::remote::association::ref_counting::{TypedActorId, WireRef};
-use crate::remote::association::reply::PendingReply;
-use crate::remote::inbound::InboundQueue;
-use crate::remote::outbound::RemoteRef;
+use crate::remote::association::wire_reply::PendingReply;
+use crate::remote::inbound_queue::InboundQueue;
+use crate::remote::remote_ref::RemoteRef;
 use crate::remote::wire::{Descriptor, ExportId};
 use crate::signal::{StopReason, Terminated};
 

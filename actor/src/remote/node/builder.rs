@@ -17,7 +17,7 @@ use super::error::NodeError;
 use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
 use crate::discovery::Topic;
-use crate::remote::association::trace::TracePropagator;
+use crate::remote::association::trace_propagator::TracePropagator;
 use crate::remote::connection::node_instance::Instance;
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::spawn::Spawner;
+use super::actor_spec::Spawner;
 use crate::behavior::{Actor, Context};
 use crate::failure::{ActorResult, catch_panic};
 use crate::remote::connection::Channel;

@@ -1,5 +1,6 @@
 //! [`Node`]: makes an actor system reachable over the network.
 
+mod actor_spec;
 mod builder;
 mod dialer;
 mod directory_actor;
@@ -10,8 +11,7 @@ mod peer;
 mod peer_table;
 mod reconnecting_ref;
 mod sharing;
-mod spawn;
-mod warnings;
+mod warning_limiter;
 
 use std::collections::btree_map::Entry;
 use std::fmt;
@@ -27,7 +27,7 @@ use tokio::task::AbortHandle;
 
 use super::association::command::LinkCommand;
 use super::association::draining_queues::DrainingQueues;
-use super::association::trace::TracePropagator;
+use super::association::trace_propagator::TracePropagator;
 use super::association::{Association, AssociationConfig};
 use super::connection::Channel;
 use super::connection::node_instance::Instance;
@@ -40,13 +40,14 @@ use crate::discovery::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
 use crate::system::System;
+use actor_spec::Spawner;
 use dialer::DialTarget;
 use directory_actor::{DirectoryRegistry, PrefixResolver};
 use peer::LinkHandle;
 use peer_table::PeerTable;
-use spawn::Spawner;
-use warnings::WarningLimiter;
+use warning_limiter::WarningLimiter;
 
+pub use actor_spec::ActorSpec;
 pub use builder::NodeBuilder;
 pub use error::{ConnectError, NodeError, RemoteSpawnError};
 pub use peer::{Peer, PeerEvent};
@@ -54,7 +55,6 @@ pub use reconnecting_ref::{ReconnectingRef, ResolveError};
 pub use sharing::ShareError;
 #[cfg(test)]
 pub(super) use sharing::{SenderName, SharingMsg};
-pub use spawn::ActorSpec;
 
 /// How long a peer may take to identify itself. It allows for any round trip and TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

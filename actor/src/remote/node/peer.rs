@@ -8,9 +8,9 @@ use greenroom_machine::NodeName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
+use super::actor_spec::ActorSpec;
 use super::dialer::FailureCause;
 use super::error::RemoteSpawnError;
-use super::spawn::ActorSpec;
 use super::{HANDSHAKE_TIMEOUT, Shared};
 use crate::behavior::Actor;
 use crate::refs::ActorRef;

@@ -8,7 +8,7 @@ mod ack;
 mod config;
 mod event;
 mod frame;
-mod state;
+mod state_machine;
 
 use ack::AckTracker;
 pub(super) use config::SessionConfig;
@@ -18,7 +18,7 @@ pub(super) use frame::{
     DuplicateName, Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
     SessionPacket,
 };
-pub(super) use state::Session;
+pub(super) use state_machine::Session;
 
 #[cfg(test)]
 mod tests;

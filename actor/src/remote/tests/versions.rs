@@ -10,7 +10,7 @@ use super::*;
 use crate::StopReason;
 use crate::remote::association::codec_scope::CodecScope;
 use crate::remote::association::ref_counting::WireRef;
-use crate::remote::association::reply::{WireReply, WireStopReason};
+use crate::remote::association::wire_reply::{WireReply, WireStopReason};
 use crate::remote::association::{Association, AssociationConfig};
 use crate::remote::connection::Channel;
 use crate::remote::messages::directory_protocol::{

@@ -17,8 +17,8 @@ use greenroom_machine::NodeName;
 
 use super::machine::{Gossip, Timer};
 use super::member::MemberState;
+use super::member_table::MemberTable;
 use super::message::{Body, RangeSummary, SyncRange, Update};
-use super::table::MemberTable;
 
 /// The number of subranges that anti-entropy splits a range of member names into. Also the most
 /// members that a range may have to be sent in full instead.

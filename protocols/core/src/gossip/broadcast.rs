@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::machine::{Event, Gossip, Phase, Timer};
 use super::member::MemberState;
+use super::member_table::LOCAL_INDEX;
 use super::message::{Body, Broadcast, BroadcastPayload, Update};
-use super::table::LOCAL_INDEX;
 
 /// The maximum number of queued user broadcasts. On overflow, the most transmitted one is dropped.
 const MAX_QUEUED_BROADCASTS: usize = 256;

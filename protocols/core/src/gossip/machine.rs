@@ -15,9 +15,10 @@ use rand_chacha::ChaCha8Rng;
 
 use super::broadcast::BroadcastQueue;
 use super::config::{GossipConfig, GossipConfigError};
-use super::down_events::DownEventBatch;
-use super::health::LocalHealth;
+use super::down_event_batch::DownEventBatch;
+use super::local_health::LocalHealth;
 use super::member::{Member, MemberId, MemberState};
+use super::member_table::{LOCAL_INDEX, MemberTable};
 use super::message::{
     Body, BroadcastPayload, DecodeError, Message, PROTOCOL_VERSION, RejectReason, Update,
 };
@@ -25,7 +26,6 @@ use super::metadata::Metadata;
 use super::phi_accrual::PhiAccrual;
 use super::probe::Prober;
 use super::stats::Stats;
-use super::table::{LOCAL_INDEX, MemberTable};
 
 /// An input to [`Gossip`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

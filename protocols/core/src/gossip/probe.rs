@@ -7,8 +7,8 @@ use greenroom_machine::{NodeGeneration, SeededRng};
 
 use super::machine::{Gossip, Timer};
 use super::member::{MemberId, MemberState};
+use super::member_table::{LOCAL_INDEX, MemberTable};
 use super::message::Body;
-use super::table::{LOCAL_INDEX, MemberTable};
 
 /// The probes in flight and the order of upcoming targets.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use greenroom_machine::{Machine, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
 
+use super::acceptor_state::AcceptorState;
 use super::message::{Ballot, ImmediateMessage, Message, PersistedMessage, Proposal};
-use super::output::OutputQueue;
-use super::proposer::ProposerState;
-use super::storage::AcceptorState;
+use super::output_queue::OutputQueue;
+use super::proposer_state::ProposerState;
 use crate::quorum::Quorum;
 
 /// The initial response timeout, well above the round-trip time within a data center.

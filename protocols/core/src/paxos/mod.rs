@@ -3,15 +3,15 @@
 //!
 #![doc = include_str!("../../docs/paxos.md")]
 
+mod acceptor_state;
 mod machine;
 mod message;
-mod output;
-mod proposer;
-mod storage;
+mod output_queue;
+mod proposer_state;
 
+pub use acceptor_state::AcceptorState;
 pub use machine::{Input, Output, Paxos};
 pub use message::{Ballot, ImmediateMessage, Message, PersistedMessage, Proposal};
-pub use storage::AcceptorState;
 
 #[cfg(test)]
 mod tests;

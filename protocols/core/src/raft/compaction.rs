@@ -12,7 +12,7 @@ use super::entry::EntryId;
 use super::id::ReplicaId;
 use super::log::RaftLog;
 use super::machine::Raft;
-use super::membership::{Configuration, MemberKind};
+use super::membership_config::{Configuration, MemberKind};
 use super::message::{ImmediateMessage, PersistedMessage};
 use super::output::{Event, FatalError, SnapshotChunkRequest};
 use super::role::Role;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::entry::Payload;
 use super::error::RequestError;
+use super::follower_progress::Progress;
 use super::id::ReplicaId;
 use super::leader_state::LeaderTransfer;
 use super::machine::{Raft, Timer};
-use super::membership::{Configuration, MemberKind};
+use super::membership_config::{Configuration, MemberKind};
 use super::message::ImmediateMessage;
 use super::output::Event;
-use super::progress::Progress;
 use super::role::Role;
 
 impl<C> Raft<C> {

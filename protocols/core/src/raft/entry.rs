@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::membership::Configuration;
+use super::membership_config::Configuration;
 
 /// The term and index that identify a log entry.
 ///

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::id::ReplicaId;
-use super::membership::Configuration;
+use super::membership_config::Configuration;
 use super::message::Message;
 #[cfg(doc)]
 use super::output::Output;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::entry::{Entry, EntryId, Payload};
 use super::error::RequestError;
+use super::follower_progress::Progress;
 use super::id::ReplicaId;
 use super::leader_state::LeaderState;
 use super::machine::{Raft, Timer};
 use super::message::{Heartbeat, ImmediateMessage};
 use super::output::Event;
-use super::progress::Progress;
 use super::role::Role;
 use crate::Epoch;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::follower_progress::Progress;
 use super::id::ReplicaId;
-use super::progress::Progress;
 
 /// The volatile state of a leader for one term.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::entry::{Entry, EntryId, Payload};
-use super::membership::Configuration;
+use super::membership_config::Configuration;
 
 /// The contiguous entries that follow the compaction point.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

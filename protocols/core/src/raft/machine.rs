@@ -12,12 +12,12 @@ use super::entry::EntryId;
 use super::id::{GroupId, ReplicaId};
 use super::input::Input;
 use super::log::RaftLog;
-use super::membership::{Configuration, MemberKind};
+use super::membership_config::{Configuration, MemberKind};
 use super::message::{Body, ImmediateMessage, Message, PersistedMessage};
 use super::output::{CommittedEntries, Event, FatalError, Output, OutputQueue, StepDownReason};
+use super::persistent_state::{HardState, LogGapError, PersistentState};
 use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotMeta};
-use super::storage::{HardState, LogGapError, PersistentState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {

@@ -10,19 +10,19 @@ mod election;
 mod entry;
 mod error;
 mod follower;
+mod follower_progress;
 mod id;
 mod input;
 mod leader;
 mod leader_state;
 mod log;
 mod machine;
-mod membership;
+mod membership_config;
 mod message;
 mod output;
-mod progress;
+mod persistent_state;
 mod role;
 mod snapshot;
-mod storage;
 
 pub use config::{RaftConfig, RaftConfigError};
 pub use entry::{Entry, EntryId, Payload};
@@ -30,13 +30,13 @@ pub use error::RequestError;
 pub use id::{GroupId, ReplicaId};
 pub use input::Input;
 pub use machine::{Raft, RaftOpenError};
-pub use membership::{Configuration, ConfigurationError, MemberKind};
+pub use membership_config::{Configuration, ConfigurationError, MemberKind};
 pub use message::{Body, Heartbeat, ImmediateMessage, Message, PersistedMessage};
 pub use output::{
     CommittedEntries, Event, FatalError, Output, SnapshotChunkRequest, StepDownReason,
 };
+pub use persistent_state::{Compaction, HardState, LogGapError, PersistentState, StorageWrite};
 pub use snapshot::{PartialSnapshot, SnapshotChunk, SnapshotDigest, SnapshotMeta};
-pub use storage::{Compaction, HardState, LogGapError, PersistentState, StorageWrite};
 
 #[cfg(test)]
 mod tests;

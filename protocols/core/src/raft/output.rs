@@ -19,10 +19,10 @@ use super::id::{GroupId, ReplicaId};
 #[cfg(doc)]
 use super::input::Input;
 use super::log::RaftLog;
-use super::membership::Configuration;
+use super::membership_config::Configuration;
 use super::message::{Body, ImmediateMessage, Message, PersistedMessage};
+use super::persistent_state::{Compaction, HardState, StorageWrite};
 use super::snapshot::{SnapshotChunk, SnapshotMeta};
-use super::storage::{Compaction, HardState, StorageWrite};
 use crate::Epoch;
 
 /// An output of [`Raft`](super::Raft): an action for the host to execute, or a notification.

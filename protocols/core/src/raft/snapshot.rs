@@ -6,7 +6,7 @@ use crc32c::{crc32c, crc32c_append};
 use serde::{Deserialize, Serialize};
 
 use super::entry::EntryId;
-use super::membership::Configuration;
+use super::membership_config::Configuration;
 
 /// The metadata of a state machine snapshot (thesis, 5.1). The host stores the snapshot data;
 /// replicas see it only as [`SnapshotChunk`]s.

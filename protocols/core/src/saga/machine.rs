@@ -7,8 +7,8 @@ use greenroom_machine::{Machine, Timers};
 
 use super::config::SagaConfig;
 use super::output::{Output, OutputQueue, SagaLogRecord, SagaOutcome};
-use super::state::{StepOutcome, StepState};
 use super::step_graph::{StepGraph, StepKind};
+use super::step_state::{StepOutcome, StepState};
 
 /// An input to [`Saga`]. Steps are identified by their index in the [`StepGraph`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -3,25 +3,25 @@
 //!
 #![doc = include_str!("../../docs/saga.md")]
 
+mod choreography_progress;
 mod config;
-mod idempotency;
-mod key;
+mod idempotency_key;
+mod idempotency_table;
 mod machine;
 mod output;
-mod progress;
 mod semantic_locks;
-mod state;
 mod step_graph;
+mod step_state;
 
+pub use choreography_progress::{Progress, StepAction, StepStatus};
 pub use config::SagaConfig;
-pub use idempotency::{IdempotencyTable, ReceiverError};
-pub use key::IdempotencyKey;
+pub use idempotency_key::IdempotencyKey;
+pub use idempotency_table::{IdempotencyTable, ReceiverError};
 pub use machine::{Input, Saga};
 pub use output::{Output, SagaLogRecord, SagaOutcome};
-pub use progress::{Progress, StepAction, StepStatus};
 pub use semantic_locks::{LockConflict, SemanticLocks};
-pub use state::StepOutcome;
 pub use step_graph::{StepGraph, StepGraphBuilder, StepGraphError, StepKind};
+pub use step_state::StepOutcome;
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::key::IdempotencyKey;
+use super::idempotency_key::IdempotencyKey;
 
 /// Application-level locks that a saga holds until it finishes, so that other sagas do not depend
 /// on changes that may be compensated.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::history::{Call, Completion, Timestamp};
 use super::{History, Model, Violation};
 use crate::faults::shrink;
-use crate::trace::TraceHasher;
+use crate::trace_hash::TraceHasher;
 
 /// Maximum number of search states per partition. More would take minutes and exhaust memory.
 const MAX_STATES: usize = 1_000_000;

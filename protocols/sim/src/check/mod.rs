@@ -5,16 +5,16 @@
 
 mod atomic_commit;
 mod converged;
-mod effects;
+mod exactly_once;
 mod history;
 mod linearizable;
-mod register;
+mod models;
 mod violation;
 
 pub use atomic_commit::{CommitEvent, check_commit_safety, check_commit_termination};
 pub use converged::converged;
-pub use effects::{Outcome, exactly_once};
+pub use exactly_once::{Outcome, exactly_once};
 pub use history::{CallId, History, Model};
 pub use linearizable::linearizable;
-pub use register::{KeyValue, Register, RegisterOp, RegisterRet};
+pub use models::{KeyValue, Register, RegisterOp, RegisterRet};
 pub use violation::Violation;

@@ -5,7 +5,7 @@ mod state;
 
 use std::time::Duration;
 
-use super::state::AdaptiveLimiterCore;
+use super::state_machine::AdaptiveLimiterCore;
 use super::{
     AdaptiveLimiter, AdaptiveLimiterConfig, AdaptiveLimiterConfigError, LimitExceeded, Permit,
 };

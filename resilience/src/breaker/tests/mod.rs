@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::permit::{CallResult, Permit};
-use super::state::BreakerCore;
+use super::state_machine::BreakerCore;
 use super::{CallNotPermitted, CircuitBreakerConfig, HalfOpen};
 use crate::classification::Classification;
 use crate::test_support::ms;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::super::config::{BulkheadConfig, QueueOrder};
-use super::super::state::{AcquireOutcome, BulkheadCore, PollOutcome, RawPermit};
+use super::super::state_machine::{AcquireOutcome, BulkheadCore, PollOutcome, RawPermit};
 use super::super::wait_queue::{Slot, Ticket};
 
 /// One step of a test run. A step that does not apply in the current state is a no-op.

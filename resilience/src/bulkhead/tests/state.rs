@@ -1,7 +1,7 @@
 //! Unit tests of the bulkhead state machine.
 
 use super::super::BulkheadConfig;
-use super::super::state::{AcquireOutcome, BulkheadCore, PollOutcome, RawPermit};
+use super::super::state_machine::{AcquireOutcome, BulkheadCore, PollOutcome, RawPermit};
 use super::super::wait_queue::{Slot, Ticket};
 use crate::test_support::ms;
 

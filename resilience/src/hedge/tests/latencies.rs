@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::hedge::latencies::{LatencyWindow, WINDOW_SIZE};
+use crate::hedge::latency_window::{LatencyWindow, WINDOW_SIZE};
 
 fn window_of(millis: impl IntoIterator<Item = u64>) -> LatencyWindow {
     let mut latencies = LatencyWindow::new();

@@ -12,7 +12,10 @@ fn both_algorithms() -> [RateLimiterConfig; 2] {
 }
 
 /// Attempts 100 calls of cost 1 at `now` and returns how many are admitted.
-fn count_admitted(limiter: &mut crate::rate_limit::state::RateLimiterCore, now: Duration) -> usize {
+fn count_admitted(
+    limiter: &mut crate::rate_limit::state_machine::RateLimiterCore,
+    now: Duration,
+) -> usize {
     (0..100)
         .filter(|_| limiter.try_acquire(1, now).is_ok())
         .count()
@@ -158,7 +161,7 @@ fn reservations_are_fifo_regardless_of_cost() {
 #[test]
 fn rates_above_one_per_nanosecond_are_exact() {
     let mut limiter = limiter(&RateLimiterConfig::per_second(u32::MAX).burst(1));
-    let admitted = |limiter: &mut crate::rate_limit::state::RateLimiterCore, nanos: u64| {
+    let admitted = |limiter: &mut crate::rate_limit::state_machine::RateLimiterCore, nanos: u64| {
         (0..nanos)
             .filter(|at| limiter.try_acquire(1, Duration::from_nanos(*at)).is_ok())
             .count()

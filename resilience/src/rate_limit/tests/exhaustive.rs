@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::model::Model;
 use super::{limiter, ns};
-use crate::rate_limit::state::RateLimiterCore;
+use crate::rate_limit::state_machine::RateLimiterCore;
 use crate::rate_limit::{RateLimiterConfig, Reservation};
 
 /// The number of steps in each sequence. Each step has up to 9 choices.

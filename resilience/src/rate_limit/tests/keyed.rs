@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use proptest::prelude::*;
 
 use super::{THIRTY_YEARS, ms};
-use crate::rate_limit::state::RateLimiterCore;
+use crate::rate_limit::state_machine::RateLimiterCore;
 use crate::rate_limit::{KeyedRateLimiter, RateLimiterConfig, RateLimiterConfigError};
 
 fn keyed(config: &RateLimiterConfig, capacity: usize) -> KeyedRateLimiter<u32> {

@@ -12,7 +12,7 @@ mod refunds;
 use std::time::Duration;
 
 use super::RateLimiterConfig;
-use super::state::RateLimiterCore;
+use super::state_machine::RateLimiterCore;
 use crate::test_support::ms;
 
 /// The size of a simulated clock jump.

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::model::Model;
 use super::{limiter, ms};
-use crate::rate_limit::state::RateLimiterCore;
+use crate::rate_limit::state_machine::RateLimiterCore;
 use crate::rate_limit::{RateLimiterConfig, Reservation};
 
 /// Returns a configuration with one permit every 100 ms and a maximum wait of one minute.

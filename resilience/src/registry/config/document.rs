@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::diagnostic::DiagnosticCollector;
 use super::error::ConfigError;
 use super::settings::{SettingsMap, join_path};
-use super::tree::{Entry, Node, NodeKind};
-use super::{json, pipelines, toml};
+use super::syntax_tree::{Entry, Node, NodeKind};
+use super::{json, settings_to_builder, toml};
 use crate::pipeline::PipelineBuilder;
 
 /// The name of the `defaults.<name>` table whose settings every pipeline in the file inherits.
@@ -129,7 +129,7 @@ fn read_instances(
             }
         }
         let settings = base.merged_with(&SettingsMap::read(&section, &own, diagnostics));
-        let builder = pipelines::builder(name, offset, &settings, seed, diagnostics);
+        let builder = settings_to_builder::builder(name, offset, &settings, seed, diagnostics);
         let instance = Instance {
             settings,
             builder,

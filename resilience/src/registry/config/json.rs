@@ -4,7 +4,7 @@ use jsonc_parser::ast::{Object, Value};
 use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, ParseOptions, parse_to_ast};
 
-use super::tree::{Entry, Node, NodeKind, SyntaxError};
+use super::syntax_tree::{Entry, Node, NodeKind, SyntaxError};
 
 const STRICT: ParseOptions = ParseOptions {
     allow_comments: false,

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::field::{FieldSpec, ValueType};
+use super::field_spec::{FieldSpec, ValueType};
 
 /// Returns the JSON schema of a configuration file. The crate also ships it as
 /// `schema/pipelines.schema.json`.

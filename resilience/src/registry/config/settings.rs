@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::diagnostic::DiagnosticCollector;
-use super::field::{FieldSpec, ValueType};
-use super::tree::{Entry, Node, NodeKind};
+use super::field_spec::{FieldSpec, ValueType};
+use super::syntax_tree::{Entry, Node, NodeKind};
 
 /// The value of a setting after type checking.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,7 +3,7 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::tree::{Entry, Node, NodeKind, SyntaxError};
+use super::syntax_tree::{Entry, Node, NodeKind, SyntaxError};
 
 /// Parses `text`, reporting all syntax errors at once.
 pub(super) fn parse(text: &str) -> Result<Node, Vec<SyntaxError>> {

@@ -2,7 +2,7 @@
 
 use ValueType::{Bool, Count, Duration, Number, Off, Table};
 
-use crate::registry::config::field::{FieldSpec, ValueType};
+use crate::registry::config::field_spec::{FieldSpec, ValueType};
 use crate::registry::config::fields::{JITTERS, SCHEDULES};
 
 pub(super) const TIMEOUT: &[FieldSpec] = &[

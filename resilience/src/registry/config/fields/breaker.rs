@@ -2,7 +2,7 @@
 
 use ValueType::{Count, Duration, Number, Off, Table};
 
-use crate::registry::config::field::{FieldSpec, ValueType};
+use crate::registry::config::field_spec::{FieldSpec, ValueType};
 use crate::registry::config::fields::{JITTERS, SCHEDULES};
 
 const ON_CANCEL: ValueType = ValueType::Enum(&["ignore", "success", "failure"]);

@@ -2,7 +2,7 @@
 
 use ValueType::{Count, Duration, Off, Table};
 
-use crate::registry::config::field::{FieldSpec, ValueType};
+use crate::registry::config::field_spec::{FieldSpec, ValueType};
 
 const RATE_LIMIT_KINDS: ValueType = ValueType::Enum(&["token_bucket", "sliding_window"]);
 const QUEUE_ORDERS: ValueType = ValueType::Enum(&["fifo", "lifo"]);

@@ -1,7 +1,7 @@
 //! The definitions of all configuration keys. The parser, the JSON schema and the table in the
 //! documentation are derived from them.
 
-use super::field::{FieldSpec, ValueType};
+use super::field_spec::{FieldSpec, ValueType};
 
 mod attempts;
 mod breaker;

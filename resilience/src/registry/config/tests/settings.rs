@@ -7,7 +7,7 @@ use crate::breaker::{CircuitBreakerConfig, HalfOpen, OnCancel, Window};
 use crate::bulkhead::BulkheadConfig;
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::RateLimiterConfig;
-use crate::registry::config::field::ValueType;
+use crate::registry::config::field_spec::ValueType;
 use crate::registry::config::fields;
 use crate::registry::config::settings;
 use crate::retry::{RetryBudgetConfig, RetryConfig};

@@ -19,10 +19,10 @@ use greenroom_machine::{NodeGeneration, Timers};
 use super::broadcast::BroadcastQueue;
 use super::machine::{Event, Gossip, Phase, Timer};
 use super::member::{MemberId, MemberState};
+use super::member_table::{LOCAL_INDEX, MemberTable};
 use super::message::{Body, Update};
 use super::metadata::Metadata;
 use super::probe::Prober;
-use super::table::{LOCAL_INDEX, MemberTable};
 
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn apply_local_update(&mut self, now: Duration, id: &MemberId, update: &Update<A>) {

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::entry::{Entry, EntryId};
 use super::id::{GroupId, ReplicaId};
-use super::membership::Configuration;
+use super::membership_config::Configuration;
 use super::snapshot::{PartialSnapshot, SnapshotChunk, SnapshotMeta};
 
 /// The hard state of a replica: its current term and vote, which must survive restarts.

@@ -15,9 +15,9 @@ use thiserror::Error;
 
 use super::config::ThrottleConfig;
 use crate::backoff::random_fraction;
+use crate::bucketed_window::BucketedWindow;
 use crate::classification::Classification;
 use crate::shed::Criticality;
-use crate::window::BucketedWindow;
 
 /// A permit for one call through a throttle. The call is counted for as long as the bucket in which
 /// it started remains in the sliding window.

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
 use super::Model;
-use crate::trace::TraceHasher;
+use crate::trace_hash::TraceHasher;
 
 /// A model of a compare-and-swap register, initially empty.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use super::cell::AnyCell;
+use super::cell_header::{CellHeader, flag};
 use super::children::{Children, PendingFailure};
 use super::command::{ChildEvent, ChildEventKind, Command};
 use super::group_restart::{GroupRestart, GroupRestartStep, RemovedMember, send_command};
-use super::header::{CellHeader, flag};
 use super::termination::{self, StopStage};
 use crate::failure::{Failure, suppress_panic};
 use crate::signal::Signal;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::key::IdempotencyKey;
+use super::idempotency_key::IdempotencyKey;
 
 /// The step outcomes that a receiver records so that it executes each step at most once.
 ///

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::acceptor_state::AcceptorState;
 use super::machine::Output;
 use super::message::{ImmediateMessage, Message, PersistedMessage};
-use super::storage::AcceptorState;
 
 /// The queue through which all outputs of a node pass.
 ///

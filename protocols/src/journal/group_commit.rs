@@ -7,7 +7,7 @@ use futures::FutureExt;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
 use tokio::sync::oneshot;
 
-use super::record::check_format;
+use super::record_format::check_format;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::JournalError;
 

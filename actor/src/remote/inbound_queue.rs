@@ -11,10 +11,10 @@ use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
 use super::association::Association;
-use super::association::barrier::DropBarrier;
 use super::association::codec_scope::{CodecScope, Message};
+use super::association::drop_barrier::DropBarrier;
 use super::association::exports::AnyInboundQueue;
-use super::association::trace::TraceAttachment;
+use super::association::trace_propagator::TraceAttachment;
 use super::flow_control::{Credit, CreditState, FlowControlError, RecvBuffer};
 use super::wire::{BatchEntry, ExportId, Header, Packet, StopMode, decode_batch};
 use crate::codec::{self, CodecError};
