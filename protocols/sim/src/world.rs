@@ -376,7 +376,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Counts a step or output of `node`, and panics if there are too many in one instant.
+    /// Counts a step or output, and panics if all nodes together have too many in one instant. The
+    /// panic message names `node`.
     fn check_livelock(&mut self, node: NodeId) {
         self.steps_this_instant += 1;
         let now = self.now;

@@ -7,7 +7,7 @@ use super::reservation::{RateLimited, Reservation};
 
 const NANOS_PER_SEC: u128 = 1_000_000_000;
 
-/// The precomputed parameters of a validated rate limit.
+/// The precomputed parameters of a validated rate limit, for a token bucket or a sliding window.
 ///
 /// A token bucket measures time in *ticks*. One nanosecond is `permits` ticks, so one permit is
 /// replenished every `period.as_nanos()` ticks. Both values are integers, so nothing is rounded and

@@ -29,7 +29,7 @@ impl InboundAsks {
         self.loss_count.load(Ordering::Relaxed)
     }
 
-    /// Invalidates all pending asks because the peer is lost.
+    /// Invalidates all asks received from the peer, which is lost. Their replies will be dropped.
     pub(in crate::remote) fn record_peer_loss(&self) {
         self.loss_count.fetch_add(1, Ordering::Relaxed);
     }

@@ -219,9 +219,9 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Returns whether transfer `transfer_seq` is not known to be revoked. Returns `false` until a
-    /// heartbeat has reported the last revoked transfer, and during the startup grace period, when
-    /// that heartbeat may predate the restart.
+    /// Returns `true` if a heartbeat has shown that the leadership transfer `transfer_seq` has not
+    /// been revoked. Returns `false` during the startup grace period, when that heartbeat may
+    /// predate the restart.
     pub(super) fn is_transfer_valid(&self, now: Duration, transfer_seq: u64) -> bool {
         let startup_deadline = self.timers.get(&Timer::StartupGrace);
         startup_deadline.is_none_or(|deadline| deadline <= now)

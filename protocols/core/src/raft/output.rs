@@ -171,7 +171,7 @@ pub(super) struct OutputQueue<C> {
 }
 
 impl<C> OutputQueue<C> {
-    /// Creates the queue for a replica whose journal ends at `persisted_index`.
+    /// Creates the queue of all outputs of a replica whose journal ends at `persisted_index`.
     pub(super) fn new(group: GroupId, local_id: ReplicaId, persisted_index: u64) -> Self {
         Self {
             group,

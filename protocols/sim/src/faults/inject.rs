@@ -76,8 +76,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// [Clears](Self::clear) all active faults. Faults scheduled for later with
-    /// [`apply_schedule`](Self::apply_schedule) are still injected.
+    /// [Clears](Self::clear) all active faults except node removals, which are permanent. Faults
+    /// scheduled for later with [`apply_schedule`](Self::apply_schedule) are still injected.
     pub fn heal(&mut self) {
         for fault in self.faults.clone() {
             self.clear(&fault);

@@ -64,7 +64,7 @@ pub enum EventKind {
     },
     /// A call or an attempt timed out.
     TimedOut {
-        /// The timeout that expired.
+        /// The duration of the timeout that expired.
         timeout: Duration,
     },
     /// An attempt failed and a retry was scheduled.
