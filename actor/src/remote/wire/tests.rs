@@ -145,7 +145,8 @@ fn invalid_frame_error_states_the_cause() {
     assert!(error_text(b"GET / HTTP/1.1").starts_with("invalid frame header"));
     assert_eq!(
         error_text(&[1, 2, 2, b'a', b'_']),
-        "invalid node name \"a_\": '_' is not a lowercase ASCII letter, digit or hyphen"
+        "invalid handshake frame: invalid node name \"a_\": '_' is not a lowercase ASCII letter, \
+         digit or hyphen"
     );
 }
 
