@@ -47,9 +47,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("greenroom-support", &["greenroom", "greenroom-protocols"]),
     ("greenroom-benches", LIBRARIES),
+    ("greenroom-client-tests", LIBRARIES),
     ("greenroom-cluster", LIBRARIES),
     ("greenroom-compile-fail", &["greenroom"]),
     ("greenroom-examples", LIBRARIES),
+    ("greenroom-gateway", LIBRARIES),
     ("greenroom-tests", LIBRARIES),
 ];
 
