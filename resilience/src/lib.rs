@@ -113,6 +113,8 @@ mod bucketed_window;
 mod classification;
 pub mod deadline;
 pub mod fallback;
+#[cfg(feature = "tonic")]
+pub mod grpc;
 pub mod hedge;
 #[cfg(feature = "http")]
 pub mod http;

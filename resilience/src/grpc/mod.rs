@@ -1,0 +1,11 @@
+//! Layers for gRPC clients and servers built with tonic (feature `tonic`).
+//!
+#![doc = include_str!("../../docs/grpc.md")]
+
+mod pushback;
+mod status;
+mod timeout;
+
+pub use pushback::{Pushback, RETRY_PUSHBACK};
+pub use status::{CodeClassifier, classify_code};
+pub use timeout::{GRPC_TIMEOUT, InvalidTimeout, encode_timeout, parse_timeout};

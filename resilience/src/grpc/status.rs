@@ -1,0 +1,122 @@
+//! Classification of gRPC status codes, and conversion of pipeline errors to [`Status`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tonic::{Code, Status};
+
+use super::pushback::Pushback;
+use crate::classification::Classification;
+use crate::outcome::Outcome;
+use crate::pipeline::{CallError, Classify, RejectReason, Rejected};
+
+/// Returns the classification of a call that ended with `code` and `pushback`.
+///
+/// | Code | Classification |
+/// | --- | --- |
+/// | `UNAVAILABLE` or `RESOURCE_EXHAUSTED` with a pushback delay | `Refused` |
+/// | These without a delay; `CANCELLED`, `DATA_LOSS`, `DEADLINE_EXCEEDED` | `Unknown` |
+/// | `INTERNAL`, `UNKNOWN` | `Unknown` |
+/// | Any other code | `Success`: the service is healthy, even if the request was invalid |
+///
+/// A code alone never shows that a call had no effect: a connection that breaks during the call is
+/// also `UNAVAILABLE`, and an oversized response is `RESOURCE_EXHAUSTED`. `CANCELLED` is a failure
+/// because tonic reports its timeouts with that code.
+#[must_use]
+pub const fn classify_code(code: Code, pushback: Option<Pushback>) -> Classification {
+    match (code, pushback) {
+        (Code::Unavailable | Code::ResourceExhausted, Some(Pushback::After(_))) => {
+            Classification::Refused
+        }
+        (
+            Code::Unavailable
+            | Code::ResourceExhausted
+            | Code::Cancelled
+            | Code::DataLoss
+            | Code::DeadlineExceeded
+            | Code::Internal
+            | Code::Unknown,
+            _,
+        ) => Classification::Unknown,
+        _ => Classification::Success,
+    }
+}
+
+/// A classifier for results whose error is a [`Status`]. It applies [`classify_code`], and passes a
+/// pushback delay to the policies.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CodeClassifier;
+
+impl<T> Classify<T, Status> for CodeClassifier {
+    fn classify(&self, result: &Result<T, Status>) -> Classification {
+        match result {
+            Ok(_) => Classification::Success,
+            Err(status) => classify_code(
+                status.code(),
+                Pushback::from_headers(status.metadata().as_ref()),
+            ),
+        }
+    }
+
+    fn retry_after(&self, result: &Result<T, Status>) -> Option<Duration> {
+        Pushback::from_headers(result.as_ref().err()?.metadata().as_ref())?.delay()
+    }
+}
+
+/// Converts a rejection to a status whose `source()` is the rejection.
+///
+/// | Rejection | Code |
+/// | --- | --- |
+/// | A timeout or an expired deadline | `DEADLINE_EXCEEDED` |
+/// | Any other, if an attempt may have taken effect | `UNKNOWN` |
+/// | Rate limit, bulkhead, load shedding, adaptive limit, throttle | `RESOURCE_EXHAUSTED` |
+/// | Circuit breaker, injected fault | `UNAVAILABLE` |
+///
+/// The message exposes no details of the pipeline, and the source is not sent to clients. The
+/// status has no pushback, because a handler that returns it may already have had other effects.
+impl From<Rejected> for Status {
+    fn from(rejected: Rejected) -> Self {
+        let mut status = match rejected.reason {
+            reason if is_timeout(reason) => Self::deadline_exceeded("deadline exceeded"),
+            _ if rejected.outcome() != Outcome::Refused => {
+                Self::unknown("call failed and may have taken effect")
+            }
+            RejectReason::RateLimit => Self::resource_exhausted("rate limit exceeded"),
+            RejectReason::InsufficientCapacity { .. } => {
+                Self::resource_exhausted("call costs more than the rate limit allows")
+            }
+            RejectReason::Bulkhead(_)
+            | RejectReason::LoadShed(_)
+            | RejectReason::Throttle(_)
+            | RejectReason::Adaptive(_) => Self::resource_exhausted("service overloaded"),
+            _ => Self::unavailable("service unavailable"),
+        };
+        status.set_source(Arc::new(rejected));
+        status
+    }
+}
+
+/// Converts the error of a call to the status of its last attempt. If there is none, or if the call
+/// timed out, the rejection is converted instead.
+///
+/// A pushback delay is removed if any attempt may have taken effect.
+impl From<CallError<Self>> for Status {
+    fn from(error: CallError<Self>) -> Self {
+        let outcome = error.outcome();
+        let mut status = match error {
+            CallError::Inner(status, _) => status,
+            CallError::Rejected(rejected) => rejected.into(),
+        };
+        if outcome != Outcome::Refused {
+            Pushback::remove_delay(status.metadata_mut().as_mut());
+        }
+        status
+    }
+}
+
+const fn is_timeout(reason: RejectReason) -> bool {
+    matches!(
+        reason,
+        RejectReason::Timeout(_) | RejectReason::AttemptTimeout(_) | RejectReason::DeadlineExceeded
+    )
+}
