@@ -3,9 +3,12 @@
 #![doc = include_str!("../../docs/grpc.md")]
 
 mod pushback;
+mod relay;
+mod server;
 mod status;
 mod timeout;
 
 pub use pushback::{Pushback, RETRY_PUSHBACK};
+pub use server::{GrpcServerLayer, GrpcServerService};
 pub use status::{CodeClassifier, classify_code};
 pub use timeout::{GRPC_TIMEOUT, InvalidTimeout, encode_timeout, parse_timeout};

@@ -1,0 +1,189 @@
+//! [`respond`]: keeps a pipeline call open until the response body ends.
+//!
+//! # Design
+//!
+//! The attempt reads the whole response and passes it on through a channel, so its permits and
+//! timeouts cover the body and its result includes the trailers. A body that is still open after the
+//! headers is read by a task. The receiver cannot drive the call, because it stops polling while the
+//! peer's flow control window is full, and the peer could then hold permits beyond every timeout. A
+//! unary response that is complete with its headers needs no task.
+
+use std::future::{Future, pending, poll_fn};
+use std::mem;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use ::http::response::Parts;
+use ::http::{HeaderMap, Response};
+use bytes::Bytes;
+use http_body::{Body as _, Frame};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use crate::deadline::Deadline;
+
+/// The end of a response.
+#[derive(Debug)]
+pub(super) enum Ending {
+    /// A response that has no body or has its status in the headers. Nothing was passed on.
+    TrailersOnly(Response<Body>),
+    /// The body ended, with these trailers if it had any.
+    Trailers(Option<HeaderMap>),
+    /// The body failed.
+    Error(Status),
+}
+
+impl Ending {
+    /// Returns the code that the response ended with, or `None` if it had no `grpc-status`.
+    pub(super) fn code(&self) -> Option<Code> {
+        let trailers = match self {
+            Self::TrailersOnly(response) => response.headers(),
+            Self::Trailers(trailers) => trailers.as_ref()?,
+            Self::Error(status) => return Some(status.code()),
+        };
+        let code = trailers.get(Status::GRPC_STATUS)?;
+        Some(Code::from_bytes(code.as_bytes()))
+    }
+
+    fn into_last_frame(self) -> Option<Result<Frame<Bytes>, Status>> {
+        match self {
+            Self::TrailersOnly(response) => {
+                let mut trailers = response.into_parts().0.headers;
+                trailers.remove(::http::header::CONTENT_TYPE);
+                Some(Ok(Frame::trailers(trailers)))
+            }
+            Self::Trailers(trailers) => trailers.map(|trailers| Ok(Frame::trailers(trailers))),
+            Self::Error(status) => Some(Err(status)),
+        }
+    }
+}
+
+/// Creates a trailers-only response, which becomes the trailers if the headers were already sent.
+impl From<Status> for Ending {
+    fn from(status: Status) -> Self {
+        Self::TrailersOnly(status.into_http())
+    }
+}
+
+/// The sending half of the response that [`respond`] returns.
+#[derive(Debug)]
+pub(super) struct ResponseSender {
+    head: oneshot::Sender<Parts>,
+    data: mpsc::Sender<Bytes>,
+}
+
+impl ResponseSender {
+    /// Passes on the headers and data of `response`, and returns its end. Reads at most two frames
+    /// ahead of the receiver.
+    pub(super) async fn send(self, response: Response<Body>) -> Ending {
+        if response.headers().contains_key(Status::GRPC_STATUS) || response.body().is_end_stream() {
+            return Ending::TrailersOnly(response);
+        }
+        let (head, mut body) = response.into_parts();
+        // The receiver owns this future until it has the headers.
+        drop(self.head.send(head));
+        loop {
+            let data = match poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) => data,
+                    Err(frame) => return Ending::Trailers(frame.into_trailers().ok()),
+                },
+                Some(Err(status)) => return Ending::Error(status),
+                None => return Ending::Trailers(None),
+            };
+            if self.data.send(data).await.is_err() {
+                // The receiver has aborted this task, so the call counts as canceled.
+                return pending().await;
+            }
+        }
+    }
+}
+
+/// Runs the call that `start` creates, and returns its response as soon as the headers are sent.
+/// The call continues until it completes or the response body is dropped.
+pub(super) async fn respond<F, E>(
+    start: impl FnOnce(ResponseSender) -> F,
+) -> Result<Response<Body>, E>
+where
+    F: Future<Output = Result<Ending, E>> + Send + 'static,
+{
+    let (head, mut sent_head) = oneshot::channel();
+    let (data, received) = mpsc::channel(1);
+    let mut call = Box::pin(start(ResponseSender { head, data }));
+    // Only the call sends the headers, so they need no waker of their own.
+    let progress = poll_fn(
+        |cx| match (call.as_mut().poll(cx), sent_head.try_recv().ok()) {
+            (Poll::Pending, None) => Poll::Pending,
+            progress => Poll::Ready(progress),
+        },
+    );
+    let (call, head) = match progress.await {
+        (Poll::Ready(ending), head) => match (ending?, head) {
+            (Ending::TrailersOnly(response), None) => return Ok(response),
+            (ending, head) => (CallProgress::Finished(Box::new(ending)), head),
+        },
+        (Poll::Pending, head) => {
+            let deadline = Deadline::current();
+            let task = tokio::spawn(async move {
+                match deadline {
+                    Some(deadline) => deadline.scope(call).await.ok(),
+                    None => call.await.ok(),
+                }
+            });
+            (CallProgress::Running(task), head)
+        }
+    };
+    let head = head.expect("a body is read only after its headers were sent");
+    let body = RelayedBody { received, call };
+    Ok(Response::from_parts(head, Body::new(body)))
+}
+
+enum CallProgress {
+    Running(JoinHandle<Option<Ending>>),
+    Finished(Box<Ending>),
+    Delivered,
+}
+
+/// A body that yields the relayed data, and then the call's end. By then the call has released its
+/// permits, so a peer that has seen the status can immediately start another call.
+struct RelayedBody {
+    received: mpsc::Receiver<Bytes>,
+    call: CallProgress,
+}
+
+impl http_body::Body for RelayedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Some(data) = ready!(self.received.poll_recv(cx)) {
+            return Poll::Ready(Some(Ok(Frame::data(data))));
+        }
+        if let CallProgress::Running(task) = &mut self.call {
+            let ending = ready!(Pin::new(task).poll(cx)).ok().flatten();
+            // The body panicked, or the runtime is shutting down.
+            let ending =
+                ending.unwrap_or_else(|| Status::internal("response stream failed").into());
+            self.call = CallProgress::Finished(Box::new(ending));
+        }
+        Poll::Ready(
+            match mem::replace(&mut self.call, CallProgress::Delivered) {
+                CallProgress::Finished(ending) => ending.into_last_frame(),
+                _ => None,
+            },
+        )
+    }
+}
+
+impl Drop for RelayedBody {
+    fn drop(&mut self) {
+        if let CallProgress::Running(task) = &self.call {
+            task.abort();
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! [`Handler`]: the inner service, adapted so that a call lasts until its response ends.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use ::http::header::CONTENT_TYPE;
+use ::http::{Request, Response};
+use bytes::Bytes;
+use tonic::Status;
+use tonic::body::Body;
+use tower_service::Service;
+
+use crate::grpc::pushback::Pushback;
+use crate::grpc::relay::{Ending, ResponseSender};
+
+pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// A request and the destination of its response.
+pub(super) type Exchange = (Request<Body>, ResponseSender);
+
+/// The inner service, adapted so that a call lasts until its response ends.
+#[derive(Debug, Clone)]
+pub(super) struct Handler<S>(pub(super) S);
+
+impl<S, B> Service<Exchange> for Handler<S>
+where
+    S: Service<Request<Body>, Response = Response<B>, Future: Send + 'static>,
+    B: http_body::Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    type Response = Ending;
+    type Error = S::Error;
+    type Future = BoxFuture<Result<Ending, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, (request, sender): Exchange) -> Self::Future {
+        let response = self.0.call(request);
+        Box::pin(async move {
+            let response = response.await?.map(Body::new);
+            let mut ending = sender.send(response).await;
+            remove_false_refusal(&mut ending);
+            Ok(ending)
+        })
+    }
+}
+
+/// Removes a pushback delay that would tell the client that a call which ran had no effect.
+fn remove_false_refusal(ending: &mut Ending) {
+    match ending {
+        Ending::TrailersOnly(response) if is_forwarded(response) => {
+            Pushback::remove_delay(response.headers_mut());
+        }
+        Ending::Trailers(Some(trailers)) => Pushback::remove_delay(trailers),
+        _ => {}
+    }
+}
+
+/// Returns whether the handler returned a status that it received from another server. tonic keeps
+/// all headers of such a response as metadata, including the mandatory content type.
+fn is_forwarded(response: &Response<Body>) -> bool {
+    let status = response.extensions().get::<Status>();
+    status.is_some_and(|status| status.metadata().as_ref().contains_key(CONTENT_TYPE))
+}
