@@ -136,7 +136,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let stock = call_service(&inventory, Ok(7), Duration::ZERO).await?;
     println!("30s after the breaker opened, calls succeed again: {stock} in stock");
     let slow = call_service(&inventory, Ok(7), Duration::from_millis(500)).await;
-    let Err(CallError::Rejected(rejected)) = slow else {
+    let Err(CallError::Rejected(rejected, _)) = slow else {
         return Err("expected the slow call to time out".into());
     };
     println!("a slow call hits the new timeout: {}", rejected.reason);
@@ -159,7 +159,7 @@ async fn call_service(
 /// Makes a call that would succeed, and returns the open breaker's rejection of it.
 async fn expect_rejection(inventory: &Pipeline) -> Rejected {
     match call_service(inventory, Ok(7), Duration::ZERO).await {
-        Err(CallError::Rejected(rejected)) => rejected,
+        Err(CallError::Rejected(rejected, _)) => rejected,
         other => panic!("expected the open breaker to reject the call, got {other:?}"),
     }
 }

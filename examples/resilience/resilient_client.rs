@@ -212,7 +212,7 @@ async fn run_phases(
         matches!(kind, EventKind::BreakerOpened { .. })
     })
     .await?;
-    let Err(CallError::Rejected(rejected)) = client.get_stock().await else {
+    let Err(CallError::Rejected(rejected, _)) = client.get_stock().await else {
         return Err("expected the open breaker to reject the call".into());
     };
     view.print(format!("  calls fail fast: {}", rejected.reason));

@@ -88,7 +88,7 @@
 //! });
 //! match stock.await {
 //!     Ok(stock) => println!("{stock} in stock"),
-//!     Err(CallError::Rejected(rejected)) => println!("rejected by a policy: {rejected}"),
+//!     Err(CallError::Rejected(rejected, _)) => println!("rejected by a policy: {rejected}"),
 //!     Err(CallError::Inner(error, outcome)) => println!("failed (outcome {outcome}): {error}"),
 //! }
 //! # Ok(())

@@ -62,7 +62,7 @@ async fn calls_rejected_by_open_breaker_allocate_nothing() {
         for value in 0..CALLS {
             let call = pipeline.call(|| async { Ok::<_, &str>(value) });
             let rejected = call.now_or_never().expect("a rejection is immediate");
-            assert!(matches!(rejected, Err(CallError::Rejected(_))));
+            assert!(matches!(rejected, Err(CallError::Rejected(..))));
         }
     };
     calls();

@@ -151,7 +151,7 @@ async fn greenroom_ignores_late_outcomes_when_half_open() {
             .send(late_result)
             .expect("the late call is pending");
         assert_eq!(late.await.is_ok(), late_result.is_ok());
-        let Err(CallError::Rejected(rejected)) = pipeline.call(|| echo(Ok(1))).await else {
+        let Err(CallError::Rejected(rejected, _)) = pipeline.call(|| echo(Ok(1))).await else {
             panic!("expected a rejection while the trial call is in flight");
         };
         let half_open = RejectReason::Breaker(BreakerState::HalfOpen);

@@ -75,7 +75,7 @@ async fn greenroom_shares_one_breaker_between_services_of_a_layer() {
     assert!(matches!(result, Err(CallError::Inner(ServiceDown, _))));
     let result = call_when_ready(&mut layer.layer(inner()), Err(ServiceDown)).await;
     assert!(
-        matches!(result, Err(CallError::Rejected(_))),
+        matches!(result, Err(CallError::Rejected(..))),
         "should be open"
     );
 }

@@ -44,7 +44,7 @@ async fn call(pipeline: &Pipeline) -> (Result<u32, CallError<&'static str>>, u32
 
 fn rejected(result: Result<u32, CallError<&'static str>>) -> Rejected {
     match result {
-        Err(CallError::Rejected(rejected)) => rejected,
+        Err(CallError::Rejected(rejected, _)) => rejected,
         other => panic!("expected a rejection, got {other:?}"),
     }
 }

@@ -76,7 +76,7 @@ impl<'p, K, G> WithFallback<'p, K, G> {
     pub fn call<F, Fut, B, T, E>(
         self,
         make_call: F,
-    ) -> FallbackCall<Call<&'p Pipeline, K, F, Fut>, G, B>
+    ) -> FallbackCall<Call<&'p Pipeline, K, F, Fut, E>, G, B>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,
@@ -104,7 +104,7 @@ impl<'p, K, G> WithFallback<'p, K, G> {
     pub fn call_with<F, Fut, B, T, E>(
         self,
         make_call: F,
-    ) -> FallbackCall<Call<&'p Pipeline, K, WithAttempt<F, E>, Fut>, G, B>
+    ) -> FallbackCall<Call<&'p Pipeline, K, WithAttempt<F, E>, Fut, E>, G, B>
     where
         F: FnMut(Attempt<'_, E>) -> Fut,
         Fut: Future<Output = Result<T, E>>,

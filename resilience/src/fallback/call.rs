@@ -48,7 +48,7 @@ impl<C, G, Fut> FallbackCall<C, G, Fut> {
     }
 }
 
-impl<P, K, M, A, G, Fut, T, E> Future for FallbackCall<Call<P, K, M, A>, G, Fut>
+impl<P, K, M, A, G, Fut, T, E> Future for FallbackCall<Call<P, K, M, A, E>, G, Fut>
 where
     P: Borrow<Pipeline>,
     K: Classify<T, E>,

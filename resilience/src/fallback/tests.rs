@@ -48,7 +48,7 @@ async fn fallback_receives_error_and_can_propagate_it() {
             .call_builder()
             .fallback(|failure: TestError| async {
                 match failure {
-                    CallError::Rejected(rejected) => match rejected.reason {
+                    CallError::Rejected(rejected, _) => match rejected.reason {
                         RejectReason::Timeout(limit) => Ok(limit.subsec_millis()),
                         _ => Ok(0),
                     },
@@ -101,7 +101,7 @@ async fn another_pipeline_can_be_the_fallback() {
     let started_at = Instant::now();
     assert_eq!(call(true).await, Ok(7));
     assert_eq!(started_at.elapsed(), ms(250), "timeouts are independent");
-    let Err(CallError::Rejected(rejected)) = call(false).await else {
+    let Err(CallError::Rejected(rejected, _)) = call(false).await else {
         panic!("expected both pipelines to time out");
     };
     assert_eq!(&*rejected.pipeline, "far");

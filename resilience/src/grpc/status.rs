@@ -105,7 +105,7 @@ impl From<CallError<Self>> for Status {
         let outcome = error.outcome();
         let mut status = match error {
             CallError::Inner(status, _) => status,
-            CallError::Rejected(rejected) => rejected.into(),
+            CallError::Rejected(rejected, _) => rejected.into(),
         };
         if outcome != Outcome::Refused {
             Pushback::remove_delay(status.metadata_mut().as_mut());

@@ -137,7 +137,7 @@ mod tests {
     proptest! {
         #[test]
         fn encoding_rounds_down_by_at_most_ten_parts_per_million(nanos: u64, shift in 0..64) {
-            let timeout = Duration::from_nanos((nanos >> shift).max(1));
+            let timeout = Duration::from_nanos(u64::max(nanos >> shift, 1));
             let parsed = parse(encode_timeout(timeout).as_bytes());
             let parsed = parsed.expect("the value is valid").expect("the header is set");
             prop_assert!(parsed <= timeout && parsed + timeout / 100_000 >= timeout);

@@ -132,7 +132,7 @@ async fn reject_second_call(policies: PipelineBuilder) -> (Rejected, Response<St
     let call = || Box::pin(pipeline.call(std::future::pending::<Result<(), ()>>));
     let mut first = call();
     assert!(poll!(&mut first).is_pending());
-    let Err(CallError::Rejected(rejected)) = call().await else {
+    let Err(CallError::Rejected(rejected, _)) = call().await else {
         panic!("expected the second call to be rejected or time out");
     };
     (rejected.clone(), rejection_response(rejected))

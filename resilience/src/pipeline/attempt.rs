@@ -25,7 +25,9 @@ impl<'a, E> Attempt<'a, E> {
 
     /// Returns the error of the previous attempt, or the rejection that prevented it from starting.
     ///
-    /// Returns `None` for the first attempt, and after an `Ok` that was classified as a failure.
+    /// Returns `None` for the first attempt, for hedged attempts, and after an `Ok` that was
+    /// classified as a failure. The error is dropped when the closure returns, before the attempt's
+    /// future is polled.
     #[must_use]
     pub const fn last_error(&self) -> Option<&'a CallError<E>> {
         self.last_error
@@ -68,9 +70,10 @@ pub trait MakeAttempt<T, E> {
         true
     }
 
-    /// Receives the error of an attempt that will be retried. `error` is `None` if the attempt
-    /// returned an `Ok` that was classified as a failure.
-    fn on_retry(&mut self, error: Option<CallError<E>>) {
+    /// Receives the error that caused a retry, just before the next attempt is created. It must be
+    /// dropped before that attempt is polled, because it may hold a resource that the attempt
+    /// needs. Not called after an `Ok` that was classified as a failure.
+    fn on_retry(&mut self, error: CallError<E>) {
         drop(error);
     }
 }
@@ -111,12 +114,13 @@ where
     type Future = Fut;
 
     fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Fut {
-        let last_error = self.last_error.as_ref();
+        let last_error = self.last_error.take();
+        let last_error = last_error.as_ref();
         (self.make_attempt)(Attempt { number, last_error })
     }
 
-    fn on_retry(&mut self, error: Option<CallError<E>>) {
-        self.last_error = error;
+    fn on_retry(&mut self, error: CallError<E>) {
+        self.last_error = Some(error);
     }
 }
 

@@ -21,6 +21,8 @@ use super::reloadable::PolicyGuard;
 /// The attempt and the permits are stored inline, so the future does not allocate, except to box
 /// [hedged](crate::hedge) attempts after the first. `P` is a `Pipeline` or a reference to one.
 ///
+/// The future holds a failed attempt's error during the backoff, so it is `Send` only if `E` is.
+///
 /// # Panics
 ///
 /// Panics if the attempt or the classifier panics, or if the future is polled after completion.
@@ -30,14 +32,14 @@ use super::reloadable::PolicyGuard;
 /// Dropping the future cancels the running attempt and releases all permits.
 #[pin_project(PinnedDrop)]
 #[must_use = "futures do nothing unless polled"]
-pub struct Call<P: Borrow<Pipeline>, K, M, Fut> {
+pub struct Call<P: Borrow<Pipeline>, K, M, Fut, E> {
     pipeline: P,
     policy_guard: PolicyGuard,
     #[pin]
-    execution: Execution<K, M, Fut>,
+    execution: Execution<K, M, Fut, E>,
 }
 
-impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
+impl<P: Borrow<Pipeline>, K, M, Fut, E> Call<P, K, M, Fut, E> {
     /// Creates a call whose attempts come from `attempt_factory`. Use this with a custom
     /// [`MakeAttempt`] implementation, and [`Pipeline::call`] with a closure.
     #[inline]
@@ -64,7 +66,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
     ///
     /// Does not need a runtime and starts no timer.
     #[must_use = "`None` means that the call has not completed"]
-    pub fn try_now<T, E>(self: Pin<&mut Self>) -> Option<Result<T, CallError<E>>>
+    pub fn try_now<T>(self: Pin<&mut Self>) -> Option<Result<T, CallError<E>>>
     where
         M: MakeAttempt<T, E, Future = Fut>,
         Fut: Future<Output = Result<T, E>>,
@@ -85,7 +87,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
     }
 }
 
-impl<P, K, M, Fut, T, E> Future for Call<P, K, M, Fut>
+impl<P, K, M, Fut, T, E> Future for Call<P, K, M, Fut, E>
 where
     P: Borrow<Pipeline>,
     M: MakeAttempt<T, E, Future = Fut>,
@@ -103,7 +105,7 @@ where
 }
 
 #[pinned_drop]
-impl<P: Borrow<Pipeline>, K, M, Fut> PinnedDrop for Call<P, K, M, Fut> {
+impl<P: Borrow<Pipeline>, K, M, Fut, E> PinnedDrop for Call<P, K, M, Fut, E> {
     fn drop(self: Pin<&mut Self>) {
         let this = self.project();
         if !this.execution.is_finished() {
@@ -113,7 +115,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut> PinnedDrop for Call<P, K, M, Fut> {
     }
 }
 
-impl<P: Borrow<Pipeline>, K, M, Fut> fmt::Debug for Call<P, K, M, Fut> {
+impl<P: Borrow<Pipeline>, K, M, Fut, E> fmt::Debug for Call<P, K, M, Fut, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Call")
             .field("pipeline", &self.pipeline.borrow().name())

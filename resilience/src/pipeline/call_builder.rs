@@ -18,9 +18,9 @@ use crate::shed::Criticality;
 #[derive(Debug, Clone, Copy)]
 #[must_use = "a call builder does nothing until `call` or `call_with` is called"]
 pub struct CallBuilder<'p, K> {
-    pipeline: &'p Pipeline,
-    options: CallOptions,
-    classifier: K,
+    pub(super) pipeline: &'p Pipeline,
+    pub(super) options: CallOptions,
+    pub(super) classifier: K,
 }
 
 impl Pipeline {
@@ -141,7 +141,7 @@ impl<'p, K> CallBuilder<'p, K> {
     /// # Cancel safety
     ///
     /// Dropping the future cancels the running attempt and releases all permits.
-    pub fn call<F, Fut, T, E>(self, make_attempt: F) -> Call<&'p Pipeline, K, F, Fut>
+    pub fn call<F, Fut, T, E>(self, make_attempt: F) -> Call<&'p Pipeline, K, F, Fut, E>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,
@@ -190,7 +190,7 @@ impl<'p, K> CallBuilder<'p, K> {
     pub fn call_with<F, Fut, T, E>(
         self,
         make_attempt: F,
-    ) -> Call<&'p Pipeline, K, WithAttempt<F, E>, Fut>
+    ) -> Call<&'p Pipeline, K, WithAttempt<F, E>, Fut, E>
     where
         F: FnMut(Attempt<'_, E>) -> Fut,
         Fut: Future<Output = Result<T, E>>,

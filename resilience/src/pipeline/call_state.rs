@@ -271,7 +271,7 @@ impl CallState {
         let event = || EventKind::from_rejection(reason, retry_after);
         shared.event_bus.emit(reason.policy(), event);
         let classification = match attempted {
-            true => rejection.classification(),
+            true => reason.classification(),
             // A local rejection carries no information about the health of the service.
             false => Classification::Ignored,
         };
@@ -396,6 +396,7 @@ impl CallState {
             attempts: self.attempts,
             remaining: Deadline::current().map(Deadline::remaining),
             outcome: self.combined_outcome(Outcome::Refused),
+            source: None,
         }
     }
 

@@ -1,10 +1,9 @@
 //! [`Rejected`] and [`CallError`]: the errors of a call through a pipeline.
 
+use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-
-use thiserror::Error;
 
 use crate::adaptive::LimitExceeded;
 use crate::breaker::BreakerState;
@@ -15,7 +14,10 @@ use crate::throttle::Throttled;
 
 /// The error for a call that a policy rejected or timed out, as opposed to an error from the
 /// service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+///
+/// If the policy rejected a retry, [`source`](Error::source) returns the timeout of the previous
+/// attempt, or that attempt's error after [`CallError::flatten`]. Comparisons ignore the source.
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Rejected {
     /// The name of the pipeline.
@@ -29,6 +31,7 @@ pub struct Rejected {
     /// The time remaining until the caller's [deadline](crate::Deadline), if there is one.
     pub remaining: Option<Duration>,
     pub(super) outcome: Outcome,
+    pub(super) source: Option<Arc<dyn Error + Send + Sync>>,
 }
 
 /// The reason that a policy rejected a call.
@@ -121,6 +124,19 @@ impl Rejected {
     pub const fn outcome(&self) -> Outcome {
         self.outcome
     }
+
+    /// Makes `last_error`, the second field of [`CallError::Rejected`], the source of this
+    /// rejection. If it is `None`, the source is unchanged.
+    #[must_use]
+    pub fn with_source(
+        mut self,
+        last_error: Option<impl Into<Box<dyn Error + Send + Sync>>>,
+    ) -> Self {
+        if let Some(last_error) = last_error {
+            self.source = Some(Arc::from(last_error.into()));
+        }
+        self
+    }
 }
 
 impl fmt::Display for Rejected {
@@ -139,17 +155,41 @@ impl fmt::Display for Rejected {
     }
 }
 
-impl std::error::Error for Rejected {}
+impl Error for Rejected {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(self.source.as_deref()?)
+    }
+}
+
+impl PartialEq for Rejected {
+    fn eq(&self, other: &Self) -> bool {
+        self.pipeline == other.pipeline
+            && self.reason == other.reason
+            && self.retry_after == other.retry_after
+            && self.attempts == other.attempts
+            && self.remaining == other.remaining
+            && self.outcome == other.outcome
+    }
+}
+
+impl Eq for Rejected {}
 
 /// The error of a call through a pipeline.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
+///
+/// If `E` implements [`Error`], so does this type, and the chain of sources is preserved.
+/// `anyhow::Error` and `Box<dyn Error>` do not implement it. For those, use
+/// [`flatten`](Self::flatten) before `?`.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallError<E> {
-    /// The last attempt failed. Holds that attempt's error and the outcome of the call.
-    #[error("{0}")]
+    /// The last attempt failed. Holds that attempt's error and the outcome of the call. The message
+    /// and the source are those of the error.
     Inner(E, Outcome),
     /// A policy rejected the call, or a timeout expired.
-    #[error(transparent)]
-    Rejected(#[from] Rejected),
+    ///
+    /// If that happened between attempts, the second field holds the last attempt's error, which is
+    /// also the source. It is `None` if a timeout canceled a running attempt, because an error is
+    /// dropped when the next attempt starts, to release any connection that it holds.
+    Rejected(Rejected, Option<E>),
 }
 
 impl<E> CallError<E> {
@@ -158,18 +198,82 @@ impl<E> CallError<E> {
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Inner(_, outcome) => *outcome,
-            Self::Rejected(rejected) => rejected.outcome(),
+            Self::Rejected(rejected, _) => rejected.outcome(),
         }
     }
 
-    /// Converts this error to the inner error type, using `From<Rejected>` for a rejection.
+    /// Converts this error to the inner error type, such as `anyhow::Error` or a boxed error.
+    ///
+    /// A rejection is converted with `From<Rejected>`, with the last attempt's error as its source.
+    /// The outcome of an inner error is discarded, so read [`outcome`](Self::outcome) first if you
+    /// need it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::Pipeline;
+    /// use greenroom_resilience::pipeline::CallError;
+    ///
+    /// async fn fetch_stock() -> anyhow::Result<u32> {
+    ///     Ok(7)
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> anyhow::Result<()> {
+    /// let shop = Pipeline::builder("shop").build()?;
+    /// let stock = shop.call(fetch_stock).await.map_err(CallError::flatten)?;
+    /// assert_eq!(stock, 7);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn flatten(self) -> E
     where
-        E: From<Rejected>,
+        E: From<Rejected> + Into<Box<dyn Error + Send + Sync>>,
     {
         match self {
             Self::Inner(error, _) => error,
-            Self::Rejected(rejected) => rejected.into(),
+            Self::Rejected(rejected, last_error) => rejected.with_source(last_error).into(),
+        }
+    }
+
+    /// Creates the error for `rejected`, and moves the last attempt's failure into it from
+    /// `previous`, the error that caused the pending retry.
+    #[cold]
+    pub(super) fn rejected_retry(mut rejected: Rejected, previous: Self) -> Self {
+        let (mut previous, last_error) = match previous {
+            Self::Inner(error, _) => return Self::Rejected(rejected, Some(error)),
+            Self::Rejected(previous, last_error) => (previous, last_error),
+        };
+        // Taking the source keeps the chain short, however many retries are rejected.
+        rejected.source = previous.source.take();
+        if previous.reason.classification().is_failure() {
+            rejected.source = Some(Arc::new(previous));
+        }
+        Self::Rejected(rejected, last_error)
+    }
+}
+
+impl<E> From<Rejected> for CallError<E> {
+    fn from(rejected: Rejected) -> Self {
+        Self::Rejected(rejected, None)
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for CallError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Inner(error, _) => error.fmt(f),
+            Self::Rejected(rejected, _) => rejected.fmt(f),
+        }
+    }
+}
+
+impl<E: Error + 'static> Error for CallError<E> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Inner(error, _) => error.source(),
+            Self::Rejected(_, Some(last_error)) => Some(last_error),
+            Self::Rejected(rejected, None) => rejected.source(),
         }
     }
 }

@@ -33,10 +33,12 @@ use crate::classification::Classification;
 
 /// The state machine of one call. The policies are not stored here, but passed to each method.
 #[pin_project(project = ExecutionProjection)]
-pub(super) struct Execution<K, M, Fut> {
+pub(super) struct Execution<K, M, Fut, E> {
     classifier: K,
     attempt_factory: M,
     state: CallState,
+    /// The error that caused the pending retry. It is kept until the next attempt starts.
+    last_error: Option<CallError<E>>,
     #[pin]
     attempts: HedgedAttempts<Fut>,
     #[pin]
@@ -71,13 +73,14 @@ impl<T, E> SlowPathResult<T, E> {
     }
 }
 
-impl<K, M, Fut> Execution<K, M, Fut> {
+impl<K, M, Fut, E> Execution<K, M, Fut, E> {
     #[inline]
     pub(super) fn new(options: CallOptions, classifier: K, attempt_factory: M) -> Self {
         Self {
             classifier,
             attempt_factory,
             state: CallState::new(options),
+            last_error: None,
             attempts: HedgedAttempts::new(),
             timer: None,
         }
@@ -117,7 +120,7 @@ impl<K, M, Fut> Execution<K, M, Fut> {
 
     /// Drives the call. If `may_wait` is `false`, returns `Pending` instead of starting a timer.
     #[inline]
-    pub(super) fn poll<T, E>(
+    pub(super) fn poll<T>(
         mut self: Pin<&mut Self>,
         shared: &Shared,
         cx: &mut Context<'_>,
@@ -159,7 +162,7 @@ impl<K, M, Fut> Execution<K, M, Fut> {
     }
 }
 
-impl<K, M, Fut, T, E> ExecutionProjection<'_, K, M, Fut>
+impl<K, M, Fut, T, E> ExecutionProjection<'_, K, M, Fut, E>
 where
     M: MakeAttempt<T, E, Future = Fut>,
     Fut: Future<Output = Result<T, E>>,
@@ -180,7 +183,12 @@ where
                 (Some(polled), _) => polled,
                 (None, Stage::Running) => self.poll_and_classify(cx),
                 (None, _) => match ready!(self.poll_admission(shared, cx, may_wait)) {
-                    Ok(()) => self.start_attempt(shared, cx),
+                    Ok(()) => {
+                        if let Some(error) = self.last_error.take() {
+                            self.attempt_factory.on_retry(error);
+                        }
+                        self.start_attempt(shared, cx)
+                    }
                     Err(rejection) => match self.handle_rejection(shared, &rejection) {
                         Some(error) => return Poll::Ready(SlowPathResult::new(Err(error))),
                         None => continue,
@@ -350,7 +358,7 @@ where
         match next {
             NextStep::Finish => Some(result),
             NextStep::Retry => {
-                self.attempt_factory.on_retry(result.err());
+                *self.last_error = result.err();
                 None
             }
         }
@@ -369,11 +377,15 @@ where
             can_retry: self.attempt_factory.can_retry(),
         };
         let next = self.state.on_rejection(shared, rejection, summary);
-        let error = CallError::Rejected(self.state.build_rejected(shared, rejection));
+        let rejected = self.state.build_rejected(shared, rejection);
+        let error = match self.last_error.take() {
+            Some(previous) => CallError::rejected_retry(rejected, previous),
+            None => CallError::Rejected(rejected, None),
+        };
         match next {
             NextStep::Finish => Some(error),
             NextStep::Retry => {
-                self.attempt_factory.on_retry(Some(error));
+                *self.last_error = Some(error);
                 None
             }
         }
@@ -407,7 +419,7 @@ fn poll_timer(
     timer.poll(cx)
 }
 
-impl<K, M, Fut> fmt::Debug for Execution<K, M, Fut> {
+impl<K, M, Fut, E> fmt::Debug for Execution<K, M, Fut, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.state.fmt(f)
     }

@@ -71,7 +71,7 @@ use crate::lru::{LruMap, MAX_KEYS};
 /// assert!(matches!(failed, Err(CallError::Inner("down", _))));
 ///
 /// let rejected = shards.get("north").call(|| async { Ok::<_, &str>(1) }).await;
-/// assert!(matches!(rejected, Err(CallError::Rejected(_))));
+/// assert!(matches!(rejected, Err(CallError::Rejected(..))));
 /// assert_eq!(shards.get("south").call(|| async { Ok::<_, &str>(2) }).await, Ok(2));
 /// # Ok(())
 /// # }

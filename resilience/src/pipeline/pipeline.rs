@@ -147,7 +147,7 @@ impl Pipeline {
     /// # Cancel safety
     ///
     /// Dropping the future cancels the running attempt and releases all permits.
-    pub fn call<F, Fut, T, E>(&self, make_attempt: F) -> Call<&Self, Unclassified, F, Fut>
+    pub fn call<F, Fut, T, E>(&self, make_attempt: F) -> Call<&Self, Unclassified, F, Fut, E>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, E>>,

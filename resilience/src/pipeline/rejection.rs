@@ -20,19 +20,19 @@ pub(super) struct PolicyRejection {
     pub(super) retry_after: Option<Duration>,
 }
 
-impl PolicyRejection {
+impl RejectReason {
     /// Classifies an attempt that ended with this rejection, for policies such as the circuit
     /// breaker. A timeout is `Unknown`, an injected failure is `Unknown` or `Refused` as
     /// configured, and any other rejection is `Ignored`.
-    pub(super) fn classification(&self) -> Classification {
-        match self.reason {
+    pub(super) fn classification(self) -> Classification {
+        match self {
             #[cfg(feature = "chaos")]
-            RejectReason::Chaos(Outcome::Unknown) => Classification::Unknown,
+            Self::Chaos(Outcome::Unknown) => Classification::Unknown,
             #[cfg(feature = "chaos")]
-            RejectReason::Chaos(_) => Classification::Refused,
-            RejectReason::Timeout(_)
-            | RejectReason::AttemptTimeout(_)
-            | RejectReason::DeadlineExceeded => Classification::Unknown,
+            Self::Chaos(_) => Classification::Refused,
+            Self::Timeout(_) | Self::AttemptTimeout(_) | Self::DeadlineExceeded => {
+                Classification::Unknown
+            }
             _ => Classification::Ignored,
         }
     }

@@ -13,6 +13,9 @@ use super::rejection_handler::RejectionHandler;
 use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify, Pipeline};
 
+type ServiceCall<S, Req, K, Q> =
+    Call<Pipeline, K, AttemptFactory<S, Req, Q>, AttemptFuture<S, Req>, <S as Service<Req>>::Error>;
+
 /// The response future of a [`PipelineService`](super::PipelineService). It does not allocate.
 ///
 /// No policy is consulted and no request is sent until the future is polled.
@@ -28,7 +31,7 @@ use crate::pipeline::{Call, Classify, Pipeline};
 #[must_use = "futures do nothing unless polled"]
 pub struct ResponseFuture<S: Service<Req>, Req, K, Q, R> {
     #[pin]
-    pub(super) call: Call<Pipeline, K, AttemptFactory<S, Req, Q>, AttemptFuture<S, Req>>,
+    pub(super) call: ServiceCall<S, Req, K, Q>,
     pub(super) rejection_handler: R,
 }
 

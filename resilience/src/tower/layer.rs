@@ -2,7 +2,7 @@
 
 use tower_layer::Layer;
 
-use super::rejection_handler::{AsErrors, AsResponse};
+use super::rejection_handler::{AsBoxedErrors, AsErrors, AsResponse};
 use super::request_policy::{CloneWith, Cloned, Once, OptionsFor};
 use super::service::PipelineService;
 use crate::pipeline::{CallOptions, Pipeline, Rejected, RetryAfter, Unclassified};
@@ -97,6 +97,19 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
 }
 
 impl<K, Q> PipelineLayer<K, Q, AsErrors> {
+    /// Makes the service's error type `Box<dyn Error + Send + Sync>`, tower's `BoxError`. A
+    /// rejection can be downcast to [`Rejected`]. Errors from the inner service lose their outcome.
+    ///
+    /// Use this between layers that box their errors, such as tower's `Timeout` and `Buffer`: a
+    /// [`CallError`](crate::pipeline::CallError) of a boxed error does not implement `Error`.
+    pub fn boxed_errors(self) -> PipelineLayer<K, Q, AsBoxedErrors> {
+        self.map_parts(
+            |classifier| classifier,
+            |request_policy| request_policy,
+            |_| AsBoxedErrors,
+        )
+    }
+
     /// Converts policy rejections to responses with `to_response`, so that the service keeps the
     /// inner service's error type. Use this in servers whose services must be infallible.
     ///

@@ -16,7 +16,7 @@ pub use deadline::{DeadlineLayer, DeadlineService};
 pub use dedup::{DedupLayer, DedupService, ResponseSource};
 pub use future::ResponseFuture;
 pub use layer::PipelineLayer;
-pub use rejection_handler::{AsErrors, AsResponse, RejectionHandler};
+pub use rejection_handler::{AsBoxedErrors, AsErrors, AsResponse, RejectionHandler};
 pub use request_policy::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
 pub use service::PipelineService;
 

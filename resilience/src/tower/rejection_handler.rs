@@ -1,5 +1,7 @@
 //! [`RejectionHandler`]: converts policy rejections to errors or responses.
 
+use std::error::Error;
+
 use crate::pipeline::{CallError, Rejected};
 
 /// A strategy for returning a policy rejection from a service, either as an error or as a response.
@@ -28,6 +30,23 @@ impl<T, E> RejectionHandler<T, E> for AsErrors {
     }
 }
 
+/// A [`RejectionHandler`] that returns the inner service's errors and [`Rejected`] as boxed errors,
+/// like tower's own middleware. Created by
+/// [`PipelineLayer::boxed_errors`](super::PipelineLayer::boxed_errors).
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AsBoxedErrors;
+
+impl<T, E: Into<Box<dyn Error + Send + Sync>>> RejectionHandler<T, E> for AsBoxedErrors {
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, Self::Error> {
+        result.map_err(|error| match error {
+            CallError::Inner(error, _) => error.into(),
+            CallError::Rejected(rejected, last_error) => rejected.with_source(last_error).into(),
+        })
+    }
+}
+
 /// A [`RejectionHandler`] that converts rejections to responses with a closure, and keeps the inner
 /// service's error type. Created by
 /// [`PipelineLayer::on_rejection`](super::PipelineLayer::on_rejection).
@@ -41,7 +60,7 @@ impl<T, E, F: Fn(Rejected) -> T> RejectionHandler<T, E> for AsResponse<F> {
         match result {
             Ok(response) => Ok(response),
             Err(CallError::Inner(error, _)) => Err(error),
-            Err(CallError::Rejected(rejected)) => Ok((self.0)(rejected)),
+            Err(CallError::Rejected(rejected, _)) => Ok((self.0)(rejected)),
         }
     }
 }

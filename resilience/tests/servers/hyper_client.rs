@@ -136,7 +136,7 @@ async fn connection_refused_counts_as_refused_and_opens_breaker() {
         errors.push(result.expect_err("the port is closed"));
     }
     assert!(matches!(errors[0], CallError::Inner(_, Outcome::Refused)));
-    let CallError::Rejected(rejected) = &errors[1] else {
+    let CallError::Rejected(rejected, _) = &errors[1] else {
         panic!("expected the breaker to reject the second call's retry: {errors:?}");
     };
     assert!(matches!(rejected.reason, RejectReason::Breaker(_)));

@@ -17,6 +17,10 @@ use super::guarded_ref::GuardedRef;
 use super::lazy_call::{CallParts, LazyCall};
 use super::make_message::MakeMessage;
 use crate::refs::ask::OuterDeadline;
+use crate::refs::error::AskError;
+
+type AskCall<'a, M, R, F, C> =
+    LazyCall<'a, MakeAsk<'a, M, R, F>, OutcomeClassifier<C>, AskAttempt<'a, M, R>, AskError>;
 
 /// The future returned by [`GuardedRef::ask`].
 ///
@@ -39,7 +43,7 @@ where
 {
     guarded: &'a GuardedRef<M>,
     #[pin]
-    call: LazyCall<'a, MakeAsk<'a, M, R, F>, OutcomeClassifier<C>, AskAttempt<'a, M, R>>,
+    call: AskCall<'a, M, R, F, C>,
 }
 
 impl<'a, M, R, F> GuardedAsk<'a, M, R, F>

@@ -56,7 +56,8 @@ impl<M> GuardedError<M> {
         E: Into<GuardedCause>,
     {
         match error {
-            CallError::Rejected(rejected) => {
+            CallError::Rejected(rejected, last_error) => {
+                let rejected = rejected.with_source(last_error.map(Into::<GuardedCause>::into));
                 let outcome = rejected.outcome();
                 Self::new(GuardedCause::Rejected(rejected), outcome, message)
             }

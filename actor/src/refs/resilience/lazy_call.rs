@@ -14,10 +14,10 @@ use pin_project::pin_project;
     reason = "every polled call becomes `Running`, so boxing would add an allocation per call"
 )]
 #[pin_project(project = LazyCallProj)]
-pub(super) enum LazyCall<'a, A, K, Fut> {
+pub(super) enum LazyCall<'a, A, K, Fut, E> {
     /// The call has not been polled yet, so its inputs can still be changed.
     NotStarted(&'a Pipeline, Option<CallParts<A, K>>),
-    Running(#[pin] Call<&'a Pipeline, K, A, Fut>),
+    Running(#[pin] Call<&'a Pipeline, K, A, Fut, E>),
 }
 
 /// The inputs of a pipeline call that has not started: its options, the factory that creates each
@@ -28,7 +28,7 @@ pub(super) struct CallParts<A, K> {
     pub(super) classify: K,
 }
 
-impl<'a, A, K, Fut> LazyCall<'a, A, K, Fut> {
+impl<'a, A, K, Fut, E> LazyCall<'a, A, K, Fut, E> {
     pub(super) fn new(pipeline: &'a Pipeline, attempts: A, classify: K) -> Self {
         let parts = CallParts {
             options: CallOptions::new(),
@@ -43,7 +43,7 @@ impl<'a, A, K, Fut> LazyCall<'a, A, K, Fut> {
     pub(super) fn map_parts<K2>(
         self,
         f: impl FnOnce(CallParts<A, K>) -> CallParts<A, K2>,
-    ) -> LazyCall<'a, A, K2, Fut> {
+    ) -> LazyCall<'a, A, K2, Fut, E> {
         match self {
             Self::NotStarted(pipeline, parts) => LazyCall::NotStarted(pipeline, parts.map(f)),
             Self::Running(_) => unreachable!("a polled call is pinned and cannot be moved"),
@@ -52,7 +52,7 @@ impl<'a, A, K, Fut> LazyCall<'a, A, K, Fut> {
 
     /// Polls the call, starting it if necessary. `prepare` updates the attempt factory before each
     /// poll. `map_error` also receives the factory, so that it can recover the message.
-    pub(super) fn poll<T, E, O>(
+    pub(super) fn poll<T, O>(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         prepare: impl FnOnce(&mut A),

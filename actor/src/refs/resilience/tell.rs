@@ -14,6 +14,7 @@ use super::attempts::{AnyReplyIsSuccess, MakeTell, OutcomeClassifier, TellAttemp
 use super::error::{GuardedCause, GuardedError};
 use super::guarded_ref::GuardedRef;
 use super::lazy_call::{CallParts, LazyCall};
+use crate::refs::error::SendError;
 
 /// The future returned by [`GuardedRef::tell`].
 ///
@@ -32,7 +33,13 @@ use super::lazy_call::{CallParts, LazyCall};
 pub struct GuardedTell<'a, M: Send + 'static> {
     guarded: &'a GuardedRef<M>,
     #[pin]
-    call: LazyCall<'a, MakeTell<'a, M>, OutcomeClassifier<AnyReplyIsSuccess>, TellAttempt<'a, M>>,
+    call: LazyCall<
+        'a,
+        MakeTell<'a, M>,
+        OutcomeClassifier<AnyReplyIsSuccess>,
+        TellAttempt<'a, M>,
+        SendError<()>,
+    >,
 }
 
 impl<'a, M: Send + 'static> GuardedTell<'a, M> {

@@ -32,7 +32,7 @@ async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {
         reject_reason(&error),
         RejectReason::Breaker(BreakerState::Open)
     );
-    let Err(CallError::Rejected(rejected)) = service.ready().await.unwrap().call(4).await else {
+    let Err(CallError::Rejected(rejected, _)) = service.ready().await.unwrap().call(4).await else {
         panic!("the open breaker should reject the call");
     };
     assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));

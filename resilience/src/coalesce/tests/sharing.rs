@@ -197,7 +197,7 @@ async fn coalesced_call_passes_through_pipeline_once() {
     let call = || single_flight.call("a", || pipeline.call(|| slow_call(Ok(1), &call_count)));
     let results = tokio::join!(call(), call(), call());
     for result in [results.0, results.1, results.2] {
-        let Err(CallError::Rejected(rejected)) = result else {
+        let Err(CallError::Rejected(rejected, _)) = result else {
             panic!("expected an attempt timeout");
         };
         assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(5)));

@@ -189,7 +189,7 @@ async fn outer_policies_see_hedged_attempts_as_one() {
     assert_eq!(started, 2, "one bulkhead permit covers both attempts");
     // The breaker has recorded one failure. The attempt timeout runs from the first attempt.
     let (result, started, elapsed) = call(&pipeline, &[]).await;
-    let Err(CallError::Rejected(rejected)) = result else {
+    let Err(CallError::Rejected(rejected, _)) = result else {
         panic!("expected a timeout, because all attempts hang");
     };
     assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(50)));
@@ -293,7 +293,7 @@ async fn hedging_stops_when_no_more_attempts_can_be_created() {
             more_flags,
         };
         let call = Call::new(&pipeline, CallOptions::new(), Unclassified, &mut attempts);
-        let Err(CallError::Rejected(rejected)) = call.await else {
+        let Err(CallError::Rejected(rejected, _)) = call.await else {
             panic!("expected a timeout, because all attempts hang");
         };
         assert_eq!(
@@ -353,7 +353,7 @@ proptest! {
         let (expected, expected_started, at) = simulate(&attempts, delay);
         let result = result.map_err(|error| match error {
             CallError::Inner(error, _) => error,
-            CallError::Rejected(rejected) => panic!("{rejected}"),
+            CallError::Rejected(rejected, _) => panic!("{rejected}"),
         });
         prop_assert_eq!((result, started, elapsed), (expected, expected_started, ms(at)));
     }

@@ -84,7 +84,7 @@ async fn attempt_number_skips_rejected_attempts() {
     let mut observed = Vec::new();
     let call = pipeline.call_builder().idempotent();
     let result = call.call_with(|attempt| {
-        let rejected = matches!(attempt.last_error(), Some(CallError::Rejected(_)));
+        let rejected = matches!(attempt.last_error(), Some(CallError::Rejected(..)));
         observed.push((attempt.number(), rejected));
         let first = attempt.number() == 1;
         async move {

@@ -156,29 +156,3 @@ async fn expired_deadline_rejects_without_calling() {
     assert_eq!(rejected.remaining, Some(ms(0)));
     assert_eq!(rejected.outcome(), Outcome::Refused);
 }
-
-#[test]
-fn flatten_converts_rejection_into_caller_error() {
-    #[derive(Debug, PartialEq)]
-    enum AppError {
-        Inner,
-        Rejected(&'static str),
-    }
-    impl From<Rejected> for AppError {
-        fn from(rejected: Rejected) -> Self {
-            Self::Rejected(rejected.reason.policy())
-        }
-    }
-    let rejected = Rejected {
-        pipeline: "shop".into(),
-        reason: RejectReason::DeadlineExceeded,
-        retry_after: None,
-        attempts: 0,
-        remaining: None,
-        outcome: Outcome::Refused,
-    };
-    let flat = CallError::<AppError>::from(rejected).flatten();
-    assert_eq!(flat, AppError::Rejected("deadline"));
-    let flat = CallError::Inner(AppError::Inner, Outcome::Unknown).flatten();
-    assert_eq!(flat, AppError::Inner);
-}

@@ -3,8 +3,10 @@
 mod accounting;
 mod attempts;
 mod bulkheads;
+mod call_mut;
 mod calls;
 mod cancellation;
+mod errors;
 mod keyed;
 mod lints;
 mod make_attempt;
@@ -46,7 +48,7 @@ fn with_breaker() -> Pipeline {
 
 fn expect_rejected<E: std::fmt::Debug>(result: Result<u32, CallError<E>>) -> Rejected {
     match result {
-        Err(CallError::Rejected(rejected)) => rejected,
+        Err(CallError::Rejected(rejected, _)) => rejected,
         other => panic!("expected a rejection, got {other:?}"),
     }
 }

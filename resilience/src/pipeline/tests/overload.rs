@@ -193,7 +193,7 @@ async fn throttle_rejects_most_calls_to_failing_service() {
             called.set(called.get() + 1);
             async { ServiceResult::Err("overloaded") }
         });
-        if let Err(CallError::Rejected(rejected)) = result.await {
+        if let Err(CallError::Rejected(rejected, _)) = result.await {
             reasons.push(rejected.reason);
         }
     }
@@ -237,7 +237,7 @@ async fn adaptive_limit_falls_on_timeouts_and_releases_permits() {
     let rejected_in_burst = async |work| {
         let results = join_all((0..30).map(|_| call(&pipeline, work))).await;
         let reasons = results.into_iter().filter_map(|result| match result {
-            Err(CallError::Rejected(rejected)) => Some(rejected.reason),
+            Err(CallError::Rejected(rejected, _)) => Some(rejected.reason),
             _ => None,
         });
         reasons

@@ -34,7 +34,7 @@ async fn fail(pipeline: &Pipeline) -> PipelineResult {
 
 fn reject_reason(result: PipelineResult) -> Option<RejectReason> {
     match result {
-        Err(CallError::Rejected(rejected)) => Some(rejected.reason),
+        Err(CallError::Rejected(rejected, _)) => Some(rejected.reason),
         Ok(_) | Err(CallError::Inner(..)) => None,
     }
 }

@@ -51,7 +51,7 @@ fn expect_rejected<T: std::fmt::Debug, E: std::fmt::Debug>(
     result: Result<T, CallError<E>>,
 ) -> Rejected {
     match result {
-        Err(CallError::Rejected(rejected)) => rejected,
+        Err(CallError::Rejected(rejected, _)) => rejected,
         other => panic!("expected a rejection, got {other:?}"),
     }
 }

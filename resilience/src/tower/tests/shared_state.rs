@@ -141,7 +141,7 @@ async fn overload_policies_work_as_layers() {
     let service = ServiceBuilder::new().layer(throttle).service(service());
     let mut throttled = 0;
     for _ in 0..1_000 {
-        if let Err(CallError::Rejected(rejected)) = service.clone().oneshot(true).await {
+        if let Err(CallError::Rejected(rejected, _)) = service.clone().oneshot(true).await {
             assert_eq!(rejected.reason.policy(), "throttle");
             throttled += 1;
         }

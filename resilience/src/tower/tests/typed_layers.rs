@@ -125,7 +125,7 @@ async fn pipeline_rejection_is_replaced_by_fallback() {
     let service = ServiceBuilder::new()
         .then(
             async |result: Result<u32, CallError<&'static str>>| match result {
-                Err(CallError::Rejected(_)) => Ok(25),
+                Err(CallError::Rejected(..)) => Ok(25),
                 other => other,
             },
         )

@@ -149,7 +149,7 @@ async fn call_all_rejected(pipeline: Pipeline, values: Range<u64>) -> Result<u64
     let mut sum = 0;
     for value in values {
         match pipeline.call(|| ready_call(value)).await {
-            Err(CallError::Rejected(rejection))
+            Err(CallError::Rejected(rejection, _))
                 if matches!(rejection.reason, RejectReason::Breaker(_)) =>
             {
                 sum += value;

@@ -115,7 +115,7 @@ async fn call_all_rejected(
     let mut sum = 0;
     for value in values {
         match breaker.call(|| ready_call(value)).await {
-            Err(CallError::Rejected(_)) => sum += value,
+            Err(CallError::Rejected(..)) => sum += value,
             other => return Err(format!("expected a rejection, got {other:?}").into()),
         }
     }

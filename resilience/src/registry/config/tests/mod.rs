@@ -62,7 +62,7 @@ fn diagnostics_for_file(file: &str, text: &str) -> Vec<String> {
 /// Makes a call that would succeed. Returns the reject reason, or `None` if the call is admitted.
 async fn rejection(pipeline: &Pipeline) -> Option<RejectReason> {
     match pipeline.call(|| async { Ok::<_, ()>(()) }).await {
-        Err(CallError::Rejected(rejected)) => Some(rejected.reason),
+        Err(CallError::Rejected(rejected, _)) => Some(rejected.reason),
         Ok(()) | Err(CallError::Inner(..)) => None,
     }
 }

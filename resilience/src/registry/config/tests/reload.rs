@@ -138,7 +138,7 @@ async fn pipelines_use_the_registry_seed() {
         let shop = registry.get("shop").expect("the pipeline was loaded");
         fail(&shop).await;
         let rejected = shop.call(|| async { Ok::<_, ()>(()) }).await;
-        let Err(CallError::Rejected(rejected)) = rejected else {
+        let Err(CallError::Rejected(rejected, _)) = rejected else {
             panic!("expected the open breaker to reject the call")
         };
         open_durations.push(rejected.retry_after);

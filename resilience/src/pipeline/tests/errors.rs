@@ -1,0 +1,142 @@
+//! Tests of error chains, and of the error that a rejected retry carries.
+
+use std::error::Error;
+use std::io;
+
+use super::*;
+use crate::{Jitter, RetryConfig};
+
+#[derive(Debug, thiserror::Error)]
+enum AppError {
+    #[error("request failed")]
+    Request(#[from] io::Error),
+    #[error(transparent)]
+    Rejected(#[from] Rejected),
+}
+
+async fn request() -> Result<u32, AppError> {
+    Err(io::Error::other("bad certificate").into())
+}
+
+fn retrying() -> PipelineBuilder {
+    let retry = RetryConfig::constant(ms(10)).jitter(Jitter::None);
+    let builder = Pipeline::builder("shop").retry(retry.max_attempts(4));
+    builder.idempotent()
+}
+
+/// Returns a pipeline whose breaker opens after two attempts.
+fn opening() -> PipelineBuilder {
+    let breaker = CircuitBreakerConfig::consecutive_failures(2).open_duration(ms(60_000));
+    retrying().circuit_breaker(breaker)
+}
+
+fn chain(error: &(dyn Error + 'static)) -> Vec<String> {
+    let errors = std::iter::successors(Some(error), |&error| error.source());
+    errors.map(ToString::to_string).collect()
+}
+
+fn assert_rejected_after_request_error(error: &(dyn Error + 'static)) {
+    let chain = chain(error);
+    assert!(chain[0].contains("circuit breaker is open"), "{chain:?}");
+    assert_eq!(chain[1..], ["request failed", "bad certificate"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn inner_error_keeps_its_chain() {
+    let error = with_breaker().call(request).await.unwrap_err();
+    assert_eq!(chain(&error), ["request failed", "bad certificate"]);
+    assert!(matches!(error.flatten(), AppError::Request(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejected_retry_carries_last_error() {
+    let error = opening().build().unwrap().call(request).await.unwrap_err();
+    assert_rejected_after_request_error(&error);
+    let flat = error.flatten();
+    assert!(matches!(flat, AppError::Rejected(_)));
+    assert_rejected_after_request_error(&flat);
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_error_survives_several_rejected_retries() {
+    let pipeline = Pipeline::builder("shop")
+        .timeout(ms(5_000))
+        .retry(RetryConfig::constant(ms(10)).max_attempts(4))
+        .circuit_breaker(sensitive_breaker())
+        .idempotent()
+        .build()
+        .unwrap();
+    // The third attempt is rejected and waits for the open breaker, which then stays open.
+    let force_open = async {
+        sleep(ms(500)).await;
+        let breaker = pipeline.breaker().unwrap();
+        breaker.set_control(crate::breaker::ManualControl::ForceOpen);
+    };
+    let start = Instant::now();
+    let error = tokio::join!(pipeline.call(request), force_open)
+        .0
+        .unwrap_err();
+    assert!(start.elapsed() >= ms(1_000));
+    assert_eq!(chain(&error)[1..], ["request failed", "bad certificate"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flatten_keeps_chain_of_anyhow_and_boxed_errors() {
+    let with_anyhow = async || anyhow::Ok(request().await?);
+    let error = opening()
+        .build()
+        .unwrap()
+        .call(with_anyhow)
+        .await
+        .unwrap_err();
+    let error = error.flatten();
+    assert!(error.is::<Rejected>());
+    assert_rejected_after_request_error(error.as_ref());
+
+    let boxed = async || Ok::<_, Box<dyn Error + Send + Sync>>(request().await?);
+    let error = opening().build().unwrap().call(boxed).await.unwrap_err();
+    assert_rejected_after_request_error(&*error.flatten());
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn boxed_errors_layer_keeps_chain() {
+    use ::tower::{BoxError, Layer, ServiceExt, service_fn};
+
+    let inner = service_fn(async |()| Ok::<_, BoxError>(request().await?));
+    let service = opening()
+        .build()
+        .unwrap()
+        .layer()
+        .boxed_errors()
+        .layer(inner);
+    let error = service.oneshot(()).await.unwrap_err();
+    assert!(error.is::<Rejected>());
+    assert_rejected_after_request_error(&*error);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejected_retry_carries_timeout_of_last_attempt() {
+    let pipeline = opening().attempt_timeout(ms(40)).build().unwrap();
+    let call = pipeline.call(pending::<Result<u32, AppError>>);
+    let chain = chain(&call.await.unwrap_err());
+    assert_eq!(chain.len(), 2, "{chain:?}");
+    assert!(chain[0].contains("circuit breaker is open"), "{chain:?}");
+    assert!(chain[1].contains("timed out after 40ms"), "{chain:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_attempt_releases_its_resources_before_next_attempt() {
+    let pipeline = retrying().attempt_timeout(ms(5_000)).build().unwrap();
+    let (pool, reached) = (tokio::sync::Semaphore::new(1), Cell::new(0));
+    let get = || async {
+        let connection = pool.acquire().await.unwrap();
+        reached.set(reached.get() + 1);
+        Err::<(), _>(connection)
+    };
+    drop(pipeline.call(get).await);
+    assert_eq!(reached.replace(0), 4);
+    advance(ms(10_000)).await; // Refills the retry budget.
+    drop(pipeline.call_builder().call_with(|_| get()).await);
+    assert_eq!(reached.get(), 4);
+}
