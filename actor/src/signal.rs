@@ -52,7 +52,7 @@ impl fmt::Display for StopReason {
             Self::Stopped => f.write_str("stopped"),
             Self::Finished => f.write_str("finished"),
             Self::Killed => f.write_str("killed"),
-            Self::Failed(failure) => write!(f, "failed: {failure}"),
+            Self::Failed(failure) => write!(f, "failed: {failure:#}"),
             Self::Abandoned => f.write_str("abandoned: its handler does not yield"),
             Self::NodeLost => f.write_str("its node was lost"),
         }

@@ -79,7 +79,7 @@ impl Message {
     pub(crate) fn reply_type(&self) -> Option<&Type> {
         let returned = match &self.output {
             Output::Value(ty) => Some(&**ty),
-            Output::Unit | Output::Result => None,
+            Output::Unit | Output::Result | Output::ConvertedResult(_) => None,
         };
         returned.or_else(|| {
             self.inputs.iter().find_map(|input| match input {
@@ -112,6 +112,9 @@ pub(crate) enum Output {
     Unit,
     /// `ActorResult`. Like `Unit`, but an error fails the actor.
     Result,
+    /// Another `Result` that is not a reply. Like `Result`, after converting the error. Holds the
+    /// span of the type.
+    ConvertedResult(Span),
     /// Any other type, with `Self` replaced. The message is an ask, and the value is its reply.
     Value(Box<Type>),
 }
@@ -124,8 +127,8 @@ pub(crate) struct Hook {
     pub(crate) is_async: bool,
     /// The parameters after `self`, in order.
     pub(crate) inputs: Vec<HookInput>,
-    /// Whether the method returns an `ActorResult`.
-    pub(crate) fallible: bool,
+    /// The span of the return type, if the method returns a `Result`.
+    pub(crate) result: Option<Span>,
 }
 
 /// The `Actor` method that a hook implements.

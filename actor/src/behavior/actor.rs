@@ -48,7 +48,8 @@ use crate::supervision::Strategy;
     label = "this type does not implement `Actor`",
     note = "implement `greenroom::Actor` for it, or put `#[actor]` on an `impl` block of its \
             methods",
-    note = "`spawn` takes a factory, such as `|| MyActor::new()`, so that it can restart the actor"
+    note = "`spawn` takes a factory, such as `|| MyActor::new()`, so that it can restart the actor",
+    note = "if the factory is async or returns a `Result`, use `spawn_async`"
 )]
 #[doc(
     alias = "gen_server",
@@ -62,7 +63,7 @@ pub trait Actor: Sized + Send + 'static {
 
     /// Initializes an instance before its first message. `spawn` returns once this has succeeded.
     ///
-    /// Use this hook to open files, spawn children, set timers and watch other actors. It has no
+    /// Use this hook to load state, spawn children, set timers and watch other actors. It has no
     /// timeout, because loading state may take a long time, and siblings that restart together wait
     /// for each other's `started`. The caller of `spawn` can apply its own timeout. Stopping or
     /// killing the actor interrupts the hook within the corresponding grace period.
@@ -125,7 +126,9 @@ pub trait Actor: Sized + Send + 'static {
     /// Cleans up when an instance stops gracefully. It runs after a stop or after a hook returned
     /// `Err`, but not after a panic or a kill. The instance's children have already terminated.
     ///
-    /// A panic in this hook is logged and otherwise ignored.
+    /// # Errors
+    ///
+    /// An error or a panic in this hook is logged and otherwise ignored.
     ///
     /// # Cancel safety
     ///
@@ -134,9 +137,9 @@ pub trait Actor: Sized + Send + 'static {
         &mut self,
         reason: StopReason,
         ctx: &mut Context<Self>,
-    ) -> impl Future<Output = ()> + Send {
+    ) -> impl Future<Output = ActorResult> + Send {
         let _ = (reason, ctx);
-        ready(())
+        ready(Ok(()))
     }
 
     /// Returns the strategy for supervising this actor's children. [`Context::supervise`] overrides

@@ -68,7 +68,7 @@ impl fmt::Display for DeadLetterReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stopped => f.write_str("actor stopped"),
-            Self::Failed(failure) => write!(f, "handler failed: {failure}"),
+            Self::Failed(failure) => write!(f, "handler failed: {failure:#}"),
             Self::Killed => f.write_str("handler cancelled by a kill or restart"),
             Self::Expired => f.write_str("message expired before it was handled"),
             Self::Overflow => f.write_str("mailbox full"),

@@ -11,13 +11,15 @@ use std::time::Duration;
 use super::handle::{Entities, SpawnEntityFn, ValidateKeyFn};
 use super::supervisor::{EntitySupervisor, EntitySupervisorMsg, PassivationLimits};
 use crate::behavior::{Actor, Context};
+use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
 use crate::refs::ActorRef;
-use crate::runtime::{SpawnError, spawn_child};
+use crate::runtime::{Instance, InstanceFn, SpawnError, spawn_child};
 use crate::supervision::Strategy;
 use crate::system::System;
 use crate::tree::{ActorCell, AnyCell};
 
+type FactoryFn<K, A> = Box<dyn Fn(&K) -> Instance<A> + Send + Sync>;
 type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Send + Sync>;
 
 /// A builder for [`Entities`]. Await it to spawn them.
@@ -45,7 +47,7 @@ pub struct SpawnEntities<'a, K, A: Actor> {
 
 /// The factory and mailbox configuration that all entities of a set share.
 struct EntitySpec<K, A: Actor> {
-    factory: Box<dyn Fn(&K) -> A + Send + Sync>,
+    factory: FactoryFn<K, A>,
     mailbox: Option<MailboxConfigFn<A::Msg>>,
 }
 
@@ -53,7 +55,7 @@ fn spawn_child_entities<'a, K, A: Actor>(
     parent: Arc<dyn AnyCell>,
     parent_strategy: fn() -> Strategy,
     name: String,
-    factory: impl Fn(&K) -> A + Send + Sync + 'static,
+    factory: impl Fn(&K) -> Instance<A> + Send + Sync + 'static,
 ) -> SpawnEntities<'a, K, A> {
     let spec = EntitySpec {
         factory: Box::new(factory),
@@ -175,11 +177,11 @@ where
                 }
                 (spec.factory)(&key)
             };
-            spawn_child(
+            spawn_child::<A, _>(
                 Arc::clone(supervisor) as _,
                 Strategy::default,
                 name,
-                factory,
+                InstanceFn(factory),
             )
             .mailbox(move |mailbox| match &mailbox_spec.mailbox {
                 Some(configure) => configure(mailbox),
@@ -235,6 +237,36 @@ impl System {
         factory: impl Fn(&K) -> A + Send + Sync + 'static,
     ) -> SpawnEntities<'_, K, A> {
         let parent = Arc::clone(self.root());
+        let factory = move |key: &K| Instance::Ready(factory(key));
+        spawn_child_entities(parent, Strategy::default, name.into(), factory)
+    }
+
+    /// Like [`entities`](Self::entities), but `factory` is async and can fail, as for
+    /// [`spawn_async`](Self::spawn_async). It receives a clone of the key.
+    ///
+    /// An entity is created by its first message, so every error of `factory` is reported to the
+    /// entities' supervisor. The message stays queued while the entity is restarted.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as `entities`.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnEntities`].
+    pub fn entities_async<K, A, E, Fut>(
+        &self,
+        name: impl Into<String>,
+        factory: impl Fn(K) -> Fut + Send + Sync + 'static,
+    ) -> SpawnEntities<'_, K, A>
+    where
+        K: Clone,
+        A: Actor,
+        E: Into<Failure>,
+        Fut: Future<Output = Result<A, E>> + Send + 'static,
+    {
+        let parent = Arc::clone(self.root());
+        let factory = move |key: &K| Instance::pending(factory(key.clone()));
         spawn_child_entities(parent, Strategy::default, name.into(), factory)
     }
 }
@@ -255,6 +287,36 @@ impl<A: Actor> Context<A> {
         factory: impl Fn(&K) -> B + Send + Sync + 'static,
     ) -> SpawnEntities<'_, K, B> {
         let parent = Arc::clone(&self.cell) as _;
+        let factory = move |key: &K| Instance::Ready(factory(key));
+        spawn_child_entities(parent, A::supervision, name.into(), factory)
+    }
+
+    /// Like [`entities`](Self::entities), but `factory` is async and can fail, as for
+    /// [`spawn_async`](Self::spawn_async). It receives a clone of the key.
+    ///
+    /// An entity is created by its first message, so every error of `factory` is reported to the
+    /// entities' supervisor. The message stays queued while the entity is restarted.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as `entities`.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnEntities`].
+    pub fn entities_async<K, B, E, Fut>(
+        &mut self,
+        name: impl Into<String>,
+        factory: impl Fn(K) -> Fut + Send + Sync + 'static,
+    ) -> SpawnEntities<'_, K, B>
+    where
+        K: Clone,
+        B: Actor,
+        E: Into<Failure>,
+        Fut: Future<Output = Result<B, E>> + Send + 'static,
+    {
+        let parent = Arc::clone(&self.cell) as _;
+        let factory = move |key: &K| Instance::pending(factory(key.clone()));
         spawn_child_entities(parent, A::supervision, name.into(), factory)
     }
 }

@@ -1,20 +1,48 @@
 //! [`Failure`]: an error returned by a hook, or a caught panic.
+//!
+//! # Design
+//!
+//! An `anyhow::Error` is stored unconverted, because converting it to a box hides the type of its
+//! outermost error. That requires a dependency on `anyhow`. It is not optional, because without the
+//! feature the same code would compile and its downcasts would fail.
 
 use std::any::Any;
 use std::error::Error;
 use std::fmt;
+use std::iter;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use super::panic::{catch_panic, suppress_panic, take_panic_location};
 
+/// The maximum number of errors that are visited in a chain of sources. Real chains are much
+/// shorter, but a faulty `source` can form a cycle.
+const MAX_CHAIN_LEN: usize = 64;
+
 /// The result of an actor's hook. `Ok` continues, and `Err` fails the actor.
 ///
-/// `?` converts any error that is `Send`, `Sync` and `'static` into a [`Failure`].
+/// `?` converts any `Error + Send + Sync + 'static`, a `Box<dyn Error + Send + Sync>`, an
+/// `anyhow::Error` or a string into a [`Failure`].
 pub type ActorResult = Result<(), Failure>;
 
 /// The error or panic that made an actor fail. It is cheap to clone, so the supervisor, watchers
 /// and callers can each receive it.
+///
+/// `{}` prints the outermost error. `{:#}`, `{:?}` and the runtime's logs also print its sources,
+/// up to 64 errors in total.
+///
+/// ```
+/// use anyhow::Context as _;
+/// use greenroom::ActorResult;
+///
+/// fn save() -> ActorResult {
+///     Err(std::io::Error::other("disk full")).context("writing the archive")?
+/// }
+/// let failure = save().unwrap_err();
+/// assert_eq!(format!("{failure}"), "writing the archive");
+/// assert_eq!(format!("{failure:#}"), "writing the archive: disk full");
+/// assert!(failure.downcast_ref::<std::io::Error>().is_some());
+/// ```
 ///
 /// `Failure` does not implement [`Error`], because that would conflict with the `From`
 /// implementation that lets `?` convert any error into it. Instead, it dereferences to the
@@ -32,7 +60,12 @@ enum Cause {
 
 /// A user error whose destructor is run with panics suppressed. A failure is dropped by the task
 /// that holds its last clone, and must not make that unrelated task fail.
-struct SafeDropError(Option<Box<dyn Error + Send + Sync>>);
+struct SafeDropError(Option<UserError>);
+
+enum UserError {
+    Boxed(Box<dyn Error + Send + Sync>),
+    Anyhow(anyhow::Error),
+}
 
 impl Drop for SafeDropError {
     fn drop(&mut self) {
@@ -56,26 +89,10 @@ impl Failure {
     /// assert_eq!(check(4).unwrap_err().to_string(), "invalid state 4");
     /// ```
     pub fn message(text: impl Into<String>) -> Self {
-        Self::boxed(text.into().into())
+        Self::from(text.into())
     }
 
-    /// Creates a failure from a boxed error, such as an `anyhow` error converted with `.into()`.
-    /// `?` cannot do this conversion, because `Box<dyn Error>` does not implement [`Error`].
-    ///
-    /// ```
-    /// use greenroom::{ActorResult, Failure};
-    ///
-    /// fn load() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    ///     Err("x".parse::<u8>().unwrap_err())?
-    /// }
-    /// fn started() -> ActorResult {
-    ///     load().map_err(Failure::boxed)
-    /// }
-    /// let failure = started().unwrap_err();
-    /// assert!(failure.downcast_ref::<std::num::ParseIntError>().is_some());
-    /// ```
-    #[must_use]
-    pub fn boxed(error: Box<dyn Error + Send + Sync>) -> Self {
+    fn from_error(error: UserError) -> Self {
         Self(Arc::new(Cause::Error(SafeDropError(Some(error)))))
     }
 
@@ -103,7 +120,15 @@ impl Failure {
         matches!(*self.0, Cause::Panic { .. })
     }
 
-    /// Returns the underlying error if it is of type `E`. Returns `None` for a panic.
+    /// Returns the underlying error, or the first of its sources, that is of type `E`. Also finds
+    /// the context values of an `anyhow::Error`. Returns `None` for a panic.
+    ///
+    /// The sources of [`AskError::Failed`](crate::AskError::Failed) and
+    /// [`SpawnError::Failed`](crate::SpawnError::Failed) include the other actor's error. To test
+    /// only the outermost error, dereference first: `(*failure).downcast_ref()`.
+    ///
+    /// An `anyhow::Error` that was converted to a `Box<dyn Error>` no longer reveals the type of
+    /// its outermost error, so convert it to a `Failure` directly.
     ///
     /// ```
     /// use greenroom::Failure;
@@ -112,11 +137,51 @@ impl Failure {
     /// assert!(failure.downcast_ref::<std::num::ParseIntError>().is_some());
     /// ```
     #[must_use]
-    pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
-        match &*self.0 {
-            Cause::Error(error) => error.0.as_ref()?.downcast_ref(),
-            Cause::Panic { .. } => None,
+    pub fn downcast_ref<E: Error + Send + Sync + 'static>(&self) -> Option<&E> {
+        if let Cause::Error(SafeDropError(Some(UserError::Anyhow(error)))) = &*self.0
+            && let Some(found) = error.downcast_ref()
+        {
+            return Some(found);
         }
+        catch_panic(|| {
+            self.chain()
+                .take(MAX_CHAIN_LEN)
+                .find_map(<dyn Error>::downcast_ref)
+        })
+        .ok()?
+    }
+
+    /// Returns the underlying error and its sources. The iterator runs user code and may not end.
+    fn chain(&self) -> impl Iterator<Item = &(dyn Error + 'static)> {
+        let outermost: &(dyn Error + 'static) = &**self;
+        let mut current = outermost;
+        // Unlike `successors`, this yields an error before calling its `source`, which may panic.
+        iter::once(outermost).chain(iter::from_fn(move || {
+            current = current.source()?;
+            Some(current)
+        }))
+    }
+
+    /// Returns the messages of the underlying error and its sources, separated by colons.
+    fn chain_text(&self) -> String {
+        let mut text = self.to_string();
+        let appended = catch_panic(|| {
+            let mut chain = self.chain();
+            for source in chain.by_ref().take(MAX_CHAIN_LEN).skip(1) {
+                // Many errors already end with the message of their source.
+                let suffix = format!(": {source}");
+                if !text.ends_with(&suffix) && text != suffix[2..] {
+                    text.push_str(&suffix);
+                }
+            }
+            if chain.next().is_some() {
+                text.push_str(": (further sources omitted)");
+            }
+        });
+        if appended.is_err() {
+            text.push_str(": (formatting a source panicked)");
+        }
+        text
     }
 
     /// Returns the source location of the panic as `file:line:column`. Returns `None` if the
@@ -132,9 +197,15 @@ impl Failure {
     }
 }
 
-impl<E: Error + Send + Sync + 'static> From<E> for Failure {
+impl<E: Into<Box<dyn Error + Send + Sync>> + 'static> From<E> for Failure {
     fn from(error: E) -> Self {
-        Self::boxed(Box::new(error))
+        // The `Option` allows the error to be moved out through `dyn Any`.
+        let mut error = Some(error);
+        let as_anyhow = (&mut error as &mut dyn Any).downcast_mut::<Option<anyhow::Error>>();
+        Self::from_error(match as_anyhow.and_then(Option::take) {
+            Some(error) => UserError::Anyhow(error),
+            None => UserError::Boxed(error.expect("only an `anyhow::Error` is taken").into()),
+        })
     }
 }
 
@@ -143,7 +214,8 @@ impl Deref for Failure {
 
     fn deref(&self) -> &Self::Target {
         match &*self.0 {
-            Cause::Error(SafeDropError(Some(error))) => &**error,
+            Cause::Error(SafeDropError(Some(UserError::Boxed(error)))) => &**error,
+            Cause::Error(SafeDropError(Some(UserError::Anyhow(error)))) => &**error,
             cause => cause,
         }
     }
@@ -151,6 +223,9 @@ impl Deref for Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&self.chain_text());
+        }
         fmt::Display::fmt(&*self.0, f)
     }
 }
@@ -169,7 +244,8 @@ impl fmt::Display for Cause {
             // Failures are formatted by other actors and by the logger, which must not be affected
             // by a panicking `Display` implementation.
             Self::Error(error) => catch_panic(|| match &error.0 {
-                Some(error) => error.fmt(f),
+                Some(UserError::Boxed(error)) => error.fmt(f),
+                Some(UserError::Anyhow(error)) => error.fmt(f),
                 None => Ok(()),
             })
             .unwrap_or_else(|_| f.write_str("error whose `Display` implementation panicked")),
@@ -187,6 +263,6 @@ impl fmt::Display for Cause {
 
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Failure({self})")
+        write!(f, "Failure({self:#})")
     }
 }

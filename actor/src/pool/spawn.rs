@@ -14,9 +14,10 @@ use super::routing::{Routing, RoutingKind};
 use super::supervisor::PoolSupervisor;
 use super::wait_queue::WorkerWaitQueue;
 use crate::behavior::{Actor, Context};
+use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
 use crate::refs::{AnyActor, AskError, DeadRef, Watcher, WatcherId};
-use crate::runtime::{SpawnError, spawn_child};
+use crate::runtime::{Instance, SpawnError, spawn_child};
 use crate::supervision::{RestartType, Strategy};
 use crate::sync::Mutex;
 use crate::tree::AnyCell;
@@ -45,7 +46,7 @@ type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Sen
 pub(super) struct PoolSpec<A: Actor> {
     /// The most recently requested size, stored here so that it survives a supervisor restart.
     pub(super) workers: AtomicUsize,
-    pub(super) factory: Box<dyn Fn() -> A + Send + Sync>,
+    pub(super) factory: Box<dyn Fn() -> Instance<A> + Send + Sync>,
     pub(super) mailbox: Option<MailboxConfigFn<A::Msg>>,
     pub(super) strategy: Strategy,
     pub(super) restart: RestartType,
@@ -76,7 +77,7 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
     parent_strategy: fn() -> Strategy,
     name: String,
     workers: usize,
-    factory: impl Fn() -> A + Send + Sync + 'static,
+    factory: impl Fn() -> Instance<A> + Send + Sync + 'static,
 ) -> SpawnPool<'a, A> {
     let spec = PoolSpec {
         workers: AtomicUsize::new(workers),
@@ -215,6 +216,33 @@ impl<A: Actor> Context<A> {
         factory: impl Fn() -> B + Send + Sync + 'static,
     ) -> SpawnPool<'_, B> {
         let parent = Arc::clone(&self.cell) as _;
+        let factory = move || Instance::Ready(factory());
+        spawn_child_pool(parent, A::supervision, name.into(), workers, factory)
+    }
+
+    /// Like [`pool`](Self::pool), but `factory` is async and can fail, as for
+    /// [`spawn_async`](Self::spawn_async). The workers are created one after another.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as `pool`. A worker whose factory fails has failed to start.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnPool`].
+    pub fn pool_async<B, E, Fut>(
+        &mut self,
+        name: impl Into<String>,
+        workers: usize,
+        factory: impl Fn() -> Fut + Send + Sync + 'static,
+    ) -> SpawnPool<'_, B>
+    where
+        B: Actor,
+        E: Into<Failure>,
+        Fut: Future<Output = Result<B, E>> + Send + 'static,
+    {
+        let parent = Arc::clone(&self.cell) as _;
+        let factory = move || Instance::pending(factory());
         spawn_child_pool(parent, A::supervision, name.into(), workers, factory)
     }
 }

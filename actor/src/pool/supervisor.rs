@@ -8,9 +8,9 @@ use super::handle::Shared;
 use super::routing::Worker;
 use super::spawn::{PoolError, PoolSpec};
 use crate::behavior::{Actor, Context};
-use crate::failure::ActorResult;
+use crate::failure::{ActorResult, Failure};
 use crate::refs::Reply;
-use crate::runtime::SpawnError;
+use crate::runtime::{InstanceFn, SpawnError, spawn_child};
 use crate::signal::Signal;
 
 /// A message to a pool's supervisor.
@@ -58,8 +58,9 @@ impl<A: Actor> PoolSupervisor<A> {
             let id = self.next_worker_id;
             let spec = Arc::clone(&self.spec);
             let mailbox_spec = Arc::clone(&self.spec);
-            let actor = ctx
-                .spawn(format!("worker-{id}"), move || (spec.factory)())
+            let (parent, name) = (ctx.cell.to_any_cell(), format!("worker-{id}"));
+            let factory = InstanceFn(move || (spec.factory)());
+            let actor = spawn_child::<A, _>(parent, Self::supervision, name, factory)
                 .restart(self.spec.restart)
                 .mailbox(move |mailbox| match &mailbox_spec.mailbox {
                     Some(configure) => configure(mailbox),
@@ -112,7 +113,10 @@ impl<A: Actor> PoolSupervisor<A> {
         if desired != current
             && let Err(error) = self.resize(desired, ctx).await
         {
-            tracing::warn!(pool = %ctx.path(), %error, "autoscaling failed to add a pool worker");
+            tracing::warn!(
+                pool = %ctx.path(), error = format_args!("{:#}", Failure::from(error)),
+                "autoscaling failed to add a pool worker"
+            );
         }
     }
 

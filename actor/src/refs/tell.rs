@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::DEFAULT_TIMEOUT;
 use super::current_actor::{self, WaitGuard};
 use super::delivery_traits::{AnyActor, Deliver, Route, Router, Undelivered};
-use super::error::SendError;
+use super::error::{SendError, TrySendError};
 use crate::mailbox::{
     Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision, poll_yield,
 };
@@ -127,16 +127,52 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         self
     }
 
+    /// Enqueues the message without waiting, like [`try_tell`](crate::ActorRef::try_tell). Call it
+    /// instead of awaiting the tell, from sync or async code. The deadline and the criticality
+    /// apply, and the timeout is ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`TrySendError`], which contains the message, if the mailbox is full or the actor
+    /// has stopped.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the tell has already been polled to completion.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # struct Gauge;
+    /// # #[actor] impl Gauge { #[message] fn sample(&mut self, _value: u32) {} }
+    /// fn report(gauge: &ActorRef<GaugeMsg>, value: u32) {
+    ///     if let Err(error) = gauge.sample(value).try_send() {
+    ///         eprintln!("skipped a sample: {error}");
+    ///     }
+    /// }
+    /// ```
+    pub fn try_send(mut self) -> Result<(), TrySendError<M>> {
+        Ok(self.push_now()?)
+    }
+
     #[inline(never)]
     fn extras_mut(&mut self) -> &mut Extras<M> {
         self.extras.get_or_insert_default()
     }
 
     /// Enqueues the message or fails, without waiting.
-    pub(super) fn try_send(&mut self) -> Result<(), SendError<M>> {
-        let message = self.message.take().expect("`Tell` polled after completion");
+    pub(super) fn push_now(&mut self) -> Result<(), Undelivered<M>> {
+        let message = self.take_message().expect("`Tell` used after completion");
+        let attachment = self
+            .extras
+            .as_ref()
+            .and_then(|extras| extras.wait.attachment());
         self.route.resolve(&message);
-        Ok(self.route.push(Envelope::new(message))?)
+        self.route.push(Envelope {
+            message,
+            attachment,
+        })
     }
 
     /// Releases the reservation and returns the message if it has not been enqueued.

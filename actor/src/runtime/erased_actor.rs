@@ -8,6 +8,7 @@
 //! Type erasure, including boxing each task before it is passed to tokio, costs two extra
 //! allocations per spawn.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::task::{self, Poll};
 
@@ -33,9 +34,12 @@ pub(super) trait ErasedActor: Send {
 
     fn signal(&mut self, signal: Signal) -> Option<BoxFuture<'_, ActorResult>>;
 
-    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ()>>;
+    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ActorResult>>;
 
     fn has_instance(&self) -> bool;
+
+    /// Stores the output of an async constructor.
+    fn set_instance(&mut self, instance: Box<dyn Any + Send>);
 
     /// Runs the instance's destructor, which may panic.
     fn drop_instance(&mut self);
@@ -82,13 +86,17 @@ impl<A: Actor> ErasedActor for TypedState<A> {
         Some(Box::pin(instance.signal(signal, &mut self.ctx)))
     }
 
-    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ()>> {
+    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ActorResult>> {
         let instance = self.instance.as_mut()?;
         Some(Box::pin(instance.stopped(reason, &mut self.ctx)))
     }
 
     fn has_instance(&self) -> bool {
         self.instance.is_some()
+    }
+
+    fn set_instance(&mut self, instance: Box<dyn Any + Send>) {
+        self.instance = instance.downcast().ok().map(|instance| *instance);
     }
 
     fn drop_instance(&mut self) {

@@ -5,6 +5,7 @@
 
 mod dedicated_thread;
 mod erased_actor;
+mod factory;
 mod interrupt;
 mod message_loop;
 #[cfg(test)]
@@ -12,5 +13,7 @@ mod size_tests;
 mod spawn;
 mod task;
 
+pub use factory::AsyncFactory;
+pub(crate) use factory::{Instance, InstanceFn};
 pub(crate) use spawn::{CELL_REFS_HELD_BY_TASK, create_root, spawn_child};
 pub use spawn::{Spawn, SpawnError};

@@ -15,6 +15,7 @@ use pin_project::pin_project;
 use thiserror::Error;
 
 use super::dedicated_thread::run_on_thread;
+use super::factory::{AsyncFactory, Factory};
 use super::task::{ActorTask, ReadySender};
 use crate::behavior::{Actor, Context};
 use crate::environment::Environment;
@@ -98,7 +99,7 @@ pub struct Spawn<'a, A: Actor, F> {
 
 /// Creates the builder for a child of `parent`. `strategy` supplies the parent's supervision
 /// strategy if this is its first child.
-pub(crate) fn spawn_child<'a, A: Actor, F>(
+pub(crate) fn spawn_child<'a, A: Actor, F: Factory<A>>(
     parent: Arc<dyn AnyCell>,
     strategy: fn() -> Strategy,
     name: String,
@@ -112,7 +113,7 @@ pub(crate) fn spawn_child<'a, A: Actor, F>(
     }
 }
 
-impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
+impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Configures the mailbox, as in `.mailbox(|m| m.capacity(64))`. Default: a capacity of 1,024
     /// messages, with senders waiting while the mailbox is full.
     pub fn mailbox(
@@ -149,8 +150,9 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
         self
     }
 
-    /// Runs the actor on a dedicated thread, so that its handlers may block.
-    pub(crate) fn on_dedicated_thread(mut self) -> Self {
+    /// Runs the actor on a dedicated thread, so that its factory and hooks may block. See
+    /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
+    pub fn on_dedicated_thread(mut self) -> Self {
         self.options.dedicated_thread = true;
         self
     }
@@ -260,7 +262,7 @@ impl SpawnOptions {
 /// Creates the future of an actor's task.
 fn new_task<A: Actor>(
     cell: &Arc<ActorCell<A::Msg>>,
-    factory: impl FnMut() -> A + Send + 'static,
+    factory: impl Factory<A>,
     ready: Option<ReadySender>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(WithCurrentActor {
@@ -377,7 +379,7 @@ impl<F: Future<Output = ()>> Future for WithCurrentActor<F> {
     }
 }
 
-impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> IntoFuture for Spawn<'a, A, F> {
+impl<'a, A: Actor, F: Factory<A>> IntoFuture for Spawn<'a, A, F> {
     type Output = Result<ActorRef<A::Msg>, SpawnError>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
@@ -418,6 +420,32 @@ impl<A: Actor> Context<A> {
             name.into(),
             factory,
         )
+    }
+
+    /// Spawns a child actor whose factory is async and can fail. See
+    /// [`System::spawn_async`](crate::System::spawn_async).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`spawn`](Self::spawn), or the factory's error in
+    /// [`SpawnError::Failed`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`Spawn`].
+    pub fn spawn_async<B, E, F, Fut>(
+        &mut self,
+        name: impl Into<String>,
+        factory: F,
+    ) -> Spawn<'_, B, AsyncFactory<F>>
+    where
+        B: Actor,
+        E: Into<Failure>,
+        F: FnMut() -> Fut + Send + 'static,
+        Fut: Future<Output = Result<B, E>> + Send + 'static,
+    {
+        let parent = self.cell.to_any_cell();
+        spawn_child(parent, A::supervision, name.into(), AsyncFactory(factory))
     }
 
     /// Spawns a child actor on a dedicated thread. See

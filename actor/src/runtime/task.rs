@@ -19,11 +19,12 @@ use std::sync::atomic::Ordering;
 use std::task::{self, Poll, ready};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 
 use super::erased_actor::{ErasedActor, TypedState};
+use super::factory::{Construction, Factory, Instance};
 use super::interrupt::{Interrupt, interruptible};
 use super::message_loop::{CurrentMessage, Exit};
 use crate::behavior::{Actor, Context, SelfStop};
@@ -63,8 +64,13 @@ enum AfterExit {
 enum InstanceOrigin {
     /// The previous instance continues after a failure, because its supervisor resumed it.
     Resumed,
-    /// The factory created the instance. `was_passivated` is set if this reactivates the actor.
-    Created { was_passivated: bool },
+    /// The factory was called.
+    Created {
+        /// Whether this reactivates the actor.
+        was_passivated: bool,
+        /// The future that yields the instance, if the factory is async.
+        construction: Option<Construction>,
+    },
 }
 
 /// The condition that a restarting actor waits for before it creates a new instance.
@@ -128,7 +134,7 @@ impl<A: Actor> ActorTask<A> {
     // Not an `async fn`, which would store `mut self` twice in the future.
     pub(super) fn run<F>(self, mut factory: F) -> impl Future<Output = ()> + Send
     where
-        F: FnMut() -> A + Send + 'static,
+        F: Factory<A>,
     {
         let mut actor_task = self;
         async move {
@@ -159,13 +165,16 @@ impl<A: Actor> ActorTask<A> {
     }
 
     /// Creates and starts an instance, unless the previous one is being resumed.
-    fn start_instance(
-        &mut self,
-        factory: &mut impl FnMut() -> A,
-    ) -> BoxFuture<'_, Result<(), Exit>> {
+    fn start_instance(&mut self, factory: &mut impl Factory<A>) -> BoxFuture<'_, Result<(), Exit>> {
         let origin = match &mut self.typed.instance {
             Some(_) => Ok(InstanceOrigin::Resumed),
-            slot => self.core.create_instance(&mut || *slot = Some(factory())),
+            slot => self.core.create_instance(&mut || match factory.create() {
+                Instance::Ready(instance) => {
+                    *slot = Some(instance);
+                    None
+                }
+                Instance::Pending(construction) => Some(construction),
+            }),
         };
         self.lifecycle().start(origin)
     }
@@ -186,7 +195,10 @@ impl TaskCore {
     }
 
     /// Marks the actor as starting and runs its factory.
-    fn create_instance(&self, factory: &mut dyn FnMut()) -> Result<InstanceOrigin, Failure> {
+    fn create_instance(
+        &self,
+        factory: &mut dyn FnMut() -> Option<Construction>,
+    ) -> Result<InstanceOrigin, Failure> {
         let header = self.cell.header();
         let was_passivated = header.stats.state() == ActorState::Passivated;
         if was_passivated {
@@ -194,7 +206,10 @@ impl TaskCore {
             header.clear_flags(flag::PASSIVATE);
         }
         header.stats.set_state(ActorState::Starting);
-        catch_panic(factory).map(|()| InstanceOrigin::Created { was_passivated })
+        catch_panic(factory).map(|construction| InstanceOrigin::Created {
+            was_passivated,
+            construction,
+        })
     }
 }
 
@@ -218,21 +233,32 @@ impl<'a> Lifecycle<'a> {
         Poll::Ready(has_work.then_some(()).ok_or(Exit::Stopped))
     }
 
-    /// Runs `started` if the factory has just created an instance.
+    /// If the factory has just been called, waits for the instance and runs `started`.
     fn start(mut self, origin: Result<InstanceOrigin, Failure>) -> BoxFuture<'a, Result<(), Exit>> {
         Box::pin(async move {
             match origin.map_err(Exit::StartFailed)? {
                 InstanceOrigin::Resumed => Ok(()),
-                InstanceOrigin::Created { was_passivated } => {
-                    self.run_started(was_passivated).await
-                }
+                InstanceOrigin::Created {
+                    was_passivated,
+                    construction,
+                } => self.run_started(was_passivated, construction).await,
             }
         })
     }
 
-    async fn run_started(&mut self, was_passivated: bool) -> Result<(), Exit> {
-        // A single future, so that the hook is also created and dropped inside `catch_unwind`.
+    async fn run_started(
+        &mut self,
+        was_passivated: bool,
+        construction: Option<Construction>,
+    ) -> Result<(), Exit> {
+        // A single future, so that user futures are also created and dropped inside `catch_unwind`.
         let started = async {
+            if let Some(construction) = construction {
+                let store = construction.map_ok(|instance| self.actor.set_instance(instance));
+                if let Err(failure) = interruptible(self.core, store).await? {
+                    return Ok(Err(failure));
+                }
+            }
             let hook = self.actor.started().ok_or(Interrupt::Killed)?;
             interruptible(self.core, hook).await
         };
@@ -320,7 +346,8 @@ impl<'a> Lifecycle<'a> {
                     .await
             }
             Exit::Passivated => self.passivate().await,
-            Exit::Halted { .. } if !self.actor.has_instance() => {
+            // An interrupted constructor also leaves no instance, but its halt is forced.
+            Exit::Halted { forced: false } if !self.actor.has_instance() => {
                 self.join_group_restart_passivated().await
             }
             Exit::Halted { forced } => {
@@ -506,12 +533,14 @@ impl<'a> Lifecycle<'a> {
             start_grace_period(&self.core.cell, StopStage::Halting, 0);
             let stopped = async {
                 let hook = self.actor.stopped(reason).ok_or(Interrupt::Killed)?;
-                interruptible(self.core, hook.map(Ok)).await
+                interruptible(self.core, hook).await
             };
-            if let Err(payload) = AssertUnwindSafe(stopped).catch_unwind().await {
-                let failure = Failure::from_panic(payload);
-                let actor = self.core.cell.path();
-                tracing::error!(%actor, %failure, "actor's `stopped` hook panicked");
+            let outcome = AssertUnwindSafe(stopped).catch_unwind().await;
+            if let Ok(Ok(Err(failure))) | Err(failure) = outcome.map_err(Failure::from_panic) {
+                tracing::error!(
+                    actor = %self.core.cell.path(), failure = format_args!("{failure:#}"),
+                    "actor's `stopped` hook failed"
+                );
             }
             termination::cancel_grace_timer(&*self.core.cell);
             self.core.cell.header().clear_flags(flag::FORCE_HALT);

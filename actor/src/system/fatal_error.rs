@@ -37,7 +37,11 @@ impl System {
             true => "shutting down the system",
             false => "the system keeps running because `shutdown_on_fatal_error` is disabled",
         };
-        tracing::error!(system = self.name(), %failure, "fatal error; {next}");
+        tracing::error!(
+            system = self.name(),
+            failure = format_args!("{failure:#}"),
+            "fatal error; {next}"
+        );
         if environment.shutdown_on_fatal_error
             && let Some(runtime) = environment.runtime()
         {
@@ -55,7 +59,7 @@ impl System {
         let (system, actor) = (self.clone(), actor.clone());
         let watch = async move {
             if let StopReason::Failed(failure) = actor.terminated().await {
-                system.fail(Failure::message(format!("{}: {failure}", actor.path())));
+                system.fail(Failure::message(format!("{}: {failure:#}", actor.path())));
             }
         };
         if let Some(runtime) = self.environment().runtime() {

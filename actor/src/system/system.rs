@@ -8,9 +8,10 @@ use super::root::Root;
 use crate::behavior::{Actor, Context};
 use crate::dead_letters::{DeadLetterCounts, DeadLetters};
 use crate::environment::Environment;
+use crate::failure::Failure;
 use crate::pool::{SpawnPool, spawn_child_pool};
 use crate::refs::terminated;
-use crate::runtime::{Spawn, create_root, spawn_child};
+use crate::runtime::{AsyncFactory, Instance, Spawn, create_root, spawn_child};
 use crate::signal::StopReason;
 use crate::supervision::Strategy;
 use crate::tree::AnyCell;
@@ -122,6 +123,67 @@ impl System {
         )
     }
 
+    /// Like [`spawn`](Self::spawn), but `factory` is async and can fail. Use it for an actor that
+    /// owns a file or a connection.
+    ///
+    /// The factory's future runs in the actor's task, before `started` and under the same rules. It
+    /// has no time limit, and is dropped if the actor is killed or its stop grace period expires.
+    /// On a restart, messages stay queued while it runs, and an error or a panic is reported to the
+    /// supervisor and counts toward the restart limit.
+    ///
+    /// An `async` block that uses `?` must name its error type, as in `Ok::<_, Failure>(actor)`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as `spawn`. If the factory fails for the first instance, returns its
+    /// error in [`SpawnError::Failed`](crate::SpawnError::Failed).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future while the actor is starting kills the actor. See [`Spawn`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom::prelude::*;
+    /// use std::net::SocketAddr;
+    /// use tokio::net::TcpStream;
+    ///
+    /// struct Uplink {
+    ///     stream: TcpStream,
+    /// }
+    ///
+    /// #[actor]
+    /// impl Uplink {
+    ///     async fn connect(address: SocketAddr) -> std::io::Result<Self> {
+    ///         Ok(Self { stream: TcpStream::connect(address).await? })
+    ///     }
+    /// }
+    ///
+    /// # async fn demo(system: System, address: SocketAddr) -> Result<(), SpawnError> {
+    /// let uplink = system.spawn_async("uplink", move || Uplink::connect(address)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn spawn_async<A, E, F, Fut>(
+        &self,
+        name: impl Into<String>,
+        factory: F,
+    ) -> Spawn<'_, A, AsyncFactory<F>>
+    where
+        A: Actor,
+        E: Into<Failure>,
+        F: FnMut() -> Fut + Send + 'static,
+        Fut: Future<Output = Result<A, E>> + Send + 'static,
+    {
+        let parent = Arc::clone(&self.root);
+        spawn_child(
+            parent,
+            Strategy::default,
+            name.into(),
+            AsyncFactory(factory),
+        )
+    }
+
     /// Spawns an actor on a dedicated thread, so that its handlers may block. Use this for file
     /// I/O, databases without an async client and long computations. The result is an ordinary
     /// [`ActorRef`](crate::ActorRef).
@@ -178,6 +240,33 @@ impl System {
         factory: impl Fn() -> A + Send + Sync + 'static,
     ) -> SpawnPool<'_, A> {
         let parent = Arc::clone(&self.root);
+        let factory = move || Instance::Ready(factory());
+        spawn_child_pool(parent, Strategy::default, name.into(), workers, factory)
+    }
+
+    /// Like [`pool`](Self::pool), but `factory` is async and can fail, as for
+    /// [`spawn_async`](Self::spawn_async). The workers are created one after another.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as `pool`. A worker whose factory fails has failed to start.
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`SpawnPool`].
+    pub fn pool_async<A, E, Fut>(
+        &self,
+        name: impl Into<String>,
+        workers: usize,
+        factory: impl Fn() -> Fut + Send + Sync + 'static,
+    ) -> SpawnPool<'_, A>
+    where
+        A: Actor,
+        E: Into<Failure>,
+        Fut: Future<Output = Result<A, E>> + Send + 'static,
+    {
+        let parent = Arc::clone(&self.root);
+        let factory = move || Instance::pending(factory());
         spawn_child_pool(parent, Strategy::default, name.into(), workers, factory)
     }
 

@@ -125,7 +125,10 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
     let (header, failure) = (child.header(), &pending.failure);
     if header.spec.restart == RestartType::Temporary {
         let directive = Directive::Stop;
-        tracing::warn!(child = %header.path(), %failure, ?directive, "a temporary child failed");
+        tracing::warn!(
+            child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
+            "a temporary child failed"
+        );
         return send_command(&**child, Command::Terminate);
     }
     let Some((strategy, history)) = with_children(parent, |children| {
@@ -157,7 +160,10 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
     if !pending.stopping {
         with_children(parent, |children| *children.history_mut(header) = history);
     }
-    tracing::warn!(child = %header.path(), %failure, ?directive, "a child failed");
+    tracing::warn!(
+        child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
+        "a child failed"
+    );
     match directive {
         Directive::Resume => send_command(&**child, Command::Resume),
         Directive::Stop => send_command(&**child, Command::Terminate),

@@ -283,12 +283,13 @@ impl Actor for TestActor {
         Ok(())
     }
 
-    async fn stopped(&mut self, reason: StopReason, _ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, reason: StopReason, _ctx: &mut Context<Self>) -> ActorResult {
         self.log(format!("ends, {reason}"));
         if !self.spec.stop_delay.is_zero() {
             tokio::time::sleep(self.spec.stop_delay).await;
         }
         self.log("ended");
+        Ok(())
     }
 }
 

@@ -23,8 +23,9 @@ impl Actor for Worker {
         Ok(())
     }
 
-    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) -> ActorResult {
         record(&self.0, "actors stop");
+        Ok(())
     }
 }
 

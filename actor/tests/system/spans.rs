@@ -285,3 +285,32 @@ async fn dead_letter_log_is_rate_limited_and_counts_suppressed_lines() {
     assert!(lines[0].contains("suppressed=90"), "{lines:?}");
     assert_eq!(system.dead_letter_counts().total(), 101);
 }
+
+struct Archive;
+
+#[actor]
+impl Archive {
+    #[message(tell)]
+    fn write(&mut self) -> anyhow::Result<()> {
+        Err(anyhow::anyhow!("disk full").context("writing"))
+    }
+
+    #[stopped]
+    fn flush(&mut self) -> anyhow::Result<()> {
+        Err(anyhow::anyhow!("disk full").context("flushing"))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_show_the_sources_of_a_failure() {
+    let recorder = Recorder::default();
+    let _recording = recorder.install();
+    let system = System::new("logged");
+    let a = system.spawn("a", || Archive).await.expect("actor starts");
+    a.write().await.expect("tell succeeds");
+    a.stop();
+    a.terminated().await;
+    recorder.span_of_event("child failed child=/user/a failure=writing: disk full");
+    recorder.span_of_event("reason=handler failed: writing: disk full");
+    recorder.span_of_event("hook failed actor=/user/a failure=flushing: disk full");
+}

@@ -116,7 +116,11 @@ impl<A: StateMachine> ReplicatedLog<A> {
                     guard.0.terminated().await;
                 }
                 Either::Left((Err(SpawnError::Failed(failure)), _)) => {
-                    tracing::error!(name, %failure, "singleton failed to start; retrying in 1 s");
+                    tracing::error!(
+                        name,
+                        failure = format_args!("{failure:#}"),
+                        "singleton failed to start; retrying in 1 s"
+                    );
                     sleep(RESTART_DELAY).await;
                 }
                 Either::Left((Err(error), _)) => return Err(error),

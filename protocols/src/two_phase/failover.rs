@@ -83,7 +83,7 @@ async fn replace_lost_coordinators(
             match spawn_replacement(system, log, config, &base_name).await {
                 Ok(replacement) => drop(replacements.insert(name, KillOnDrop(replacement))),
                 Err(failure) => tracing::error!(
-                    %name, %failure,
+                    %name, failure = format_args!("{failure:#}"),
                     "coordinator failover failed; its transactions remain in doubt"
                 ),
             }

@@ -400,13 +400,13 @@ impl Session {
 }
 
 fn is_read_only(failure: &Failure) -> bool {
-    let error = failure.downcast_ref::<tokio_postgres::Error>();
+    let error = (**failure).downcast_ref::<tokio_postgres::Error>();
     error.and_then(|error| error.code()) == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
 }
 
 /// Adds the server's message, which the `Display` of a tokio-postgres error omits.
 fn with_cause(failure: Failure) -> Failure {
-    match failure.downcast_ref::<tokio_postgres::Error>() {
+    match (*failure).downcast_ref::<tokio_postgres::Error>() {
         Some(error) => StorageError::new(StorageError::format_chain(error)).into(),
         None => failure,
     }
@@ -563,8 +563,9 @@ const SELECT_RUNNING: &str = "
 /// Converts `failure` to the reason for a no vote. Returns `None` if the transaction's state is
 /// unknown or this process is fenced.
 fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
-    let Some(error) = failure.downcast_ref::<tokio_postgres::Error>() else {
-        let is_fenced = matches!(failure.downcast_ref(), Some(DatabaseError::Fenced(_)));
+    // The sources of an operation's own error may come from another connection.
+    let Some(error) = (**failure).downcast_ref::<tokio_postgres::Error>() else {
+        let is_fenced = matches!((**failure).downcast_ref(), Some(DatabaseError::Fenced(_)));
         return (!is_fenced).then(|| NoVoteReason::Declined(failure.to_string()));
     };
     let is_disconnected = error.is_closed()

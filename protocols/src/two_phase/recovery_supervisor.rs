@@ -96,20 +96,21 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                     // Journal errors and a stopped or halted replica are permanent, so do not
                     // retry.
                     let is_fatal = matches!(
-                        failure.downcast_ref(),
+                        (*failure).downcast_ref(),
                         Some(ProposeError::Stopped | ProposeError::Halted(_))
                     );
                     #[cfg(feature = "postgres")]
                     let is_fatal = is_fatal
                         || matches!(
-                            failure.downcast_ref(),
+                            (*failure).downcast_ref(),
                             Some(super::DatabaseError::Fenced(_))
                         );
-                    if is_fatal || failure.downcast_ref::<JournalError>().is_some() {
+                    if is_fatal || (*failure).downcast_ref::<JournalError>().is_some() {
                         return Err(failure);
                     }
                     tracing::error!(
-                        endpoint = &*self.name, %failure,
+                        endpoint = &*self.name,
+                        failure = format_args!("{failure:#}"),
                         "two-phase commit recovery failed; retrying"
                     );
                     ctx.set_timer("recover", RECOVERY_RETRY_DELAY, RecoveryMsg::Recover)?;

@@ -13,16 +13,16 @@ impl Store {
     async fn open(&mut self, path: String) {}
 
     #[started]
-    async fn open_again(&mut self) -> Result<(), String> {
-        Ok(())
+    async fn open_again(&mut self) -> bool {
+        true
     }
 
     #[signal]
     async fn on_signal(&mut self, signal: &Signal) {}
 
     #[stopped]
-    async fn close(&mut self) -> ActorResult {
-        Ok(())
+    async fn close(&mut self) -> u8 {
+        0
     }
 
     #[supervision]

@@ -1,6 +1,6 @@
 //! Generates the `Actor` implementation.
 
-use proc_macro2::{Ident, TokenStream};
+use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 
 use super::phantom;
@@ -76,12 +76,20 @@ fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
     let body = match &message.output {
         Output::Unit => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
         Output::Result => call,
+        Output::ConvertedResult(result) => convert_error(actor, *result, &call),
         Output::Value(_) => quote_spanned! {span=>
             ::greenroom::Reply::send(#reply, #call);
             ::core::result::Result::Ok(())
         },
     };
     quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #body })
+}
+
+/// Converts the `Result` of `call` to an `ActorResult`. Errors point at the return type, `result`.
+fn convert_error(actor: &Actor, result: Span, call: &TokenStream) -> TokenStream {
+    quote_spanned! {result.resolved_at(actor.span())=>
+        ::core::result::Result::map_err(#call, ::core::convert::Into::<::greenroom::Failure>::into)
+    }
 }
 
 fn describe(actor: &Actor) -> TokenStream {
@@ -122,10 +130,9 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
     });
     let maybe_await = hook.is_async.then(|| quote_spanned!(span=> .await));
     let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
-    let result = if hook.fallible {
-        call.clone()
-    } else {
-        quote_spanned!(span=> #call; ::core::result::Result::Ok(()))
+    let result = match hook.result {
+        Some(result) => convert_error(actor, result, &call),
+        None => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
     };
     let signature = match kind {
         HookKind::Supervision => quote_spanned! {span=>
@@ -149,7 +156,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
                 &mut self,
                 #event: ::greenroom::StopReason,
                 #context: &mut ::greenroom::Context<Self>,
-            ) { #call; }
+            ) -> ::greenroom::ActorResult { #result }
         },
     };
     quote!(#(#cfgs)* #signature)

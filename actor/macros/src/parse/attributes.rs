@@ -8,15 +8,23 @@ use crate::model::HookKind;
 /// The role that an attribute assigns to a method.
 #[derive(Clone, Copy)]
 pub(super) enum Role {
-    Message { idempotent: bool },
+    Message(MessageOptions),
     Hook(HookKind),
+}
+
+/// The arguments of `#[message]`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct MessageOptions {
+    pub(super) idempotent: bool,
+    /// Whether a returned `Result` is the handler's outcome instead of a reply.
+    pub(super) tell: bool,
 }
 
 impl Role {
     /// Returns the name of the attribute for this role.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Message { .. } => "message",
+            Self::Message(_) => "message",
             Self::Hook(kind) => kind.name(),
         }
     }
@@ -48,10 +56,8 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
 fn parse_role(attribute: &Attribute, errors: &mut Errors) -> Option<Role> {
     let name = attribute_name(attribute.path())?;
     if name == "message" {
-        let idempotent = errors
-            .ok_or_record(is_idempotent(&attribute.meta))
-            .unwrap_or_default();
-        return Some(Role::Message { idempotent });
+        let options = errors.ok_or_record(message_options(&attribute.meta));
+        return Some(Role::Message(options.unwrap_or_default()));
     }
     let kind = HookKind::ALL.into_iter().find(|kind| name == kind.name())?;
     if !matches!(attribute.meta, Meta::Path(_)) {
@@ -69,22 +75,25 @@ fn attribute_name(path: &Path) -> Option<&Ident> {
     }
 }
 
-fn is_idempotent(meta: &Meta) -> syn::Result<bool> {
-    let usage = "expected `#[message]` or `#[message(idempotent)]`";
+fn message_options(meta: &Meta) -> syn::Result<MessageOptions> {
+    let usage = "expected `#[message]`, `#[message(idempotent)]` or `#[message(tell)]`";
+    let mut options = MessageOptions::default();
     let list = match meta {
-        Meta::Path(_) => return Ok(false),
+        Meta::Path(_) => return Ok(options),
         Meta::List(list) => list,
         Meta::NameValue(pair) => return Err(syn::Error::new_spanned(pair, usage)),
     };
-    let mut idempotent = false;
     list.parse_nested_meta(|argument| {
-        if !argument.path.is_ident("idempotent") {
+        if argument.path.is_ident("idempotent") {
+            options.idempotent = true;
+        } else if argument.path.is_ident("tell") {
+            options.tell = true;
+        } else {
             return Err(argument.error(format!("unknown argument: {usage}")));
         }
-        idempotent = true;
         Ok(())
     })?;
-    Ok(idempotent)
+    Ok(options)
 }
 
 /// Returns an attribute that allows `clippy::needless_pass_by_value`. The lint suggests borrowing

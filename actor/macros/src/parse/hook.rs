@@ -1,5 +1,6 @@
 //! Parses `#[started]`, `#[signal]`, `#[stopped]` and `#[supervision]` methods.
 
+use syn::spanned::Spanned;
 use syn::{ImplItemFn, ReturnType, Type};
 
 use super::{attributes, signature, types};
@@ -17,7 +18,7 @@ pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) ->
         signature::check_receiver(&method.sig, &mut method_errors);
         inputs(method, kind, &mut method_errors)
     };
-    let fallible = is_fallible(method, kind, &mut method_errors);
+    let result = is_fallible(method, kind, &mut method_errors).then(|| method.sig.output.span());
     if !method_errors.is_empty() {
         errors.append(method_errors);
         return None;
@@ -28,7 +29,7 @@ pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) ->
         method: method.sig.ident.clone(),
         is_async: method.sig.asyncness.is_some(),
         inputs,
-        fallible,
+        result,
     })
 }
 
@@ -92,16 +93,12 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
     match kind {
         HookKind::Supervision => false,
         _ if types::is_unit(output) => false,
-        HookKind::Stopped => {
-            errors.push_spanned(
-                output,
-                "a `#[stopped]` method cannot return a value: the actor has already stopped",
-            );
-            false
-        }
-        HookKind::Started | HookKind::Signal => {
-            if !types::is_actor_result(output) {
-                let text = format!("`#[{}]` must return `ActorResult` or `()`", kind.name());
+        HookKind::Started | HookKind::Signal | HookKind::Stopped => {
+            if !types::is_result(output) {
+                let text = format!(
+                    "`#[{}]` must return `()`, `ActorResult` or another `Result<(), E>`",
+                    kind.name()
+                );
                 errors.push_spanned(output, text);
             }
             true

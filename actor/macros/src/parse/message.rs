@@ -1,7 +1,9 @@
 //! Parses `#[message]` methods.
 
+use syn::spanned::Spanned;
 use syn::{Ident, ImplItemFn, Pat, PatType, ReturnType, Type};
 
+use super::attributes::MessageOptions;
 use super::types::{self, TypePosition};
 use super::{attributes, signature};
 use crate::error::Errors;
@@ -11,7 +13,7 @@ use crate::names;
 /// Parses a message handler. If it is invalid, adds to `errors` and returns `None`.
 pub(super) fn parse(
     method: &ImplItemFn,
-    idempotent: bool,
+    options: MessageOptions,
     self_type: &Type,
     errors: &mut Errors,
 ) -> Option<Message> {
@@ -21,7 +23,7 @@ pub(super) fn parse(
     check_name(&method.sig.ident, &mut method_errors);
     let variant = method_errors.ok_or_record(names::variant(&method.sig.ident));
     let inputs = inputs(method, self_type, &mut method_errors);
-    let output = output(&method.sig.output, &inputs, self_type, &mut method_errors);
+    let output = output(method, options.tell, &inputs, self_type, &mut method_errors);
     if !method_errors.is_empty() {
         errors.append(method_errors);
         return None;
@@ -33,7 +35,7 @@ pub(super) fn parse(
         method: method.sig.ident.clone(),
         variant: variant?,
         is_async: method.sig.asyncness.is_some(),
-        idempotent,
+        idempotent: options.idempotent,
         inputs,
         output,
     })
@@ -107,8 +109,19 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
     Some(Argument { name, ty })
 }
 
-fn output(output: &ReturnType, inputs: &[Input], self_type: &Type, errors: &mut Errors) -> Output {
-    let ReturnType::Type(_, ty) = output else {
+fn output(
+    method: &ImplItemFn,
+    is_tell: bool,
+    inputs: &[Input],
+    self_type: &Type,
+    errors: &mut Errors,
+) -> Output {
+    let takes_reply = inputs.iter().any(|input| matches!(input, Input::Reply(_)));
+    if is_tell && takes_reply {
+        let text = "a handler that takes a `Reply` is an ask: remove `tell` or the `Reply`";
+        errors.push_spanned(&method.sig.ident, text);
+    }
+    let ReturnType::Type(_, ty) = &method.sig.output else {
         return Output::Unit;
     };
     if types::is_unit(ty) {
@@ -117,9 +130,17 @@ fn output(output: &ReturnType, inputs: &[Input], self_type: &Type, errors: &mut 
     if types::is_actor_result(ty) {
         return Output::Result;
     }
-    if inputs.iter().any(|input| matches!(input, Input::Reply(_))) {
-        let text = "a handler that takes a `Reply` must return `()` or `ActorResult`";
-        errors.push_spanned(ty, text);
+    if is_tell || takes_reply {
+        if !types::is_result(ty) {
+            let subject = match takes_reply {
+                true => "a handler that takes a `Reply`",
+                false => "a `#[message(tell)]` handler",
+            };
+            let text =
+                format!("{subject} must return `()`, `ActorResult` or another `Result<(), E>`");
+            errors.push_spanned(ty, text);
+        }
+        return Output::ConvertedResult(ty.span());
     }
     Output::Value(owned_type(ty, TypePosition::Reply, self_type, errors))
 }

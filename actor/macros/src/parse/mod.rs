@@ -74,8 +74,8 @@ pub(crate) fn actor(
             method.attrs.push(attributes::allow_pass_by_value());
         }
         match (role, &*item) {
-            (Some(Role::Message { idempotent }), ImplItem::Fn(method)) => {
-                messages.extend(message::parse(method, idempotent, &block.self_ty, errors));
+            (Some(Role::Message(options)), ImplItem::Fn(method)) => {
+                messages.extend(message::parse(method, options, &block.self_ty, errors));
             }
             (Some(Role::Hook(kind)), ImplItem::Fn(method)) => {
                 hooks.extend(hook::parse(method, kind, errors));

@@ -72,6 +72,11 @@ pub(super) fn is_actor_result(ty: &Type) -> bool {
         .is_some_and(|segment| segment.ident == "ActorResult" && segment.arguments.is_empty())
 }
 
+/// Returns whether the name of `ty` ends in `Result`, like `ActorResult` and `anyhow::Result<()>`.
+pub(super) fn is_result(ty: &Type) -> bool {
+    last_segment(ty).is_some_and(|segment| segment.ident.to_string().ends_with("Result"))
+}
+
 /// The part of a message that a type appears in.
 #[derive(Clone, Copy)]
 pub(super) enum TypePosition {

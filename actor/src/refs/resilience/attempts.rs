@@ -218,7 +218,7 @@ impl<M: Send + 'static> Future for TellAttempt<'_, M> {
         let this = &mut *self;
         let result = match this.wait_for_capacity {
             true => ready!(Pin::new(&mut this.tell).poll(cx)),
-            false => this.tell.try_send(),
+            false => this.tell.push_now().map_err(SendError::from),
         };
         Poll::Ready(result.map_err(|error| {
             let (error, message) = error.into_parts();

@@ -8,7 +8,7 @@ use greenroom_resilience::Pipeline;
 use super::ask::GuardedAsk;
 use super::error::GuardedError;
 use super::make_message::{Arguments, Once, Repeatable};
-use super::tell::{self, GuardedTell};
+use super::tell::GuardedTell;
 use crate::refs::actor_ref::ActorRef;
 use crate::refs::call_target::Target;
 use crate::refs::delivery_traits::{Deliver, Route, Router};
@@ -101,7 +101,7 @@ impl<M: Send + 'static> GuardedRef<M> {
     /// Returns a [`GuardedError`], which contains the message, if a policy rejects the call or
     /// would make it wait, the mailbox is full, or the actor has stopped.
     pub fn try_tell(&self, message: M) -> Result<(), GuardedError<M>> {
-        tell::try_tell(self, message)
+        self.tell(message).try_send()
     }
 
     /// Sends a message that contains a [`Reply`] through the pipeline, and waits for the reply. See

@@ -50,6 +50,14 @@ impl<'a, A, K, Fut, E> LazyCall<'a, A, K, Fut, E> {
         }
     }
 
+    /// Returns the call's inputs. The call must not have been polled yet.
+    pub(super) fn into_parts(self) -> CallParts<A, K> {
+        match self {
+            Self::NotStarted(_, Some(parts)) => parts,
+            _ => unreachable!("a polled call is pinned and cannot be moved"),
+        }
+    }
+
     /// Polls the call, starting it if necessary. `prepare` updates the attempt factory before each
     /// poll. `map_error` also receives the factory, so that it can recover the message.
     pub(super) fn poll<T, O>(

@@ -78,6 +78,38 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
         self
     }
 
+    /// Runs the tell without waiting for a policy or for mailbox capacity, like
+    /// [`GuardedRef::try_tell`]. Call it instead of awaiting the tell, from sync or async code.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`GuardedError`], which contains the message, if a policy rejects the call or
+    /// would make it wait, the mailbox is full, or the actor has stopped.
+    pub fn try_send(self) -> Result<(), GuardedError<M>> {
+        let parts = self.call.into_parts();
+        let mut call = pin!(Call::new(
+            self.guarded.pipeline(),
+            parts.options,
+            parts.classify,
+            parts.attempts.without_waiting(),
+        ));
+        let Some(result) = call.as_mut().try_now() else {
+            let attempts = call.attempt_factory();
+            let cause = attempts
+                .last_error
+                .take()
+                .map_or(GuardedCause::WouldWait, GuardedCause::Tell);
+            return Err(GuardedError::new(
+                cause,
+                Outcome::Refused,
+                attempts.take_message(),
+            ));
+        };
+        result.map_err(|error| {
+            GuardedError::from_call_error(error, call.attempt_factory().take_message())
+        })
+    }
+
     fn configure(mut self, f: impl FnOnce(&mut MakeTell<'a, M>)) -> Self {
         self.call = self.call.map_parts(|mut parts| {
             f(&mut parts.attempts);
@@ -97,36 +129,6 @@ impl<M: Send + 'static> Future for GuardedTell<'_, M> {
             |error, attempts| GuardedError::from_call_error(error, attempts.take_message()),
         )
     }
-}
-
-/// Runs a tell through the pipeline without waiting for mailbox capacity or a policy.
-pub(super) fn try_tell<M: Send + 'static>(
-    guarded: &GuardedRef<M>,
-    message: M,
-) -> Result<(), GuardedError<M>> {
-    let attempts = MakeTell::new(guarded, message).without_waiting();
-    let call = Call::new(
-        guarded.pipeline(),
-        CallOptions::new(),
-        OutcomeClassifier(AnyReplyIsSuccess),
-        attempts,
-    );
-    let mut call = pin!(call);
-    let Some(result) = call.as_mut().try_now() else {
-        let attempts = call.attempt_factory();
-        let cause = attempts
-            .last_error
-            .take()
-            .map_or(GuardedCause::WouldWait, GuardedCause::Tell);
-        return Err(GuardedError::new(
-            cause,
-            Outcome::Refused,
-            attempts.take_message(),
-        ));
-    };
-    result.map_err(|error| {
-        GuardedError::from_call_error(error, call.attempt_factory().take_message())
-    })
 }
 
 impl<M: Send + 'static> fmt::Debug for GuardedTell<'_, M> {

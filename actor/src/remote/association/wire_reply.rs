@@ -68,7 +68,7 @@ impl<R> From<WireReply<R>> for Result<R, AskError> {
 
 /// Returns the failure's message, truncated to 1,000 characters.
 fn failure_text(failure: &Failure) -> String {
-    failure.to_string().chars().take(1_000).collect()
+    format!("{failure:#}").chars().take(1_000).collect()
 }
 
 /// A local ask that awaits a reply from the peer, with its reply type erased.

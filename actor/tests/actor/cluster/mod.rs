@@ -2,6 +2,7 @@
 #![cfg(all(feature = "testkit", feature = "remote"))]
 
 mod connect;
+mod deadlines;
 mod faults;
 mod random_faults;
 mod traces;

@@ -235,8 +235,9 @@ impl Actor for PanicsWithPayload {
         std::panic::panic_any(PanicOnDrop(true));
     }
 
-    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) -> ActorResult {
         self.0.lock().unwrap().push(true);
+        Ok(())
     }
 }
 

@@ -129,8 +129,9 @@ impl Actor for SlowStopper {
         Ok(())
     }
 
-    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) -> ActorResult {
         tokio::time::sleep(self.0).await;
+        Ok(())
     }
 }
 

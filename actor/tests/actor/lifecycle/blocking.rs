@@ -92,8 +92,9 @@ impl Actor for ThreadReporter {
         Err(Failure::message("injected failure"))
     }
 
-    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) {
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         self.report("stopped");
+        Ok(())
     }
 }
 

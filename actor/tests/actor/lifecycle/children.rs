@@ -61,12 +61,13 @@ impl Actor for SpawnsOnStop {
         Err(Failure::message("injected failure"))
     }
 
-    async fn stopped(&mut self, _: StopReason, ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, _: StopReason, ctx: &mut Context<Self>) -> ActorResult {
         let spawned = ctx.spawn("late", self.0.factory(&spec("late"))).await;
         self.0.log(match spawned {
             Err(SpawnError::ShuttingDown) => "refused".to_owned(),
             other => format!("{other:?}"),
         });
+        Ok(())
     }
 }
 

@@ -127,8 +127,9 @@ impl Actor for Panicker {
         }
     }
 
-    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) {
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         assert!(self.panic_in != "stopped", "injected hook panic");
+        Ok(())
     }
 
     fn describe(message: &PanickerMsg) -> &'static str {

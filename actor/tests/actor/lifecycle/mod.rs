@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod abandoned_messages;
+mod async_factory;
 mod blocking;
 mod children;
 mod deep_tree;

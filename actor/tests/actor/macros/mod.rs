@@ -8,4 +8,5 @@ mod forms;
 mod generics;
 mod hooks;
 mod retries;
+mod try_send;
 mod visibility;

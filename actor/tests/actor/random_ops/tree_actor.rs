@@ -264,7 +264,7 @@ impl Actor for TreeActor {
         self.execute(op, ctx).await
     }
 
-    async fn stopped(&mut self, _: StopReason, ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, _: StopReason, ctx: &mut Context<Self>) -> ActorResult {
         match self.rng.below(12) {
             0 => panic_silently("a broken end"),
             1 => tokio::time::sleep(Duration::from_millis(self.rng.below(900))).await,
@@ -279,6 +279,7 @@ impl Actor for TreeActor {
             }
             _ => {}
         }
+        Ok(())
     }
 }
 

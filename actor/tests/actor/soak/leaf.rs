@@ -172,7 +172,8 @@ impl Actor for Leaf {
         Ok(())
     }
 
-    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
+    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) -> ActorResult {
         self.stats.0.stopped.fetch_add(1, Ordering::SeqCst);
+        Ok(())
     }
 }

@@ -358,11 +358,12 @@ impl Actor for HangingActor {
         Ok(())
     }
 
-    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) {
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         if !self.hang_in_started {
             let _guard = PanicOnDrop;
             std::future::pending::<()>().await;
         }
+        Ok(())
     }
 }
 

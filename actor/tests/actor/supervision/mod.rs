@@ -4,6 +4,7 @@ mod backoff;
 mod defaults;
 mod directives;
 mod drop_outside_lock;
+mod error_chains;
 mod error_panics;
 mod escalation;
 mod group_restart;

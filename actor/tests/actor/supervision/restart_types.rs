@@ -123,8 +123,9 @@ async fn permanent_child_that_self_stops_in_started_is_restarted() {
             reply.send(self.0);
             Ok(())
         }
-        async fn stopped(&mut self, reason: StopReason, _: &mut Context<Self>) {
+        async fn stopped(&mut self, reason: StopReason, _: &mut Context<Self>) -> ActorResult {
             self.1.log(format!("{} {reason}", self.0));
+            Ok(())
         }
     }
     let (system, harness) = (System::new("kinds"), Harness::default());

@@ -1,0 +1,81 @@
+//! Factories, which create an actor's instances either immediately or asynchronously.
+
+use std::any::Any;
+use std::fmt;
+use std::future::Future;
+
+use futures::future::BoxFuture;
+
+use crate::behavior::Actor;
+use crate::failure::Failure;
+
+/// A running async constructor. The instance is type-erased, so that the code that waits for it is
+/// compiled once.
+pub(super) type Construction = BoxFuture<'static, Result<Box<dyn Any + Send>, Failure>>;
+
+/// The result of calling a factory.
+pub enum Instance<A> {
+    /// The new instance.
+    Ready(A),
+    /// A future whose output is of type `A`.
+    Pending(Construction),
+}
+
+impl<A: Actor> Instance<A> {
+    /// Wraps the future of an async constructor.
+    pub(crate) fn pending<E: Into<Failure>>(
+        future: impl Future<Output = Result<A, E>> + Send + 'static,
+    ) -> Self {
+        Self::Pending(Box::pin(async {
+            match future.await {
+                Ok(instance) => Ok(Box::new(instance) as Box<dyn Any + Send>),
+                Err(error) => Err(error.into()),
+            }
+        }))
+    }
+}
+
+impl<A> fmt::Debug for Instance<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Instance").finish_non_exhaustive()
+    }
+}
+
+/// A source of instances of `A`: a closure that returns `A`, or an [`AsyncFactory`]. Not exported,
+/// so that no other crate can implement it.
+pub trait Factory<A>: Send + 'static {
+    /// Creates an instance, or starts to.
+    fn create(&mut self) -> Instance<A>;
+}
+
+impl<A, F: FnMut() -> A + Send + 'static> Factory<A> for F {
+    fn create(&mut self) -> Instance<A> {
+        Instance::Ready(self())
+    }
+}
+
+/// The factory type of the [`Spawn`](crate::Spawn) builder that
+/// [`System::spawn_async`](crate::System::spawn_async) returns.
+#[derive(Debug)]
+pub struct AsyncFactory<F>(pub(crate) F);
+
+impl<A, E, F, Fut> Factory<A> for AsyncFactory<F>
+where
+    A: Actor,
+    E: Into<Failure>,
+    F: FnMut() -> Fut + Send + 'static,
+    Fut: Future<Output = Result<A, E>> + Send + 'static,
+{
+    fn create(&mut self) -> Instance<A> {
+        Instance::pending(self.0())
+    }
+}
+
+/// A factory whose closure returns either kind of [`Instance`], for pools and entities.
+pub(crate) struct InstanceFn<F>(pub(crate) F);
+
+impl<A, F: FnMut() -> Instance<A> + Send + 'static> Factory<A> for InstanceFn<F> {
+    fn create(&mut self) -> Instance<A> {
+        self.0()
+    }
+}
