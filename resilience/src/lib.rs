@@ -37,7 +37,8 @@
 //! A [`Pipeline`] applies policies to any call, and reports their activity through
 //! [events](pipeline::events), metrics and logs. The `chaos` feature adds fault injection. A
 //! [`Registry`] holds named pipelines, defined in code or in configuration files (feature
-//! `config`), and preserves their state when they are reconfigured.
+//! `config`), and preserves their state when they are reconfigured. Pipelines also wrap
+//! [blocking calls](blocking), with or without a runtime.
 //!
 //! The `tower` feature provides pipelines and policies as tower layers, `http` interprets status
 //! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
@@ -99,6 +100,8 @@
 
 pub mod adaptive;
 pub mod backoff;
+#[doc = include_str!("../docs/blocking.md")]
+pub mod blocking {}
 pub mod breaker;
 pub mod bulkhead;
 #[cfg(feature = "cache")]

@@ -84,6 +84,12 @@ impl AdaptiveLimiter {
         lock_with_backoff(&self.core).try_acquire(now)
     }
 
+    /// Acquires a permit regardless of the limit, for work that is already running.
+    pub(crate) fn force_acquire(&self) -> Permit {
+        let now = self.clock.now();
+        lock_with_backoff(&self.core).force_acquire(now)
+    }
+
     /// Releases `permit`, and records the latency and `classification` of its call.
     #[inline(never)]
     pub fn record(&self, permit: Permit, classification: Classification) {

@@ -113,12 +113,18 @@ impl AdaptiveLimiterCore {
         if self.in_flight >= limit {
             return Err(LimitExceeded { limit });
         }
-        self.in_flight += 1;
+        let permit = self.force_acquire(now);
         self.peak_in_flight = self.peak_in_flight.max(self.in_flight);
-        Ok(Permit {
+        Ok(permit)
+    }
+
+    /// Acquires a permit regardless of the limit.
+    pub(super) fn force_acquire(&mut self, now: Duration) -> Permit {
+        self.in_flight += 1;
+        Permit {
             generation: self.generation,
             started_at: self.advance_clock(now),
-        })
+        }
     }
 
     /// Releases `permit` and records the latency of its call, unless the call is `Ignored` or from

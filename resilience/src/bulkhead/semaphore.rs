@@ -53,7 +53,8 @@ pub struct Occupancy {
     /// The concurrency limit, which is the total number of permits.
     pub max_concurrent: usize,
     /// The number of permits held by running calls. It can temporarily exceed `max_concurrent`
-    /// after the limit is lowered.
+    /// after the limit is lowered, or while a permit passes from a canceled
+    /// [blocking call](crate::blocking) to its thread.
     pub in_use: usize,
     /// The number of permits granted to waiters that have not been polled since.
     pub granted: usize,
@@ -197,6 +198,12 @@ impl Bulkhead {
     /// Acquires a permit if one is free. It must be returned with `release`.
     pub(crate) fn try_acquire_raw(&self) -> Option<RawPermit> {
         self.lock().core.try_acquire()
+    }
+
+    /// Acquires a permit even if none is free, for work that is already running. It must be
+    /// returned with `release`.
+    pub(crate) fn force_acquire(&self) -> RawPermit {
+        self.lock().core.force_acquire()
     }
 
     /// Acquires a permit, or queues the caller if none is free.

@@ -108,6 +108,13 @@ impl BulkheadCore {
         Some(RawPermit(()))
     }
 
+    /// Acquires a permit even if none is free.
+    pub(super) fn force_acquire(&mut self) -> RawPermit {
+        self.in_use += 1;
+        self.assert_invariants();
+        RawPermit(())
+    }
+
     /// Returns whether a caller with `priority` could be queued. If not, the caller can be rejected
     /// without reading the clock.
     pub(super) fn can_enqueue(&self, priority: u8) -> bool {

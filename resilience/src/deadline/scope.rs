@@ -158,6 +158,18 @@ impl Deadline {
     pub(crate) fn enter_enforced(self) -> ScopeGuard {
         ScopeGuard::tighten(self, true)
     }
+
+    /// Enters a scope with the current deadline, for blocking work that no enclosing pipeline can
+    /// cancel.
+    pub(crate) fn enter_unenforced() -> ScopeGuard {
+        let unenforced = Self::current().map(|deadline| ScopeDeadline {
+            deadline,
+            enforced: false,
+        });
+        ScopeGuard {
+            previous: CURRENT.replace(unenforced),
+        }
+    }
 }
 
 /// Runs `future` without a deadline, regardless of any enclosing scope.

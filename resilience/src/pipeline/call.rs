@@ -13,7 +13,7 @@ use super::classify::Classify;
 use super::error::CallError;
 use super::execution::Execution;
 use super::options::CallOptions;
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, Shared};
 use super::reloadable::PolicyGuard;
 
 /// The future of a call through a pipeline. Created by [`Pipeline::call`].
@@ -53,6 +53,13 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> Call<P, K, M, Fut, E> {
 
     pub(crate) fn pipeline(&self) -> &Pipeline {
         self.pipeline.borrow()
+    }
+
+    /// Returns the state machine and its policies, for a caller that drives the call itself.
+    pub(super) fn execution(self: Pin<&mut Self>) -> (Pin<&mut Execution<K, M, Fut, E>>, &Shared) {
+        let this = self.project();
+        let pipeline: &P = this.pipeline;
+        (this.execution, this.policy_guard.load(pipeline.borrow()))
     }
 
     /// Returns the attempt factory, for example to recover an unsent request after the call has

@@ -69,6 +69,9 @@ pub enum RejectReason {
     Chaos(Outcome),
     /// The caller's deadline expired before the attempt could start.
     DeadlineExceeded,
+    /// The tokio runtime shut down before an attempt of
+    /// [`call_blocking`](super::Pipeline::call_blocking) could start.
+    RuntimeShutdown,
 }
 
 impl RejectReason {
@@ -87,6 +90,7 @@ impl RejectReason {
             #[cfg(feature = "chaos")]
             Self::Chaos(_) => "chaos",
             Self::DeadlineExceeded => "deadline",
+            Self::RuntimeShutdown => "runtime",
         }
     }
 }
@@ -112,6 +116,9 @@ impl fmt::Display for RejectReason {
             Self::Chaos(outcome) => write!(f, "injected fault with outcome {outcome}"),
             Self::DeadlineExceeded => {
                 f.write_str("caller's deadline expired before the attempt started")
+            }
+            Self::RuntimeShutdown => {
+                f.write_str("tokio runtime shut down before the blocking attempt started")
             }
         }
     }

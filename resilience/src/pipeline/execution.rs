@@ -15,7 +15,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use pin_project::pin_project;
@@ -116,6 +116,28 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
         // The attempts must be dropped before their permits are released.
         let _release = ReleaseOnDrop(this.state, shared);
         this.attempts.cancel_all(|_| true);
+    }
+
+    /// Continues a pending call after `step`, which can end its wait or reject it. Returns
+    /// `Pending`, without registering a waker, if the call has to wait again.
+    pub(super) fn resume<T>(
+        self: Pin<&mut Self>,
+        shared: &Shared,
+        step: impl FnOnce(&mut CallState) -> Result<(), PolicyRejection>,
+    ) -> Poll<Result<T, CallError<E>>>
+    where
+        M: MakeAttempt<T, E, Future = Fut>,
+        Fut: Future<Output = Result<T, E>>,
+        K: Classify<T, E>,
+    {
+        let mut this = self.project();
+        if let Err(rejection) = step(this.state)
+            && let Some(error) = this.handle_rejection(shared, &rejection)
+        {
+            return Poll::Ready(Err(error));
+        }
+        let cx = &mut Context::from_waker(Waker::noop());
+        Poll::Ready(ready!(this.poll_slow(shared, cx, false, None)).result)
     }
 
     /// Drives the call. If `may_wait` is `false`, returns `Pending` instead of starting a timer.

@@ -3,11 +3,13 @@
 #![doc = include_str!("../../docs/pipeline.md")]
 
 mod attempt;
+mod blocking;
 mod builder;
 mod call;
 mod call_builder;
 mod call_mut;
 mod call_state;
+mod call_sync;
 mod classify;
 mod error;
 pub mod events;

@@ -55,6 +55,14 @@ impl Reloadable {
 }
 
 impl Pipeline {
+    /// Returns the policies that a new call would use.
+    pub(super) fn current_policies(&self) -> Arc<Shared> {
+        match &self.source {
+            PolicySource::Fixed(shared) => Arc::clone(shared),
+            PolicySource::Reloadable(reloadable) => reloadable.current.load_full(),
+        }
+    }
+
     /// Builds a pipeline that can be [reconfigured](Self::reconfigure).
     pub(crate) fn new_reloadable(builder: PipelineBuilder) -> Result<Self, PipelineError> {
         let event_bus = Arc::new(EventBus::new(builder.name()));

@@ -173,6 +173,35 @@ impl RateLimiter {
         Ok(())
     }
 
+    /// Reserves `cost` permits and blocks the thread until they are available, for at most
+    /// [`max_wait`](RateLimiterConfig::max_wait). Does not need a runtime.
+    ///
+    /// In async code, use [`acquire`](Self::acquire), which lets other tasks run during the wait.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`try_acquire`](Self::try_acquire) immediately, without waiting.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use greenroom_resilience::RateLimiterConfig;
+    /// use greenroom_resilience::rate_limit::RateLimiter;
+    ///
+    /// let config = RateLimiterConfig::per_second(100).burst(1).max_wait(Duration::from_secs(1));
+    /// let limiter = RateLimiter::new(&config)?;
+    /// limiter.blocking_acquire(1)?;
+    /// limiter.blocking_acquire(1)?; // Blocks for 10 ms.
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[expect(clippy::disallowed_methods, reason = "the caller has no async timer")]
+    pub fn blocking_acquire(&self, cost: u32) -> Result<(), RateLimited> {
+        std::thread::sleep(self.try_acquire(cost)?.delay());
+        Ok(())
+    }
+
     /// Refunds the `reservation` of a call that was canceled before it started.
     ///
     /// A sliding window always refunds in full. A token bucket recovers the permits only after all

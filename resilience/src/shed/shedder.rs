@@ -196,6 +196,14 @@ impl LoadShedder {
         }
     }
 
+    /// Admits work that is already running, regardless of the limit. It must be released like any
+    /// other call.
+    pub(crate) fn force_acquire(&self) {
+        if let Strategy::InFlight { in_flight, .. } = &self.0 {
+            in_flight.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     /// Returns the utilization, from 0 to 1, on which shedding decisions are based. When shedding
     /// by queue delay, this is 1 while the queue is overloaded, and 0 otherwise.
     #[must_use]

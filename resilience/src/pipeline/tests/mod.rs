@@ -2,8 +2,10 @@
 
 mod accounting;
 mod attempts;
+mod blocking;
 mod bulkheads;
 mod call_mut;
+mod call_sync;
 mod calls;
 mod cancellation;
 mod errors;

@@ -40,3 +40,14 @@ async fn acquire_fails_immediately_beyond_max_wait() {
     assert_eq!(limiter.acquire(1).await, rejected);
     assert_eq!((limiter.available(), started_at.elapsed()), (0, ms(0)));
 }
+
+#[test]
+fn blocking_acquire_waits_without_a_runtime() {
+    let (started_at, limiter) = (Instant::now(), ten_per_second());
+    for _ in 0..2 {
+        assert_eq!(limiter.blocking_acquire(1), Ok(()));
+    }
+    assert!(started_at.elapsed() >= ms(100));
+    let too_large = RateLimited::InsufficientCapacity { cost: 2, limit: 1 };
+    assert_eq!(limiter.blocking_acquire(2), Err(too_large));
+}

@@ -1,0 +1,365 @@
+//! [`Pipeline::call_blocking`]: runs each attempt on tokio's blocking thread pool.
+//!
+//! # Design
+//!
+//! A thread cannot be canceled, so it can outlive its attempt. An attempt that is dropped early
+//! therefore gives its thread new permits, beyond the limits if necessary. A call drops its
+//! attempts before it releases its own permits, so no other call is admitted in between. The call
+//! itself needs no special handling, and every policy records a timeout when it occurs.
+
+use std::future::{Future, pending, poll_fn};
+use std::panic::resume_unwind;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+
+use parking_lot::Mutex;
+use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncMutexGuard};
+use tokio::task::{JoinError, spawn_blocking};
+use tracing::Span;
+
+use super::attempt::MakeAttempt;
+use super::call::Call;
+use super::call_builder::CallBuilder;
+use super::classify::Classify;
+use super::error::{CallError, RejectReason};
+use super::pipeline::{Pipeline, PolicySource, Shared};
+use super::policy::Policy;
+use crate::adaptive;
+use crate::bulkhead::{Bulkhead, RawPermit};
+use crate::deadline::Deadline;
+use crate::outcome::Outcome;
+
+impl Pipeline {
+    /// Executes a blocking call through the policies, from async code. Each attempt runs
+    /// `operation` on tokio's blocking thread pool, with the attempt's [`Deadline`] and the
+    /// caller's tracing span.
+    ///
+    /// A timeout ends the attempt immediately, but cannot stop its thread. Until `operation`
+    /// returns, the thread counts against the bulkhead, the adaptive concurrency limit and the load
+    /// shedder. See the [guide](crate::blocking) for retries and hedging.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CallError`] with the last attempt's error or a policy's rejection, or with
+    /// [`RejectReason::RuntimeShutdown`] if the runtime no longer starts blocking tasks.
+    ///
+    /// # Panics
+    ///
+    /// Resumes a panic from `operation`, unless its attempt was already canceled. Panics if an
+    /// attempt starts outside a tokio runtime; use [`call_sync`](Self::call_sync) there.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, an attempt that is still waiting for a thread never runs. A
+    /// running attempt continues and keeps its permits, and its result is discarded.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::{BulkheadConfig, Pipeline};
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let disk = Pipeline::builder("disk")
+    ///     .bulkhead(BulkheadConfig::max_concurrent_calls(4))
+    ///     .build()?;
+    /// let path = std::env::temp_dir();
+    /// let metadata = disk.call_blocking(move || std::fs::metadata(&path)).await?;
+    /// assert!(metadata.is_dir());
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias = "ThreadPoolBulkhead")]
+    #[doc(alias = "spawn_blocking")]
+    pub async fn call_blocking<F, T, E>(&self, operation: F) -> Result<T, CallError<E>>
+    where
+        F: Fn() -> Result<T, E> + Send + Sync + 'static,
+        T: Send + 'static,
+        E: Send + 'static,
+    {
+        self.call_builder().call_blocking(operation).await
+    }
+}
+
+impl<K> CallBuilder<'_, K> {
+    /// Executes a blocking call with these settings; see [`Pipeline::call_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of [`Pipeline::call_blocking`].
+    ///
+    /// # Panics
+    ///
+    /// Panics in the same cases as [`Pipeline::call_blocking`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, an attempt that is still waiting for a thread never runs. A
+    /// running attempt continues and keeps its permits, and its result is discarded.
+    pub async fn call_blocking<F, T, E>(self, operation: F) -> Result<T, CallError<E>>
+    where
+        F: Fn() -> Result<T, E> + Send + Sync + 'static,
+        T: Send + 'static,
+        E: Send + 'static,
+        K: Classify<T, E>,
+    {
+        let blocking = Arc::new(BlockingCall::new(self.pipeline.current_policies()));
+        // The call and its threads must use the same policies, even if the pipeline is reloaded.
+        let source = PolicySource::Fixed(Arc::clone(&blocking.shared));
+        let factory = BlockingFactory {
+            call: Arc::clone(&blocking),
+            operation: Arc::new(operation),
+        };
+        let pipeline = Pipeline { source };
+        let mut call = pin!(Call::new(pipeline, self.options, self.classifier, factory));
+        let mut result = poll_fn(|cx| {
+            let (mut execution, shared) = call.as_mut().execution();
+            // Poll without a timer first, because timers panic once the runtime has shut down.
+            for may_wait in [false, true] {
+                if let Poll::Ready(result) = execution.as_mut().poll(shared, cx, may_wait) {
+                    return Poll::Ready(result);
+                }
+                if blocking.is_shut_down.load(Ordering::Relaxed) {
+                    return execution.resume(shared, |_| Err(RejectReason::RuntimeShutdown.into()));
+                }
+            }
+            Poll::Pending
+        })
+        .await;
+        // After a shutdown, the policies do not know that another hedged attempt is still running.
+        if let Err(CallError::Rejected(rejected, _)) = &mut result
+            && blocking.has_abandoned_thread.load(Ordering::Relaxed)
+        {
+            rejected.outcome = Outcome::Unknown;
+        }
+        result
+    }
+}
+
+/// The state that the attempts of one call share. Only the caller's task accesses the flags.
+struct BlockingCall {
+    shared: Arc<Shared>,
+    /// Locked by the attempt that runs under the call's own bulkhead permit.
+    call_permit: AsyncMutex<()>,
+    /// Whether the call's bulkhead permit is needed to cover a thread that outlived its attempt.
+    is_over_limit: AtomicBool,
+    /// Whether an attempt was canceled after its thread had started.
+    has_abandoned_thread: AtomicBool,
+    /// Whether the runtime discarded an attempt.
+    is_shut_down: AtomicBool,
+}
+
+impl BlockingCall {
+    fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            shared,
+            call_permit: AsyncMutex::new(()),
+            is_over_limit: AtomicBool::new(false),
+            has_abandoned_thread: AtomicBool::new(false),
+            is_shut_down: AtomicBool::new(false),
+        }
+    }
+
+    fn bulkhead(&self) -> Option<&Bulkhead> {
+        self.shared.policies.iter().find_map(|policy| match policy {
+            Policy::Bulkhead(bulkhead) => Some(bulkhead),
+            _ => None,
+        })
+    }
+
+    /// Returns whether a retry acquires a new bulkhead permit instead of reusing the call's.
+    fn is_bulkhead_inside_retry(&self) -> bool {
+        let policies = self.shared.policies.iter();
+        policies
+            .take_while(|policy| !matches!(policy, Policy::Bulkhead(_)))
+            .any(|policy| matches!(policy, Policy::Retry(_)))
+    }
+
+    /// Waits until a bulkhead permit covers `task`. A hedged attempt takes a free permit if there
+    /// is one, and otherwise waits for the attempt that uses the call's permit to fail.
+    async fn reserve_thread(&self, task: &BlockingTask) -> Option<AsyncMutexGuard<'_, ()>> {
+        let bulkhead = self.bulkhead()?;
+        if let Ok(guard) = self.call_permit.try_lock() {
+            return Some(guard);
+        }
+        if let Some(permit) = bulkhead.try_acquire_raw() {
+            task.permits.lock().bulkhead = Some(permit);
+            return None;
+        }
+        Some(self.call_permit.lock().await)
+    }
+
+    /// Runs `operation` on the blocking pool. Never completes if the runtime discards it.
+    async fn run<R: Send + 'static>(
+        &self,
+        task: Arc<BlockingTask>,
+        operation: impl FnOnce() -> R + Send + 'static,
+    ) -> R {
+        let _call_permit = self.reserve_thread(&task).await;
+        let mut abandon = AbandonOnDrop {
+            call: self,
+            task: Some(Arc::clone(&task)),
+        };
+        let joined = spawn_blocking(move || task.try_start().then(operation)).await;
+        abandon.task = None;
+        match joined.map_err(JoinError::try_into_panic) {
+            Ok(Some(result)) => result,
+            Err(Ok(payload)) => resume_unwind(payload),
+            Ok(None) | Err(Err(_)) => {
+                self.is_shut_down.store(true, Ordering::Relaxed);
+                pending().await
+            }
+        }
+    }
+
+    /// Gives `task` its own permit from each policy that limits concurrency. This includes a task
+    /// that will never run, so that the limits also bound the blocking pool's queue.
+    fn abandon(&self, task: &BlockingTask) {
+        if !task.cancel() {
+            self.has_abandoned_thread.store(true, Ordering::Relaxed);
+        }
+        let mut permits = task.permits.lock();
+        for policy in &self.shared.policies {
+            match policy {
+                Policy::Bulkhead(bulkhead) if permits.bulkhead.is_none() => {
+                    permits.bulkhead = Some(bulkhead.try_acquire_raw().unwrap_or_else(|| {
+                        self.is_over_limit.store(true, Ordering::Relaxed);
+                        bulkhead.force_acquire()
+                    }));
+                }
+                Policy::Adaptive(limiter) => permits.adaptive = Some(limiter.force_acquire()),
+                Policy::LoadShed(shedder) => {
+                    shedder.force_acquire();
+                    permits.load_shed = true;
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A guard that abandons a spawned task if its attempt is dropped first.
+struct AbandonOnDrop<'a> {
+    call: &'a BlockingCall,
+    /// `None` once the task has finished.
+    task: Option<Arc<BlockingTask>>,
+}
+
+impl Drop for AbandonOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(task) = &self.task {
+            self.call.abandon(task);
+        }
+    }
+}
+
+/// The state that an attempt shares with its thread. The last of them to finish drops it, which
+/// releases the permits.
+struct BlockingTask {
+    /// The policies that issued the permits. Holding them also keeps a `KeyedPipeline` from
+    /// treating the pipeline as idle.
+    shared: Arc<Shared>,
+    /// Whether the operation started, as decided by the thread or a cancellation, whichever is
+    /// first.
+    started: OnceLock<bool>,
+    permits: Mutex<ThreadPermits>,
+}
+
+/// The permits that a thread holds in addition to those of its call.
+#[derive(Default)]
+struct ThreadPermits {
+    bulkhead: Option<RawPermit>,
+    adaptive: Option<adaptive::Permit>,
+    load_shed: bool,
+}
+
+impl BlockingTask {
+    /// Marks the operation as started. Returns `false` if it was canceled first.
+    fn try_start(&self) -> bool {
+        *self.started.get_or_init(|| true)
+    }
+
+    /// Prevents the operation from starting. Returns `false` if it has already started.
+    fn cancel(&self) -> bool {
+        !*self.started.get_or_init(|| false)
+    }
+}
+
+impl Drop for BlockingTask {
+    fn drop(&mut self) {
+        let permits = self.permits.get_mut();
+        // Innermost first, so that a call woken by the bulkhead is not rejected further in.
+        for policy in self.shared.policies.iter().rev() {
+            match policy {
+                Policy::Bulkhead(bulkhead) if let Some(permit) = permits.bulkhead.take() => {
+                    bulkhead.release(permit);
+                }
+                Policy::Adaptive(limiter) if let Some(permit) = permits.adaptive.take() => {
+                    limiter.cancel(permit);
+                }
+                Policy::LoadShed(shedder) if permits.load_shed => shedder.release(),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The attempt factory of a blocking call.
+struct BlockingFactory<F> {
+    call: Arc<BlockingCall>,
+    operation: Arc<F>,
+}
+
+impl<F, T, E> MakeAttempt<T, E> for BlockingFactory<F>
+where
+    F: Fn() -> Result<T, E> + Send + Sync + 'static,
+    T: Send + 'static,
+    E: Send + 'static,
+{
+    type Future = BlockingAttempt<Result<T, E>>;
+
+    fn make_attempt(&mut self, _: u32, _: impl FnOnce() -> bool) -> Self::Future {
+        let task = Arc::new(BlockingTask {
+            shared: Arc::clone(&self.call.shared),
+            started: OnceLock::new(),
+            permits: Mutex::default(),
+        });
+        let (deadline, span) = (Deadline::current(), Span::current());
+        let operation = Arc::clone(&self.operation);
+        let operation = move || match deadline {
+            Some(deadline) => span.in_scope(|| deadline.sync_scope(&*operation)),
+            None => span.in_scope(&*operation),
+        };
+        let call = Arc::clone(&self.call);
+        BlockingAttempt {
+            task: Arc::clone(&task),
+            future: Box::pin(async move { call.run(task, operation).await }),
+        }
+    }
+
+    fn reclaim(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
+        !attempt.task.cancel()
+    }
+
+    fn can_retry(&self) -> bool {
+        let call = &self.call;
+        !call.is_shut_down.load(Ordering::Relaxed)
+            && (!call.is_over_limit.load(Ordering::Relaxed) || call.is_bulkhead_inside_retry())
+    }
+}
+
+/// The future of one blocking attempt.
+struct BlockingAttempt<R> {
+    task: Arc<BlockingTask>,
+    future: Pin<Box<dyn Future<Output = R> + Send>>,
+}
+
+impl<R> Future for BlockingAttempt<R> {
+    type Output = R;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
+        self.future.as_mut().poll(cx)
+    }
+}
