@@ -44,53 +44,42 @@
 //! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
 //! default.
 //!
+//! The `reqwest` feature provides pipelines as middleware for reqwest clients.
+//!
 //! All policies use tokio's clock, so tests can pause time. Randomness comes from a
 //! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies, so a seed makes a
 //! run reproducible.
 //!
 //! # Examples
 //!
-//! An HTTP call (`reqwest = "0.13"`) with a typical set of policies:
+//! An HTTP client with a typical set of policies (feature `reqwest`, with `reqwest = "0.13"` and
+//! `reqwest-middleware = "0.5"`). For any other async call, use [`Pipeline::call`].
 //!
 //! ```no_run
+//! # #[cfg(feature = "reqwest")]
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //!
-//! use greenroom_resilience::pipeline::{CallError, Pipeline};
-//! use greenroom_resilience::{CircuitBreakerConfig, BulkheadConfig, RetryConfig, Classification};
+//! use greenroom_resilience::reqwest::ErrorExt;
+//! use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
+//! use reqwest_middleware::ClientBuilder;
 //!
-//! /// Decides whether a result counts as a failure of the service, and is safe to retry.
-//! fn classify(result: &Result<String, reqwest::Error>) -> Classification {
-//!     let Err(error) = result else {
-//!         return Classification::Success;
-//!     };
-//!     match error.status().map(|status| status.as_u16()) {
-//!         Some(429) => Classification::Refused, // Rejected before processing.
-//!         Some(400..=499) => Classification::Ignored, // A client error.
-//!         None if error.is_connect() => Classification::Refused, // Never sent.
-//!         _ => Classification::Unknown,
-//!     }
-//! }
-//!
-//! # #[tokio::main]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let http = reqwest::Client::new();
 //! let warehouse = Pipeline::builder("warehouse")
 //!     .timeout(Duration::from_secs(2))
 //!     .retry(RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1)))
 //!     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
 //!     .bulkhead(BulkheadConfig::max_concurrent_calls(64))
 //!     .attempt_timeout(Duration::from_millis(500))
-//!     .idempotent()
+//!     .non_idempotent() // The default for calls. The middleware decides by the HTTP method.
 //!     .build()?;
+//! let client = ClientBuilder::new(reqwest::Client::new()).with(warehouse.middleware()).build();
 //!
-//! let stock = warehouse.call_builder().classify(classify).call(|| async {
-//!     let response = http.get("http://warehouse/stock/7").send().await?;
-//!     response.error_for_status()?.text().await
-//! });
-//! match stock.await {
-//!     Ok(stock) => println!("{stock} in stock"),
-//!     Err(CallError::Rejected(rejected, _)) => println!("rejected by a policy: {rejected}"),
-//!     Err(CallError::Inner(error, outcome)) => println!("failed (outcome {outcome}): {error}"),
+//! match client.get("http://warehouse/stock/7").send().await {
+//!     Ok(response) => println!("{} in stock", response.error_for_status()?.text().await?),
+//!     Err(error) => match error.rejected() {
+//!         Some(rejected) => println!("rejected by a policy: {rejected}"),
+//!         None => println!("request failed: {error}"),
+//!     },
 //! }
 //! # Ok(())
 //! # }
@@ -127,6 +116,8 @@ mod outcome;
 pub mod pipeline;
 pub mod rate_limit;
 pub mod registry;
+#[cfg(feature = "reqwest")]
+pub mod reqwest;
 pub mod retry;
 pub mod shed;
 mod sync;
@@ -158,6 +149,6 @@ pub use shed::{Criticality, LoadShedderConfig};
 pub use throttle::ThrottleConfig;
 
 /// Compiles the README's example as a doctest.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "reqwest"))]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctests;

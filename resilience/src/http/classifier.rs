@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ::http::header::RETRY_AFTER;
-use ::http::{Response, StatusCode};
+use ::http::{HeaderMap, Response, StatusCode};
 
 use super::retry_after;
 use crate::classification::Classification;
@@ -28,15 +28,9 @@ pub struct StatusClassifier;
 
 impl<B, E> Classify<Response<B>, E> for StatusClassifier {
     fn classify(&self, result: &Result<Response<B>, E>) -> Classification {
-        let Ok(response) = result else {
-            return Classification::Unknown;
-        };
-        let has_retry_after = response.headers().contains_key(RETRY_AFTER);
-        match response.status() {
-            StatusCode::TOO_MANY_REQUESTS => Classification::Refused,
-            StatusCode::SERVICE_UNAVAILABLE if has_retry_after => Classification::Refused,
-            status if status.is_server_error() => Classification::Unknown,
-            _ => Classification::Success,
+        match result {
+            Ok(response) => classify_status(response.status(), response.headers()),
+            Err(_) => Classification::Unknown,
         }
     }
 
@@ -48,10 +42,26 @@ impl<B, E> Classify<Response<B>, E> for StatusClassifier {
     }
 }
 
+/// Classifies a response as described for [`StatusClassifier`].
+pub(crate) fn classify_status(status: StatusCode, headers: &HeaderMap) -> Classification {
+    let has_retry_after = headers.contains_key(RETRY_AFTER);
+    match status {
+        StatusCode::TOO_MANY_REQUESTS => Classification::Refused,
+        StatusCode::SERVICE_UNAVAILABLE if has_retry_after => Classification::Refused,
+        status if status.is_server_error() => Classification::Unknown,
+        _ => Classification::Success,
+    }
+}
+
 impl StatusClassifier {
     /// Returns a classifier that also classifies an error as refused if `is_refused` returns `true`
     /// for it. The predicate must match only errors for which the request was not sent, because
     /// refused requests are retried even if they are not idempotent.
+    ///
+    /// Do not pass `reqwest::Error::is_connect`, or its equivalent in any client that follows
+    /// redirects. It also matches a POST that was processed and then redirected to a host that is
+    /// down, so the POST would be repeated. For reqwest, use the middleware of the `reqwest`
+    /// feature.
     ///
     /// # Examples
     ///

@@ -1,6 +1,6 @@
 //! [`call_options`]: derives [`CallOptions`] from the method and headers of an HTTP request.
 
-use ::http::Request;
+use ::http::{HeaderMap, Method, Request};
 
 use crate::pipeline::CallOptions;
 
@@ -29,9 +29,13 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 ///
 /// With a tower layer, use `pipeline.layer().options(http::call_options)`.
 pub fn call_options<B>(request: &Request<B>) -> CallOptions {
-    let has_key = request.headers().contains_key(IDEMPOTENCY_KEY);
-    match request.method().is_idempotent() || has_key {
+    match is_idempotent(request.method(), request.headers()) {
         true => CallOptions::new().idempotent(),
         false => CallOptions::new().non_idempotent(),
     }
+}
+
+/// Returns whether a request with `method` and `headers` is safe to send more than once.
+pub(crate) fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
+    method.is_idempotent() || headers.contains_key(IDEMPOTENCY_KEY)
 }

@@ -110,6 +110,34 @@ impl CallOptions {
     }
 }
 
+#[cfg(feature = "reqwest")]
+impl CallOptions {
+    /// Sets the idempotency to `idempotent`, unless the caller has set it.
+    pub(crate) fn or_idempotent(mut self, idempotent: bool) -> Self {
+        self.idempotent.get_or_insert(idempotent);
+        self
+    }
+
+    /// Shortens the timeout of a call through `pipeline` to the task's deadline. A pipeline does
+    /// not otherwise cancel a running attempt when that deadline expires.
+    pub(crate) fn enforce_deadline(self, pipeline: &super::Pipeline) -> Self {
+        use super::policy::Policy;
+        use super::reloadable::PolicyGuard;
+
+        let Some(deadline) = crate::Deadline::current_unenforced() else {
+            return self;
+        };
+        let mut guard = PolicyGuard::default();
+        let mut policies = guard.load(pipeline).policies.iter();
+        let configured = policies.find_map(|policy| match policy {
+            Policy::Timeout(timeout) => Some(*timeout),
+            _ => None,
+        });
+        let timeout = self.timeout.or(configured).unwrap_or(Duration::MAX);
+        self.timeout(timeout.min(deadline.remaining()))
+    }
+}
+
 impl Default for CallOptions {
     fn default() -> Self {
         Self::new()

@@ -1,0 +1,64 @@
+//! [`AttemptFactory`]: sends copies of one request to the rest of the middleware stack.
+
+use std::pin::Pin;
+
+use ::http::Extensions;
+use ::reqwest::{Request, Response};
+use parking_lot::Mutex;
+use reqwest_middleware::{Error, Next};
+
+use super::body::with_deadline;
+use crate::deadline::Deadline;
+use crate::pipeline::{CallError, MakeAttempt};
+
+/// A factory for the attempts of one request.
+pub(super) struct AttemptFactory<'a, 'e> {
+    /// The request for the next attempt. `None` after a request with a streaming body was sent.
+    pub(super) request: Option<Request>,
+    pub(super) extensions: &'a Mutex<&'e mut Extensions>,
+    /// The latest failure, shared with the classifier.
+    pub(super) last_failure: &'a Mutex<Option<::reqwest::Error>>,
+    pub(super) next: Next<'a>,
+    pub(super) pipeline_name: &'a str,
+}
+
+impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
+    type Future = Pin<Box<dyn Future<Output = Result<Response, Error>> + Send + 'a>>;
+
+    fn make_attempt(&mut self, _: u32, may_retry: impl FnOnce() -> bool) -> Self::Future {
+        let request = self.request.take();
+        let request = request.expect("a request is stored whenever `can_retry` is true");
+        // Also copied before the last attempt, so that the retry policy reports why it gives up.
+        self.request = request.try_clone();
+        let pipeline = self.pipeline_name;
+        if self.request.is_none() && may_retry() {
+            tracing::debug!(pipeline, "request with a streaming body is sent only once");
+        }
+        let (next, shared_extensions) = (self.next.clone(), self.extensions);
+        let deadline = Deadline::current();
+        Box::pin(async move {
+            // Hedged attempts run concurrently, so each needs its own copy.
+            let mut extensions = shared_extensions.lock().clone();
+            let result = next.run(request, &mut extensions).await;
+            **shared_extensions.lock() = extensions;
+            match deadline {
+                Some(deadline) => Ok(with_deadline(result?, deadline, pipeline)),
+                None => result,
+            }
+        })
+    }
+
+    fn can_retry(&self) -> bool {
+        self.request.is_some()
+    }
+
+    /// Keeps reqwest's error in case the next attempt times out. Unlike the errors of other
+    /// middleware, it cannot hold a connection.
+    fn on_retry(&mut self, error: CallError<Error>) {
+        if let CallError::Inner(Error::Reqwest(error), _)
+        | CallError::Rejected(_, Some(Error::Reqwest(error))) = error
+        {
+            *self.last_failure.lock() = Some(error);
+        }
+    }
+}

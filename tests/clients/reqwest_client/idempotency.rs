@@ -1,0 +1,101 @@
+//! Which requests are sent again.
+
+use std::io;
+
+use axum::extract::Request;
+use futures::stream;
+use greenroom_resilience::pipeline::CallOptions;
+use greenroom_resilience::{HedgeConfig, Pipeline};
+use http::{Method, StatusCode};
+use reqwest::Body;
+
+use crate::fixtures::*;
+
+#[tokio::test]
+async fn method_decides_even_if_the_pipeline_is_idempotent() {
+    let client = client(retrying().idempotent());
+    let methods = [
+        ("GET", 3),
+        ("PUT", 3),
+        ("DELETE", 3),
+        ("POST", 1),
+        ("PATCH", 1),
+    ];
+    for status in [429, 500, 503] {
+        let server = Server::with_status(status).await;
+        for (method, requests) in methods {
+            let request = client.request(method.parse::<Method>().unwrap(), &server.url);
+            request.send().await.unwrap();
+            assert_eq!(server.take_requests(), requests, "{method} {status}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn post_with_idempotency_key_is_resent_unchanged() {
+    let server = Server::start(async |number, request: Request| {
+        let key = request.headers()["idempotency-key"].clone();
+        let body = axum::body::to_bytes(request.into_body(), 100)
+            .await
+            .unwrap();
+        let status = if number < 3 { 500 } else { 200 };
+        (StatusCode::from_u16(status).unwrap(), [("key", key)], body)
+    });
+    let server = server.await;
+    let request = client(retrying()).post(&server.url).body("order");
+    let response = request.header("Idempotency-Key", "7").send().await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert_eq!(response.headers()["key"], "7");
+    assert_eq!(response.text().await.unwrap(), "order");
+}
+
+#[tokio::test]
+async fn call_options_override_the_method_only_if_they_set_idempotency() {
+    let (server, client) = (
+        Server::with_status(503).await,
+        client(retrying().idempotent()),
+    );
+    let options = CallOptions::new();
+    for (method, options, requests) in [
+        (Method::POST, options.idempotent(), 3),
+        (Method::GET, options.non_idempotent(), 1),
+        (Method::POST, options.timeout(LONG), 1),
+        (Method::GET, options.timeout(LONG), 3),
+    ] {
+        let request = client.request(method, &server.url).with_extension(options);
+        request.send().await.unwrap();
+        assert_eq!(server.take_requests(), requests, "{options:?}");
+    }
+}
+
+#[tokio::test]
+async fn streaming_body_is_sent_once() {
+    let server = Server::start(async |_, request: Request| {
+        let body = axum::body::to_bytes(request.into_body(), 100)
+            .await
+            .unwrap();
+        tokio::time::sleep(SHORT * 2).await;
+        (StatusCode::SERVICE_UNAVAILABLE, body)
+    });
+    let server = server.await;
+    let client = client(retrying().hedge(HedgeConfig::delay(SHORT)).idempotent());
+    let body = Body::wrap_stream(stream::iter(["a", "b"].map(Ok::<_, io::Error>)));
+    let response = client.put(&server.url).body(body).send().await.unwrap();
+    assert_eq!(response.text().await.unwrap(), "ab");
+    assert_eq!(server.take_requests(), 1);
+}
+
+#[tokio::test]
+async fn get_is_hedged_and_post_is_not() {
+    let server = Server::start(async |number, request: Request| match request.method() {
+        &Method::GET if number == 1 => std::future::pending().await,
+        _ => tokio::time::sleep(SHORT * 3).await,
+    });
+    let server = server.await;
+    let hedge = HedgeConfig::delay(SHORT).no_budget();
+    let client = client(Pipeline::builder("shop").hedge(hedge).idempotent());
+    finishes(client.get(&server.url).send()).await.unwrap();
+    assert_eq!(server.take_requests(), 2);
+    client.post(&server.url).send().await.unwrap();
+    assert_eq!(server.take_requests(), 1);
+}
