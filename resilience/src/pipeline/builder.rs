@@ -273,6 +273,9 @@ impl PipelineBuilder {
         Ok(Shared {
             event_bus: Arc::clone(event_bus),
             needs_queue_delay: self.specs.iter().any(PolicySpec::needs_queue_delay),
+            needs_start_time: self.specs.iter().any(
+                |spec| matches!(spec, PolicySpec::Retry(retry) if retry.max_elapsed.is_some()),
+            ),
             retrier: policies.iter().find_map(Policy::as_retrier).cloned(),
             policies,
             idempotent: self.idempotency == Idempotency::Idempotent,

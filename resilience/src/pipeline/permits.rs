@@ -69,7 +69,8 @@ pub(super) struct ColdPermits {
 #[derive(Debug)]
 pub(super) struct RetryState {
     pub(super) attempt_number: u32,
-    started_at: Instant,
+    /// The start of the call, if the retry policy has a `max_elapsed`.
+    started_at: Option<Instant>,
     previous_delay: Option<Duration>,
     /// The time at which the pending retry was withdrawn from the budget, needed for a refund.
     withdrawn_at: Option<Duration>,
@@ -225,7 +226,7 @@ impl Permits {
 }
 
 impl RetryState {
-    pub(super) const fn new(started_at: Instant) -> Self {
+    pub(super) const fn new(started_at: Option<Instant>) -> Self {
         Self {
             attempt_number: 1,
             started_at,
@@ -250,7 +251,9 @@ impl RetryState {
         self.refund(retrier);
         let failed_attempt = FailedAttempt {
             number: self.attempt_number,
-            elapsed: now.instant().saturating_duration_since(self.started_at),
+            elapsed: self.started_at.map_or(Duration::ZERO, |started_at| {
+                now.instant().saturating_duration_since(started_at)
+            }),
             previous_delay: self.previous_delay,
             ..failed_attempt
         };

@@ -45,6 +45,8 @@ pub(super) struct Shared {
     pub(super) lints: Box<[Lint]>,
     /// Whether a policy needs to know how long a call waited during admission.
     pub(super) needs_queue_delay: bool,
+    /// Whether the retry policy needs to know when a call started.
+    pub(super) needs_start_time: bool,
     /// The retry policy, if any. Each call that starts is recorded in its budget.
     pub(super) retrier: Option<Arc<Retrier>>,
 }

@@ -185,7 +185,10 @@ impl Policy {
             Self::AttemptTimeout(timeout) => {
                 permits.deadlines_mut().attempt = Some(now.deadline_after(*timeout))
             }
-            Self::Retry(_) => permits.retry = Some(RetryState::new(now.instant())),
+            Self::Retry(_) => {
+                let started_at = shared.needs_start_time.then(|| now.instant());
+                permits.retry = Some(RetryState::new(started_at));
+            }
             Self::Breaker(breaker) => {
                 permits.breaker = breaker.try_acquire_fast(now);
                 if permits.breaker.is_none() {

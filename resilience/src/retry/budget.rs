@@ -194,12 +194,20 @@ impl RetryBudget {
     /// Records a call made at `now`. Call this for the first attempt only, not for retries.
     pub fn deposit(&mut self, now: Duration) {
         self.advance(now);
+        self.deposit_in_current_bucket(1);
+    }
+
+    /// Records `calls` calls at the latest time seen, without advancing the window.
+    pub(super) fn deposit_in_current_bucket(&mut self, calls: u32) {
         let bucket = &mut self.buckets[slot(self.current_index)];
-        if let Some(calls) = bucket.calls.checked_add(1) {
-            bucket.calls = calls;
-            self.calls += 1;
-        }
+        let calls = calls.min(u32::MAX - bucket.calls);
+        bucket.calls += calls;
+        self.calls += u64::from(calls);
         self.assert_sums();
+    }
+
+    pub(super) fn calls_in_current_bucket(&self) -> u32 {
+        self.buckets[slot(self.current_index)].calls
     }
 
     /// Withdraws one retry at `now`. Returns `false`, and withdraws nothing, if the budget is

@@ -62,7 +62,7 @@ const DEFAULT_MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 pub struct RetryConfig {
     pub(super) backoff: Backoff,
     pub(super) max_attempts: u32,
-    pub(super) max_elapsed: Option<Duration>,
+    pub(crate) max_elapsed: Option<Duration>,
     pub(super) budget: Option<RetryBudgetConfig>,
     pub(super) max_retry_after: Duration,
 }

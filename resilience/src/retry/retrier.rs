@@ -1,8 +1,16 @@
 //! [`Retrier`]: a thread-safe retry policy with a budget that all its calls share.
+//!
+//! # Design
+//!
+//! Every call makes a deposit into the budget, which needs the lock and the clock and would be most
+//! of the cost of a call that succeeds. At high call rates, deposits are therefore counted in an
+//! atomic and added in batches. A batch is dated at its start, so its calls can only leave the
+//! window early, and the budget never allows more retries than with exact times.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
@@ -12,11 +20,19 @@ use super::decision::{Decision, FailedAttempt};
 use crate::clock::{CachedNow, Clock};
 use crate::lock_backoff::lock_with_backoff;
 
+/// The number of calls in the budget's current 100 ms bucket above which deposits are batched.
+const BATCHING_THRESHOLD: u32 = 1_024;
+
+/// The most deposits in one batch, and so the most calls that can leave the window early.
+const BATCH_SIZE: u32 = 128;
+
 /// The configuration, budget and random number generator shared by the calls through one retry
 /// policy.
 #[derive(Debug)]
 pub(crate) struct Retrier {
     clock: Clock,
+    /// The number of deposits that the open batch can still take. Not positive if none is open.
+    batch_remaining: AtomicI64,
     shared: Mutex<Shared>,
 }
 
@@ -25,6 +41,7 @@ struct Shared {
     config: RetryConfig,
     budget: Option<RetryBudget>,
     rng: ChaCha8Rng,
+    is_batch_open: bool,
 }
 
 impl Retrier {
@@ -34,9 +51,11 @@ impl Retrier {
             budget: config.new_budget(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             config,
+            is_batch_open: false,
         };
         Self {
             clock: Clock::new(),
+            batch_remaining: AtomicI64::new(0),
             shared: Mutex::new(shared),
         }
     }
@@ -45,7 +64,7 @@ impl Retrier {
     /// retries.
     pub(crate) fn reconfigure(&self, config: &RetryConfig) -> Result<(), RetryConfigError> {
         config.validate()?;
-        let mut shared = self.shared.lock();
+        let mut shared = self.lock();
         shared.budget = match (shared.budget.take(), config.budget) {
             (Some(mut budget), Some(budget_config)) => {
                 budget.reconfigure(budget_config);
@@ -58,11 +77,38 @@ impl Retrier {
     }
 
     /// Deposits a new call into the retry budget.
-    #[inline(never)]
+    #[inline]
     pub(crate) fn record_call(&self, now: &mut CachedNow) {
-        if let Some(budget) = &mut lock_with_backoff(&self.shared).budget {
-            budget.deposit(now.since_origin(&self.clock));
+        if self.batch_remaining.fetch_sub(1, Ordering::Relaxed) <= 0 {
+            self.record_call_slow(now);
         }
+    }
+
+    #[inline(never)]
+    fn record_call_slow(&self, now: &mut CachedNow) {
+        let mut shared = self.lock();
+        if let Some(budget) = &mut shared.budget {
+            budget.deposit(now.since_origin(&self.clock));
+            if budget.calls_in_current_bucket() < BATCHING_THRESHOLD {
+                return;
+            }
+        }
+        shared.is_batch_open = true;
+        self.batch_remaining
+            .store(BATCH_SIZE.into(), Ordering::Relaxed);
+    }
+
+    /// Takes the lock and closes the open batch, so that the budget includes every call so far.
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        let mut shared = lock_with_backoff(&self.shared);
+        if std::mem::take(&mut shared.is_batch_open) {
+            let remaining = self.batch_remaining.swap(0, Ordering::Relaxed);
+            if let Some(budget) = &mut shared.budget {
+                budget
+                    .deposit_in_current_bucket(BATCH_SIZE - u32::try_from(remaining).unwrap_or(0));
+            }
+        }
+        shared
     }
 
     /// Returns whether `max_attempts` allows another attempt after attempt `number`.
@@ -78,11 +124,12 @@ impl Retrier {
         now: &mut CachedNow,
     ) -> (Decision, Duration) {
         failed.now = now.since_origin(&self.clock);
-        let mut shared = lock_with_backoff(&self.shared);
+        let mut shared = self.lock();
         let Shared {
             config,
             budget,
             rng,
+            ..
         } = &mut *shared;
         let decision = config.decide(&failed, budget.as_mut(), rng);
         (decision, failed.now)
@@ -90,21 +137,21 @@ impl Retrier {
 
     /// Returns the number of retries available in the budget, or `None` if there is no budget.
     pub(crate) fn budget_available(&self, now: &mut CachedNow) -> Option<u64> {
-        let mut shared = lock_with_backoff(&self.shared);
+        let mut shared = self.lock();
         let budget = shared.budget.as_mut()?;
         Some(budget.available(now.since_origin(&self.clock)))
     }
 
     /// Returns whether the budget's window contains any retries.
     pub(crate) fn has_retries(&self, now: &mut CachedNow) -> bool {
-        let mut shared = lock_with_backoff(&self.shared);
+        let mut shared = self.lock();
         let budget = shared.budget.as_mut();
         budget.is_some_and(|budget| budget.has_retries(now.since_origin(&self.clock)))
     }
 
     /// Withdraws one hedged attempt from the budget. Returns `false` if the budget is exhausted.
     pub(crate) fn try_withdraw(&self, now: &mut CachedNow) -> bool {
-        let mut shared = lock_with_backoff(&self.shared);
+        let mut shared = self.lock();
         let budget = shared.budget.as_mut();
         budget.is_none_or(|budget| budget.try_withdraw(now.since_origin(&self.clock)))
     }
@@ -112,8 +159,68 @@ impl Retrier {
     /// Refunds the withdrawal of a call that was dropped before its retry started.
     #[inline(never)]
     pub(crate) fn refund(&self, withdrawn_at: Duration) {
-        if let Some(budget) = &mut lock_with_backoff(&self.shared).budget {
+        if let Some(budget) = &mut self.lock().budget {
             budget.refund(withdrawn_at);
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
+mod tests {
+    use super::*;
+    use crate::retry::RetryBudgetConfig;
+    use crate::test_support::ms;
+
+    /// Returns a retrier whose available retries equal the calls in its window.
+    fn retrier() -> Retrier {
+        let budget = RetryBudgetConfig::ratio(1.0).min_per_second(0);
+        Retrier::new(RetryConfig::constant(ms(1)).budget(budget), 7)
+    }
+
+    fn record_calls(retrier: &Retrier, calls: u64) {
+        (0..calls).for_each(|_| retrier.record_call(&mut CachedNow::default()));
+    }
+
+    fn available(retrier: &Retrier) -> Option<u64> {
+        retrier.budget_available(&mut CachedNow::default())
+    }
+
+    #[test]
+    fn concurrent_deposits_are_counted_exactly() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        let _clock = runtime.enter();
+        let retrier = retrier();
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    let _clock = runtime.enter();
+                    record_calls(&retrier, 20_011);
+                });
+            }
+        });
+        assert_eq!(available(&retrier), Some(80_044));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn batched_deposits_do_not_fund_retries_after_the_window() {
+        let retrier = retrier();
+        record_calls(&retrier, u64::from(BATCHING_THRESHOLD) + 50);
+        tokio::time::advance(ms(10_100)).await;
+        assert_eq!(available(&retrier), Some(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deposits_at_a_low_rate_are_dated_exactly() {
+        let retrier = retrier();
+        record_calls(&retrier, 10);
+        tokio::time::advance(ms(9_000)).await;
+        record_calls(&retrier, 5);
+        tokio::time::advance(ms(2_000)).await;
+        assert_eq!(available(&retrier), Some(5));
     }
 }

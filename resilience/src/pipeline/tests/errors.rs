@@ -140,3 +140,13 @@ async fn failed_attempt_releases_its_resources_before_next_attempt() {
     drop(pipeline.call_builder().call_with(|_| get()).await);
     assert_eq!(reached.get(), 4);
 }
+
+#[tokio::test(start_paused = true)]
+async fn call_dropped_during_backoff_drops_last_error() {
+    let (pipeline, error) = (retrying().build().unwrap(), std::rc::Rc::new(()));
+    let mut call = Box::pin(pipeline.call(|| async { Err::<(), _>(error.clone()) }));
+    assert!(futures::poll!(&mut call).is_pending());
+    assert_eq!(std::rc::Rc::strong_count(&error), 2);
+    drop(call);
+    assert_eq!(std::rc::Rc::strong_count(&error), 1);
+}
