@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::events::EventBus;
+use super::name::PipelineName;
 use super::pipeline::{Pipeline, Shared};
 use super::policy::Policy;
 use super::validate::PipelineError;
@@ -271,6 +272,7 @@ impl PipelineBuilder {
             .map(make_policy)
             .collect::<Result<_, _>>()?;
         Ok(Shared {
+            name: PipelineName::new(event_bus.pipeline_name()),
             event_bus: Arc::clone(event_bus),
             needs_queue_delay: self.specs.iter().any(PolicySpec::needs_queue_delay),
             needs_start_time: self.specs.iter().any(

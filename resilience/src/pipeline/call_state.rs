@@ -1,6 +1,5 @@
 //! [`CallState`]: tracks the progress of one call through the policies.
 
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -390,7 +389,7 @@ impl CallState {
     #[inline(always)]
     pub(super) fn build_rejected(&self, shared: &Shared, rejection: &PolicyRejection) -> Rejected {
         Rejected {
-            pipeline: Arc::clone(shared.event_bus.pipeline_name()),
+            pipeline: shared.name.clone(),
             reason: rejection.reason,
             retry_after: rejection.retry_after,
             attempts: self.attempts,

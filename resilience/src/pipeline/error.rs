@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::name::PipelineName;
 use crate::adaptive::LimitExceeded;
 use crate::breaker::BreakerState;
 use crate::bulkhead;
@@ -21,7 +22,7 @@ use crate::throttle::Throttled;
 #[non_exhaustive]
 pub struct Rejected {
     /// The name of the pipeline.
-    pub pipeline: Arc<str>,
+    pub pipeline: PipelineName,
     /// The policy that rejected the call, and the cause.
     pub reason: RejectReason,
     /// The delay after which the policy may admit the call, if known.
@@ -31,7 +32,8 @@ pub struct Rejected {
     /// The time remaining until the caller's [deadline](crate::Deadline), if there is one.
     pub remaining: Option<Duration>,
     pub(super) outcome: Outcome,
-    pub(super) source: Option<Arc<dyn Error + Send + Sync>>,
+    /// Behind a thin pointer, to keep this type small.
+    pub(super) source: Option<Arc<Box<dyn Error + Send + Sync>>>,
 }
 
 /// The reason that a policy rejected a call.
@@ -140,7 +142,7 @@ impl Rejected {
         last_error: Option<impl Into<Box<dyn Error + Send + Sync>>>,
     ) -> Self {
         if let Some(last_error) = last_error {
-            self.source = Some(Arc::from(last_error.into()));
+            self.source = Some(Arc::new(last_error.into()));
         }
         self
     }
@@ -164,7 +166,7 @@ impl fmt::Display for Rejected {
 
 impl Error for Rejected {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(self.source.as_deref()?)
+        Some(&**self.source.as_deref()?)
     }
 }
 
@@ -254,7 +256,7 @@ impl<E> CallError<E> {
         // Taking the source keeps the chain short, however many retries are rejected.
         rejected.source = previous.source.take();
         if previous.reason.classification().is_failure() {
-            rejected.source = Some(Arc::new(previous));
+            rejected.source = Some(Arc::new(previous.into()));
         }
         Self::Rejected(rejected, last_error)
     }

@@ -17,6 +17,7 @@ mod execution;
 mod hedged_attempts;
 mod keyed;
 mod lint;
+mod name;
 mod options;
 mod permits;
 #[expect(clippy::module_inception, reason = "named after its main type")]
@@ -37,6 +38,7 @@ pub use error::{CallError, RejectReason, Rejected};
 pub use events::{Event, EventKind, Events};
 pub use keyed::KeyedPipeline;
 pub use lint::Lint;
+pub use name::PipelineName;
 pub use options::CallOptions;
 pub use pipeline::Pipeline;
 pub use snapshot::{Concurrency, Snapshot};

@@ -9,6 +9,7 @@ use super::call::Call;
 use super::classify::Unclassified;
 use super::events::{EventBus, EventKind, Events};
 use super::lint::Lint;
+use super::name::PipelineName;
 use super::options::CallOptions;
 use super::policy::Policy;
 use super::reloadable::{PolicyGuard, Reloadable};
@@ -38,7 +39,8 @@ pub(super) enum PolicySource {
 
 #[derive(Debug)]
 pub(super) struct Shared {
-    /// The event bus, which also holds the pipeline's name.
+    /// A copy of the name in `event_bus`, for rejections.
+    pub(super) name: PipelineName,
     pub(super) event_bus: Arc<EventBus>,
     pub(super) policies: Box<[Policy]>,
     pub(super) idempotent: bool,

@@ -38,6 +38,9 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 /// `max_attempts` bounds the load from one call, but only a budget bounds the load from all calls
 /// together during an outage.
 ///
+/// Above 10,000 calls per second, a pipeline counts calls in batches. When such a burst ends, up to
+/// 128 later calls may be dated at its end, and so leave the window early.
+///
 /// Default: a ratio of 20% and a minimum of 3 per second, as in Envoy and failsafe-go. This type is
 /// stateless; [`RetryBudget`] does the counting.
 ///
