@@ -2,12 +2,14 @@
 //!
 #![doc = include_str!("../../docs/grpc.md")]
 
+pub mod client;
 mod pushback;
 mod relay;
 mod server;
 mod status;
 mod timeout;
 
+pub use client::{GrpcClient, GrpcClientLayer};
 pub use pushback::{Pushback, RETRY_PUSHBACK};
 pub use server::{GrpcServerLayer, GrpcServerService};
 pub use status::{CodeClassifier, classify_code};

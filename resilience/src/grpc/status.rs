@@ -105,6 +105,7 @@ impl From<CallError<Self>> for Status {
         let outcome = error.outcome();
         let mut status = match error {
             CallError::Inner(status, _) => status,
+            CallError::Rejected(rejected, Some(last)) if !is_timeout(rejected.reason) => last,
             CallError::Rejected(rejected, _) => rejected.into(),
         };
         if outcome != Outcome::Refused {

@@ -346,6 +346,7 @@ impl CallState {
             idempotent: self.options.is_idempotent(shared),
             rejected_by_pipeline: !completion.attempted,
             retry_after: completion.retry_after,
+            retry_after_replaces_backoff: self.options.retry_after_replaces_backoff,
             remaining: earliest_deadline.map(|at| at.saturating_duration_since(now.instant())),
             ..FailedAttempt::new(1, outcome)
         };

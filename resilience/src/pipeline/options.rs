@@ -41,6 +41,7 @@ pub struct CallOptions {
     pub(super) cost: u32,
     pub(super) priority: u8,
     pub(super) criticality: Criticality,
+    pub(super) retry_after_replaces_backoff: bool,
 }
 
 impl CallOptions {
@@ -53,6 +54,7 @@ impl CallOptions {
             cost: 1,
             priority: 0,
             criticality: Criticality::Critical,
+            retry_after_replaces_backoff: false,
         }
     }
 
@@ -101,6 +103,13 @@ impl CallOptions {
     /// [throttle](crate::throttle) use. Default: [`Criticality::Critical`].
     pub const fn criticality(mut self, criticality: Criticality) -> Self {
         self.criticality = criticality;
+        self
+    }
+
+    /// Makes a delay requested by the server replace the backoff delay, as gRPC requires.
+    #[cfg(feature = "tonic")]
+    pub(crate) const fn retry_after_replaces_backoff(mut self) -> Self {
+        self.retry_after_replaces_backoff = true;
         self
     }
 

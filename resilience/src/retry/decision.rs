@@ -39,6 +39,9 @@ pub struct FailedAttempt {
     pub rejected_by_pipeline: bool,
     /// The delay requested by the server's `Retry-After` or by the pipeline's rejection, if any.
     pub retry_after: Option<Duration>,
+    /// Whether a server's `retry_after` replaces the backoff delay instead of being added to it, as
+    /// gRPC's pushback does.
+    pub retry_after_replaces_backoff: bool,
     /// The time since the start of the first attempt.
     pub elapsed: Duration,
     /// The time until the call's deadline, or `None` if it has no deadline.
@@ -60,6 +63,7 @@ impl FailedAttempt {
             idempotent: false,
             rejected_by_pipeline: false,
             retry_after: None,
+            retry_after_replaces_backoff: false,
             elapsed: Duration::ZERO,
             remaining: None,
             previous_delay: None,
@@ -135,7 +139,9 @@ impl RetryConfig {
     /// The delay is the backoff delay, sampled with `rng`, plus the attempt's `retry_after`. Adding
     /// the two, instead of taking the larger, keeps clients that received the same `Retry-After`
     /// from retrying at once. A server's `Retry-After` is first capped at
-    /// [`max_retry_after`](Self::max_retry_after).
+    /// [`max_retry_after`](Self::max_retry_after). With
+    /// [`retry_after_replaces_backoff`](FailedAttempt::retry_after_replaces_backoff), it is the
+    /// whole delay.
     ///
     /// `budget` is checked last, so it is charged only if the decision is to retry. Pass `None` to
     /// skip the check. The caller must [`deposit`](RetryBudget::deposit) each call. If a call is
@@ -184,11 +190,13 @@ impl RetryConfig {
         if failed.number >= self.max_attempts {
             return Decision::GiveUp(GiveUpReason::AttemptsExhausted);
         }
-        let delay = min_delay.saturating_add(self.backoff.delay_with_rng(
-            failed.number.saturating_sub(1),
-            failed.previous_delay,
-            rng,
-        ));
+        let delay = if self.skips_backoff(failed) {
+            min_delay
+        } else {
+            let retries = failed.number.saturating_sub(1);
+            let backoff = &self.backoff;
+            min_delay.saturating_add(backoff.delay_with_rng(retries, failed.previous_delay, rng))
+        };
         let start = failed.elapsed.saturating_add(delay);
         if self.max_elapsed.is_some_and(|max| start >= max) {
             return Decision::GiveUp(GiveUpReason::MaxElapsedExceeded);
@@ -200,6 +208,15 @@ impl RetryConfig {
             return Decision::GiveUp(GiveUpReason::BudgetExhausted);
         }
         Decision::Retry { delay }
+    }
+
+    /// Returns whether the server's `retry_after` is the whole delay. A `max_retry_after` of zero
+    /// ignores the server, so the backoff applies.
+    const fn skips_backoff(&self, failed: &FailedAttempt) -> bool {
+        failed.retry_after_replaces_backoff
+            && failed.retry_after.is_some()
+            && !failed.rejected_by_pipeline
+            && !self.max_retry_after.is_zero()
     }
 
     /// Returns the minimum delay imposed by `retry_after`, or `None` for a pipeline rejection that
@@ -257,6 +274,29 @@ mod tests {
 
     fn retry_in(delay: Duration) -> Decision {
         Decision::Retry { delay }
+    }
+
+    #[test]
+    fn only_a_delay_from_the_server_replaces_the_backoff() {
+        let pushback = FailedAttempt {
+            retry_after: Some(ms(7)),
+            retry_after_replaces_backoff: true,
+            remaining: Some(ms(1000)),
+            ..refused()
+        };
+        assert_eq!(decide(&retry(), pushback), retry_in(ms(7)));
+        let ignoring = retry().max_retry_after(Duration::ZERO);
+        assert_eq!(decide(&ignoring, pushback), retry_in(DELAY));
+        let without_delay = FailedAttempt {
+            retry_after: None,
+            ..pushback
+        };
+        assert_eq!(decide(&retry(), without_delay), retry_in(DELAY));
+        let rejected = FailedAttempt {
+            rejected_by_pipeline: true,
+            ..pushback
+        };
+        assert_eq!(decide(&retry(), rejected), retry_in(DELAY + ms(7)));
     }
 
     #[test]

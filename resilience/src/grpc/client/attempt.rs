@@ -1,0 +1,255 @@
+//! [`AttemptFactory`]: creates the attempts of one gRPC call.
+
+use std::future::{Future, pending, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+
+use ::http::request::Parts;
+use ::http::{HeaderName, Request, Response};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
+use tokio::time::timeout_at;
+use tonic::Status;
+use tonic::body::Body;
+use tower_service::Service;
+
+use super::failure::{BoxError, ClassifyCode, Failure, status_code};
+use super::layer::GrpcClientLayer;
+use super::replay::{Reader, Replay};
+use super::response::Committed;
+use crate::classification::Classification;
+use crate::deadline::Deadline;
+use crate::grpc::{GRPC_TIMEOUT, Pushback, encode_timeout};
+use crate::pipeline::{CallError, MakeAttempt};
+
+/// The request header that counts the attempts sent before this one (gRFC A6).
+const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
+
+/// The response of a successful attempt, or `None` if it was passed on as [`Committed`].
+type AttemptResult = Result<Option<Response<Body>>, Failure>;
+
+/// A factory for the attempts of one call.
+pub(super) struct AttemptFactory<S> {
+    channel: S,
+    call: Arc<SharedCall>,
+}
+
+/// The data that the attempts of one call share.
+struct SharedCall {
+    head: Parts,
+    replay: Replay,
+    classify: Arc<ClassifyCode>,
+    /// The caller's deadline. Unlike its own timeouts, the pipeline does not enforce it.
+    deadline: Option<Deadline>,
+    respond: mpsc::Sender<Committed>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The number of attempts passed to the channel.
+    sent: u32,
+    /// The value of `sent` when the latest retry started.
+    sent_before_retry: u32,
+    /// Whether the server has forbidden further attempts.
+    stopped: bool,
+    /// The end of the delay that the server requested since the latest retry.
+    pushback_until: Option<Deadline>,
+}
+
+impl<S> AttemptFactory<S> {
+    pub(super) fn new(
+        channel: S,
+        request: Request<Body>,
+        layer: &GrpcClientLayer,
+        deadline: Option<Deadline>,
+        respond: mpsc::Sender<Committed>,
+    ) -> Self {
+        let (head, body) = request.into_parts();
+        let call = Arc::new(SharedCall {
+            head,
+            replay: Replay::new(body, layer.max_replay_bytes),
+            classify: Arc::clone(&layer.classify),
+            deadline,
+            respond,
+            progress: Mutex::default(),
+        });
+        Self { channel, call }
+    }
+}
+
+impl<S, B> MakeAttempt<Option<Response<Body>>, Failure> for AttemptFactory<S>
+where
+    S: Service<Request<Body>, Response = Response<B>> + Clone + Send + 'static,
+    S::Error: Into<BoxError>,
+    S::Future: Send,
+    B: http_body::Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<BoxError>,
+{
+    type Future = Pin<Box<dyn Future<Output = AttemptResult> + Send>>;
+
+    fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Self::Future {
+        let mut channel = self.channel.clone();
+        let attempt = Attempt {
+            call: Arc::clone(&self.call),
+            reader: self.call.replay.reader(number),
+            deadline: Deadline::current(),
+        };
+        Box::pin(async move {
+            let attempt = &attempt;
+            let send = async move {
+                poll_fn(|cx| channel.poll_ready(cx).map_err(Into::into)).await?;
+                let response = channel.call(attempt.request()).await.map_err(Into::into)?;
+                Ok(response.map(Body::new))
+            };
+            attempt.run(send).await
+        })
+    }
+
+    fn reclaim(&mut self, _: Pin<&mut Self::Future>) -> bool {
+        let progress = self.call.progress.lock();
+        progress.sent > progress.sent_before_retry
+    }
+
+    fn can_retry(&self) -> bool {
+        let progress = self.call.progress.lock();
+        // The pipeline delays a retry by the pushback, but starts hedged attempts on a schedule.
+        let is_early_hedge = self.call.replay.readers() > 0
+            && progress.pushback_until.is_some_and(|end| !end.is_expired());
+        !progress.stopped && !is_early_hedge && self.call.replay.can_replay()
+    }
+
+    fn on_retry(&mut self, _: CallError<Failure>) {
+        let mut progress = self.call.progress.lock();
+        progress.sent_before_retry = progress.sent;
+        progress.pushback_until = None;
+    }
+}
+
+/// One attempt, from the wait for the channel to the status.
+struct Attempt {
+    call: Arc<SharedCall>,
+    reader: Reader,
+    /// The earliest of the caller's deadline and the pipeline's timeouts.
+    deadline: Option<Deadline>,
+}
+
+impl Attempt {
+    /// Creates the request. Called once the channel is ready, so `grpc-timeout` excludes that wait.
+    fn request(&self) -> Request<Body> {
+        let mut head = self.call.head.clone();
+        if let Some(deadline) = self.deadline {
+            let timeout = encode_timeout(deadline.remaining());
+            head.headers.insert(GRPC_TIMEOUT, timeout);
+        }
+        let mut progress = self.call.progress.lock();
+        // A server that forwards its request's metadata must not forward its client's count.
+        match progress.sent {
+            0 => head.headers.remove(PREVIOUS_ATTEMPTS),
+            sent => head.headers.insert(PREVIOUS_ATTEMPTS, sent.into()),
+        };
+        progress.sent += 1;
+        Request::from_parts(head, self.reader.body())
+    }
+
+    /// Runs the attempt until it ends, the caller's deadline expires, or the call is committed to
+    /// another attempt.
+    async fn run(
+        &self,
+        send: impl Future<Output = Result<Response<Body>, BoxError>>,
+    ) -> AttemptResult {
+        let mut exchange = pin!(async {
+            let result = match self.call.deadline {
+                Some(deadline) => timeout_at(deadline.instant(), self.exchange(send)).await,
+                None => Ok(self.exchange(send).await),
+            };
+            match result.unwrap_or_else(|_| Err(Failure::deadline_exceeded())) {
+                Ok(response) => Ok(response),
+                Err(failure) => Err(self.on_failure(failure).await),
+            }
+        });
+        poll_fn(|cx| match self.reader.is_superseded() {
+            true => Poll::Ready(Err(superseded())),
+            false => exchange.as_mut().poll(cx),
+        })
+        .await
+    }
+
+    async fn exchange(
+        &self,
+        send: impl Future<Output = Result<Response<Body>, BoxError>>,
+    ) -> AttemptResult {
+        let classify = &self.call.classify;
+        let sent = send.await;
+        let mut response = sent.map_err(|error| Failure::from_channel_error(error, &**classify))?;
+        if status_code(response.headers()).is_some() {
+            Failure::check(response.headers_mut(), &**classify)?;
+            return Ok(Some(response));
+        }
+        let response = Failure::check_http(response)?;
+        if !self.reader.commit() {
+            return Err(superseded());
+        }
+        self.end_superseded_attempts().await;
+        let (finish, finished) = oneshot::channel();
+        // The channel has room, because a call is committed only once.
+        drop(self.call.respond.try_send(Committed {
+            response,
+            classify: Arc::clone(classify),
+            finish,
+        }));
+        let result = finished.await.unwrap_or_else(|_| Err(superseded()));
+        result.map(|()| None)
+    }
+
+    /// Records the pushback of `failure`, and replaces a failure that the client caused.
+    async fn on_failure(&self, mut failure: Failure) -> Failure {
+        self.reader.close();
+        self.end_superseded_attempts().await;
+        if !failure.classification.is_failure() {
+            return failure;
+        }
+        if let Some(status) = self.call.replay.source_error() {
+            return Failure::new(status, Classification::Ignored);
+        }
+        // The channel and the server also enforce `grpc-timeout`, with other codes. The result must
+        // not depend on whose timer fires first.
+        if self.deadline.is_some_and(Deadline::is_expired) {
+            return match self.deadline == self.call.deadline {
+                true => Failure::deadline_exceeded(),
+                // The pipeline is about to cancel this attempt and report its timeout.
+                false => pending().await,
+            };
+        }
+        let mut progress = self.call.progress.lock();
+        match (failure.pushback, progress.pushback_until) {
+            (Some(Pushback::Stop), _) => progress.stopped = true,
+            (Some(Pushback::After(delay)), _) => {
+                progress.pushback_until = Some(Deadline::after(delay));
+            }
+            // The retry must also wait for the pushback that another hedged attempt received.
+            (None, Some(end)) if !end.is_expired() => {
+                failure.pushback = Some(Pushback::After(end.remaining()));
+            }
+            (None, _) => {}
+        }
+        failure
+    }
+
+    /// If the call is committed to this attempt, lets the pipeline poll the others, which ends
+    /// them. The pipeline returns the failure of the attempt that ends last.
+    async fn end_superseded_attempts(&self) {
+        while self.reader.supersedes_others() {
+            yield_now().await;
+        }
+    }
+}
+
+/// Returns the failure of an attempt whose result the caller will not see.
+fn superseded() -> Failure {
+    let status = Status::cancelled("attempt is no longer needed");
+    Failure::new(status, Classification::Refused)
+}

@@ -1,0 +1,201 @@
+//! Retries: idempotency, replay of the request, commitment and pushback.
+
+use std::time::Duration;
+
+use greenroom_resilience::pipeline::{CallOptions, EventKind};
+use greenroom_resilience::{BulkheadConfig, Pipeline};
+use tonic::{Code, Request, Status};
+
+use crate::fixture::*;
+use crate::proto::echo_client::EchoClient;
+
+fn down() -> Status {
+    Status::unavailable("down")
+}
+
+#[tokio::test]
+async fn attempts_are_numbered_and_limited_only_by_the_pipeline() {
+    let mut server = Server::start();
+    let retry = retry(Duration::from_millis(1)).max_attempts(6);
+    let pipeline = Pipeline::builder("echo").retry(retry).idempotent();
+    let client = client(&pipeline.build().unwrap(), server.address);
+    let mut request = Request::new(message("a"));
+    let forwarded = "9".parse().unwrap();
+    let metadata = request.metadata_mut();
+    metadata.insert("grpc-previous-rpc-attempts", forwarded);
+    let call = unary(&client, request);
+    for previous in [None, Some("1"), Some("2"), Some("3"), Some("4"), Some("5")] {
+        let mut attempt = server.next().await;
+        assert_eq!(attempt.header("grpc-previous-rpc-attempts"), previous);
+        assert_eq!(attempt.read().await.unwrap(), "a");
+        attempt.fail(Status::internal(previous.unwrap_or("0")));
+    }
+    assert_eq!(call.error().await.message(), "5");
+}
+
+#[tokio::test]
+async fn idempotency_comes_from_the_request_or_else_the_method() {
+    let mut server = Server::start();
+    let layer = retrying().build().unwrap().grpc_client_layer();
+    let layer = layer.options(|path| match path {
+        "/greenroom.test.Echo/Unary" => CallOptions::new().idempotent(),
+        _ => CallOptions::new(),
+    });
+    let client = EchoClient::new(layer.service(endpoint(server.address).connect_lazy()));
+    let with = |options: CallOptions| {
+        let mut request = Request::new(message("a"));
+        request.extensions_mut().insert(options);
+        request
+    };
+
+    let call = unary(&client, message("a"));
+    server.next().await.fail(down());
+    server.next().await.reply("b");
+    call.response().await;
+
+    let call = unary(&client, with(CallOptions::new().non_idempotent()));
+    server.next().await.fail(down());
+    call.error().await;
+
+    let call = subscribe(&client, message("a"));
+    server.next().await.fail(down());
+    call.error().await;
+
+    let call = subscribe(&client, with(CallOptions::new().idempotent()));
+    server.next().await.fail(down());
+    server.next().await.reply("b");
+    call.response().await;
+}
+
+#[tokio::test]
+async fn retry_replays_the_stream_and_response_headers_commit_the_call() {
+    let mut server = Server::start();
+    let pipeline = retrying().idempotent().build().unwrap();
+    let (requests, call) = chat(&client(&pipeline, server.address));
+    let mut first = server.next().await;
+    for text in ["a", "b"] {
+        requests.send(message(text)).unwrap();
+        assert_eq!(first.read().await.unwrap(), text);
+    }
+    first.fail(down());
+
+    let mut second = server.next().await;
+    let replies = second.open();
+    let mut stream = call.response().await;
+    requests.send(message("c")).unwrap();
+    drop(requests);
+    for text in [Some("a"), Some("b"), Some("c"), None] {
+        assert_eq!(second.read().await.as_deref(), text);
+    }
+    replies.send(Err(with_pushback(down(), "0"))).unwrap();
+    assert_eq!(read(&mut stream).await.unwrap_err().message(), "down");
+    assert_eq!(recorded(&pipeline), (2, 2));
+}
+
+#[tokio::test]
+async fn request_is_retried_only_if_it_fits_the_buffer() {
+    // The frame header, field tag and length take seven bytes.
+    for (limit, is_retried) in [(10, true), (9, false)] {
+        let mut server = Server::start();
+        let layer = retrying().idempotent().build().unwrap().grpc_client_layer();
+        let channel = endpoint(server.address).connect_lazy();
+        let client = EchoClient::new(layer.max_replay_bytes(limit).service(channel));
+        let call = unary(&client, message("abc"));
+        server.next().await.fail(down());
+        if is_retried {
+            server.next().await.fail(Status::not_found("retried"));
+        }
+        let expected = if is_retried { "retried" } else { "down" };
+        assert_eq!(call.error().await.message(), expected);
+    }
+}
+
+#[tokio::test]
+async fn upload_larger_than_the_buffer_arrives_in_order() {
+    let mut server = Server::start();
+    let pipeline = retrying().idempotent().build().unwrap();
+    let (requests, call) = upload(&client(&pipeline, server.address));
+    let texts = || (0..100).map(|index| format!("{index:>20000}"));
+    texts().for_each(|text| requests.send(message(&text)).unwrap());
+    drop(requests);
+    let mut attempt = server.next().await;
+    for text in texts() {
+        assert!(attempt.read().await == Some(text));
+    }
+    assert_eq!(attempt.read().await, None);
+    attempt.fail(down());
+    assert_eq!(call.error().await.message(), "down");
+}
+
+#[tokio::test]
+async fn negative_or_malformed_pushback_stops_retries() {
+    let mut server = Server::start();
+    let pipeline = retrying().idempotent().build().unwrap();
+    let client = client(&pipeline, server.address);
+    for pushback in ["-1", "soon", "1.5", "", "99999999999999999999"] {
+        let call = unary(&client, message("a"));
+        server.next().await.fail(with_pushback(down(), pushback));
+        assert_eq!(call.error().await.message(), "down");
+    }
+    assert_eq!(recorded(&pipeline), (5, 5));
+}
+
+#[tokio::test]
+async fn pushback_replaces_a_longer_or_shorter_backoff_even_if_not_idempotent() {
+    let mut server = Server::start();
+    for backoff in [Duration::from_millis(1), MINUTE] {
+        let pipeline = Pipeline::builder("echo").retry(retry(backoff));
+        let pipeline = pipeline.non_idempotent().build().unwrap();
+        let mut events = pipeline.subscribe();
+        let call = unary(&client(&pipeline, server.address), message("a"));
+        let busy = Status::resource_exhausted("busy");
+        server.next().await.fail(with_pushback(busy, "30"));
+        server.next().await.reply("b");
+        call.response().await;
+        let event = within(events.recv()).await.unwrap();
+        assert!(
+            matches!(event.kind, EventKind::Retried { delay, .. } if delay.as_millis() == 30),
+            "{event:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn pushback_beyond_the_deadline_returns_the_status_at_once() {
+    let mut server = Server::start();
+    let retry = retry(Duration::from_millis(1)).max_retry_after(10 * MINUTE);
+    let pipeline = Pipeline::builder("echo").retry(retry).idempotent();
+    let mut request = Request::new(message("a"));
+    request.set_timeout(MINUTE);
+    let call = unary(&client(&pipeline.build().unwrap(), server.address), request);
+    server.next().await.fail(with_pushback(down(), "61000"));
+    let status = call.error().await;
+    assert_eq!(status.code(), Code::Unavailable);
+    let pushback = status.metadata().get("grpc-retry-pushback-ms");
+    assert_eq!(pushback.unwrap(), "61000");
+}
+
+#[tokio::test]
+async fn refusal_by_the_server_layer_is_retried_even_if_not_idempotent() {
+    let bulkhead = BulkheadConfig::max_concurrent_calls(1).max_queued(0);
+    let limit = Pipeline::builder("server")
+        .bulkhead(bulkhead)
+        .build()
+        .unwrap();
+    let mut server = Server::start_with(tonic::transport::Server::builder(), Some(&limit));
+    let retry = retry(MINUTE).max_attempts(100);
+    let pipeline = Pipeline::builder("echo").retry(retry).non_idempotent();
+    let pipeline = pipeline
+        .circuit_breaker(counting_breaker())
+        .build()
+        .unwrap();
+    let client = client(&pipeline, server.address);
+
+    let _first = unary(&client, message("a"));
+    let running = server.next().await;
+    let second = unary(&client, message("b"));
+    until(|| recorded(&pipeline).1 > 0).await;
+    running.reply("a");
+    server.next().await.reply("b");
+    assert_eq!(second.response().await.text, "b");
+}
