@@ -15,6 +15,8 @@ mod resilience;
 #[cfg(feature = "tower")]
 mod service;
 mod sink;
+#[cfg(any(feature = "axum", feature = "tonic"))]
+mod status;
 mod tell;
 
 pub use actor_ref::ActorRef;
