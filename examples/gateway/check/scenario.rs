@@ -1,0 +1,289 @@
+//! The checks. Each runs over all three protocols.
+
+use std::time::Duration;
+
+use anyhow::{Context, Error, Result, ensure};
+use futures::future::try_join_all;
+use greenroom::System;
+use greenroom_resilience::Pipeline;
+use greenroom_resilience::pipeline::EventKind;
+use tokio::net::TcpListener;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
+use tokio::try_join;
+
+use super::client::{Call, Client, PROTOCOLS, Protocol, read_reply};
+use super::retry;
+use crate::grpc::proto::Stock;
+use crate::inventory::{Inventory, Scanner};
+use crate::server::{self, MAX_BODY_BYTES, MAX_TIMEOUT, TIMEOUT_HEADER};
+
+/// Runs all checks against a new server, and repeats them until `duration` has passed.
+pub async fn run(duration: Duration) -> Result<()> {
+    let (start, mut rounds) = (Instant::now(), 0);
+    while rounds == 0 || start.elapsed() < duration {
+        run_round().await?;
+        rounds += 1;
+    }
+    println!("gateway: all checks passed; rounds: {rounds}");
+    Ok(())
+}
+
+async fn run_round() -> Result<()> {
+    // Two systems, so that the last check can stop the actors while the server runs.
+    let (frontend, backend) = (System::new("frontend"), System::new("backend"));
+    let scanner = Scanner::default();
+    let inventory = Inventory::start(&backend, &scanner).await?;
+    let admission = server::admission(PROTOCOLS.len())?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let client = Client::new(listener.local_addr()?)?;
+    server::spawn(&frontend, listener, server::routes(inventory, &admission));
+
+    let checks = Checks {
+        client,
+        scanner,
+        admission,
+    };
+    checks.writes_are_shared().await?;
+    checks.domain_errors_have_codes().await?;
+    checks.input_is_bounded().await?;
+    checks.deadline_reaches_the_handler().await?;
+    checks.expired_deadline_frees_the_actor().await?;
+    checks.overload_is_refused().await?;
+
+    backend.shutdown().await?;
+    let codes = ["503", "Unavailable", "200 UNAVAILABLE"];
+    let call = Call::Get("apple");
+    checks
+        .fails("actor stopped", call, MAX_TIMEOUT, codes)
+        .await?;
+    Ok(frontend.shutdown().await?)
+}
+
+struct Checks {
+    client: Client,
+    scanner: Scanner,
+    admission: Pipeline,
+}
+
+impl Checks {
+    async fn writes_are_shared(&self) -> Result<()> {
+        let mut expected = 100;
+        for writer in PROTOCOLS {
+            self.succeeds(writer, Call::Reserve("apple", 10), MAX_TIMEOUT)
+                .await?;
+            expected -= 10;
+            for reader in PROTOCOLS {
+                let stock = self
+                    .succeeds(reader, Call::Get("apple"), MAX_TIMEOUT)
+                    .await?;
+                ensure!(
+                    stock.available == expected,
+                    "{reader:?} read {stock:?}, not {expected}"
+                );
+            }
+            println!("reserved 10 over {writer:?}: all protocols read {expected}");
+        }
+        Ok(())
+    }
+
+    async fn domain_errors_have_codes(&self) -> Result<()> {
+        let codes = ["400", "InvalidArgument", "200 BAD_USER_INPUT"];
+        self.fails(
+            "quantity of 0",
+            Call::Reserve("pear", 0),
+            MAX_TIMEOUT,
+            codes,
+        )
+        .await?;
+        let codes = ["404", "NotFound", "200 NOT_FOUND"];
+        self.fails("unknown item", Call::Get("kiwi"), MAX_TIMEOUT, codes)
+            .await?;
+        let codes = ["409", "FailedPrecondition", "200 OUT_OF_STOCK"];
+        self.fails(
+            "out of stock",
+            Call::Reserve("pear", 101),
+            MAX_TIMEOUT,
+            codes,
+        )
+        .await
+    }
+
+    async fn input_is_bounded(&self) -> Result<()> {
+        let client = &self.client;
+        let (get, query) = (Call::Get("pear"), |query: &str| {
+            client.graphql_request(query)
+        });
+        let huge = "x".repeat(MAX_BODY_BYTES);
+        let reserve = client.rest_request(Call::Reserve("pear", 1));
+        let asks = (0..20).map(|n| format!(r#"a{n}: stock(sku: "pear") {{ available }} "#));
+        let wide = format!("{{ {} }}", asks.collect::<String>());
+        let (open, close) = ("ofType { ".repeat(15), "}".repeat(15));
+        let deep = format!(r#"{{ __type(name: "Stock") {{ {open} name {close} }} }}"#);
+        let lists = format!("{{ stock(sku: {}) }}", "[".repeat(100));
+        let spreads = format!(
+            "{{ {} }} fragment f on Query {{ __typename }}",
+            "...f ".repeat(20)
+        );
+        for (input, request, expected) in [
+            ("unknown path", client.http.get(&client.url), "404"),
+            (
+                "timeout of 1s",
+                client.rest_request(get).header(TIMEOUT_HEADER, "1s"),
+                "400",
+            ),
+            (
+                "timeout of 0",
+                query("{ __typename }").header(TIMEOUT_HEADER, "0"),
+                "400",
+            ),
+            ("large body", reserve.json(&huge), "413"),
+            ("large query", query(&huge), "413"),
+            ("20 asks", query(&wide), "200 Query is too complex."),
+            ("deep query", query(&deep), "200 Query is nested too deep."),
+            ("100 brackets", query(&lists), "400"),
+            ("20 spreads", query(&spreads), "400"),
+        ] {
+            let reply = read_reply(request.send().await?).await.context(input)?;
+            ensure!(
+                reply == Err(expected.into()),
+                "{input}: expected {expected}, got {reply:?}"
+            );
+        }
+        let reply = client
+            .call(Protocol::Grpc, Call::Get(&huge), MAX_TIMEOUT)
+            .await?;
+        ensure!(
+            reply == Err("OutOfRange".into()),
+            "large message: {reply:?}"
+        );
+        println!("malformed timeouts, large requests and costly queries are refused");
+        Ok(())
+    }
+
+    async fn deadline_reaches_the_handler(&self) -> Result<()> {
+        for sent in [Duration::from_secs(3), Duration::from_secs(3_600)] {
+            let mut seen = Vec::new();
+            for protocol in PROTOCOLS {
+                let stock = self.succeeds(protocol, Call::Get("pear"), sent).await?;
+                let left = Duration::from_millis(stock.time_left_ms.into());
+                let limit = sent.min(MAX_TIMEOUT);
+                ensure!(
+                    left <= limit,
+                    "{protocol:?}: the handler had {left:?} of {limit:?}"
+                );
+                seen.push(left);
+            }
+            println!("timeout of {sent:?}: the handler had {seen:?}");
+        }
+        Ok(())
+    }
+
+    async fn expired_deadline_frees_the_actor(&self) -> Result<()> {
+        // No recount can finish while the scanner is in use.
+        let _scanner = self.scanner.lock().await;
+        let codes = ["504", "DeadlineExceeded", "504 DEADLINE_EXCEEDED"];
+        let timeout = Duration::from_millis(300);
+        self.fails("deadline expired", Call::Recount("pear"), timeout, codes)
+            .await?;
+        self.succeeds(Protocol::Rest, Call::Get("pear"), MAX_TIMEOUT)
+            .await?;
+        Ok(())
+    }
+
+    /// Fills the server with one blocked recount per protocol, so the limit is reached only if the
+    /// protocols share it.
+    async fn overload_is_refused(&self) -> Result<()> {
+        self.wait_for_requests(0).await?;
+        let scanner = self.scanner.lock().await;
+        let recount = |protocol| self.succeeds(protocol, Call::Recount("plum"), MAX_TIMEOUT);
+        let overload = async {
+            self.wait_for_requests(PROTOCOLS.len()).await?;
+            let codes = [
+                "503 Retry-After: 1",
+                "ResourceExhausted",
+                "503 Retry-After: 1",
+            ];
+            self.fails("overload", Call::Reserve("pear", 1), MAX_TIMEOUT, codes)
+                .await?;
+            self.clients_retry(scanner).await
+        };
+        try_join!(try_join_all(PROTOCOLS.map(recount)), overload)?;
+        Ok(())
+    }
+
+    /// Ends the overload by releasing `scanner`, once each retrying client has been refused.
+    async fn clients_retry(&self, scanner: MutexGuard<'_, ()>) -> Result<()> {
+        let (mut calls, mut subscriptions) = (Vec::new(), Vec::new());
+        for protocol in PROTOCOLS {
+            let pipeline = retry::pipeline()?;
+            subscriptions.push(pipeline.subscribe());
+            calls.push(async move { retry::get(&self.client, &pipeline, protocol, "pear").await });
+        }
+        let release = async {
+            for mut events in subscriptions {
+                let kind = events.recv().await.map(|event| event.kind);
+                let is_retry = matches!(kind, Some(EventKind::Retried { .. }));
+                ensure!(is_retry, "expected a retry, got {kind:?}");
+            }
+            drop(scanner);
+            Ok(())
+        };
+        let (stocks, ()) = try_join!(try_join_all(calls), release)?;
+        let is_unchanged = stocks.iter().all(|stock| stock.available == 100);
+        ensure!(
+            is_unchanged,
+            "a refused reservation took effect: {stocks:?}"
+        );
+        println!("clients with a pipeline retry, and succeed once the overload ends");
+        Ok(())
+    }
+
+    async fn wait_for_requests(&self, count: usize) -> Result<()> {
+        let in_use = || {
+            self.admission
+                .snapshot()
+                .bulkhead
+                .map(|permits| permits.in_use)
+        };
+        let reached = timeout(MAX_TIMEOUT, async {
+            while in_use() != Some(count) {
+                sleep(Duration::from_millis(1)).await;
+            }
+        });
+        reached
+            .await
+            .with_context(|| format!("expected {count} requests, got {:?}", in_use()))
+    }
+
+    async fn succeeds(
+        &self,
+        protocol: Protocol,
+        call: Call<'_>,
+        timeout: Duration,
+    ) -> Result<Stock> {
+        let reply = self.client.call(protocol, call, timeout).await?;
+        reply
+            .map_err(Error::msg)
+            .with_context(|| format!("{protocol:?} call failed"))
+    }
+
+    /// Checks that `call` fails with the given codes, in the order of `PROTOCOLS`.
+    async fn fails(
+        &self,
+        condition: &str,
+        call: Call<'_>,
+        timeout: Duration,
+        codes: [&str; 3],
+    ) -> Result<()> {
+        for (protocol, code) in PROTOCOLS.into_iter().zip(codes) {
+            let reply = self.client.call(protocol, call, timeout).await?;
+            ensure!(
+                reply == Err(code.into()),
+                "{condition}: {protocol:?} gave {reply:?}, not {code}"
+            );
+        }
+        println!("{condition}: {}", codes.join(" | "));
+        Ok(())
+    }
+}
