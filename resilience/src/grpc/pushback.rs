@@ -23,9 +23,9 @@ impl Pushback {
     /// Returns the pushback in `trailers`, or `None` if there is none. A negative or malformed
     /// value is [`Stop`](Self::Stop).
     ///
-    /// If a delay would outlast the request's `grpc-timeout`, the server layer sends -1 and puts the
-    /// delay in `retry-after-ms`. That is read as [`After`](Self::After), because the timeout may
-    /// have been that of a single attempt.
+    /// If a delay would outlast the request's `grpc-timeout`, the server layer sends -1 and puts
+    /// the delay in `retry-after-ms`. That is read as [`After`](Self::After), because the timeout
+    /// may have been that of a single attempt.
     #[must_use]
     pub fn from_headers(trailers: &HeaderMap) -> Option<Self> {
         let delay = |name| trailers.get(name)?.to_str().ok()?.parse().ok();

@@ -3,10 +3,10 @@
 //! # Design
 //!
 //! The attempt reads the whole response and passes it on through a channel, so its permits and
-//! timeouts cover the body and its result includes the trailers. A body that is still open after the
-//! headers is read by a task. The receiver cannot drive the call, because it stops polling while the
-//! peer's flow control window is full, and the peer could then hold permits beyond every timeout. A
-//! unary response that is complete with its headers needs no task.
+//! timeouts cover the body and its result includes the trailers. A body that is still open after
+//! the headers is read by a task. The receiver cannot drive the call, because it stops polling
+//! while the peer's flow control window is full, and the peer could then hold permits beyond every
+//! timeout. A unary response that is complete with its headers needs no task.
 
 use std::future::{Future, pending, poll_fn};
 use std::mem;
