@@ -4,7 +4,6 @@
 
 pub mod client;
 mod pushback;
-mod relay;
 mod server;
 mod status;
 mod timeout;

@@ -11,8 +11,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
 
+use super::relay::{Ending, ResponseSender};
 use crate::grpc::pushback::Pushback;
-use crate::grpc::relay::{Ending, ResponseSender};
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub(super) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

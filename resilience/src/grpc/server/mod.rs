@@ -4,6 +4,7 @@ mod client_deadline;
 mod handler;
 mod layer;
 mod refusal;
+mod relay;
 mod request_body;
 mod service;
 

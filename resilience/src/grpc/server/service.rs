@@ -17,9 +17,9 @@ use super::client_deadline::ClientDeadline;
 use super::handler::{BoxError, BoxFuture, Exchange, Handler};
 use super::layer::GrpcServerLayer;
 use super::refusal::rejection_status;
+use super::relay::{Ending, respond};
 use super::request_body::RequestBody;
 use crate::classification::Classification;
-use crate::grpc::relay::{Ending, respond};
 use crate::grpc::timeout::parse_timeout;
 
 /// A gRPC service wrapped in a [`Pipeline`](crate::Pipeline). Created by [`GrpcServerLayer`].

@@ -7,6 +7,10 @@
 //! the headers is read by a task. The receiver cannot drive the call, because it stops polling
 //! while the peer's flow control window is full, and the peer could then hold permits beyond every
 //! timeout. A unary response that is complete with its headers needs no task.
+//!
+//! The client layer lets the body drive the call instead. Its reader is the application and not a
+//! peer, and expects the permits to be free as soon as it drops the body, which aborting a
+//! task does not ensure.
 
 use std::future::{Future, pending, poll_fn};
 use std::mem;
