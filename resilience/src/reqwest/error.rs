@@ -30,7 +30,7 @@ pub trait ErrorExt {
 
     /// Returns reqwest's error, if there is one. For a rejection, this is the error of the last
     /// attempt that completed, where a 4xx or 5xx response is an error with a
-    /// [`status`](::reqwest::Error::status).
+    /// [`status`](reqwest::Error::status).
     fn reqwest_error(&self) -> Option<&::reqwest::Error>;
 }
 
