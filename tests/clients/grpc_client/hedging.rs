@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use greenroom_resilience::pipeline::EventKind;
 use greenroom_resilience::{HedgeConfig, Pipeline};
 use tokio::sync::mpsc::UnboundedSender;
 use tonic::{Status, Streaming};
@@ -126,6 +127,26 @@ async fn pushback_prevents_further_hedged_attempts() {
         other.fail(Status::unavailable("last"));
         assert_eq!(hedged.call.error().await.message(), "last");
     }
+}
+
+#[tokio::test]
+async fn retry_waits_for_the_pushback_of_any_hedged_attempt() {
+    let mut server = Server::start();
+    let retry = retry(Duration::from_millis(1)).max_retry_after(MINUTE);
+    let pipeline = Pipeline::builder("echo").retry(retry).idempotent();
+    let pipeline = pipeline.hedge(HedgeConfig::delay(MINUTE)).build().unwrap();
+    let _call = unary(&client(&pipeline, server.address), message("a"));
+    let first = server.next().await;
+    skip(MINUTE).await;
+    let second = server.next().await;
+    let mut events = pipeline.subscribe();
+    first.fail(with_pushback(Status::unavailable("busy"), "600000"));
+    second.fail(Status::unavailable("down"));
+    let event = within(events.recv()).await.unwrap();
+    assert!(
+        matches!(event.kind, EventKind::Retried { delay: MINUTE, .. }),
+        "{event:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

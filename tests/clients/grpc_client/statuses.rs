@@ -202,3 +202,15 @@ async fn interceptors_work_on_both_sides_of_the_pipeline() {
     attempt.reply("b");
     assert_eq!(call.response().await.text, "b");
 }
+
+#[tokio::test]
+async fn status_returned_by_an_inner_layer_is_classified_by_its_code() {
+    let channel = tower::service_fn(async |_| {
+        Err::<http::Response<tonic::body::Body>, _>(Status::unauthenticated("no token"))
+    });
+    let pipeline = retrying().idempotent().build().unwrap();
+    let mut client = EchoClient::new(pipeline.grpc_client(channel));
+    let status = client.unary(message("a")).await.unwrap_err();
+    assert_eq!(status.code(), Code::Unauthenticated);
+    assert_eq!(recorded(&pipeline), (1, 0));
+}
