@@ -10,7 +10,7 @@ use greenroom_resilience::Pipeline;
 use super::routing::{Routing, RoutingKind, Worker, rendezvous};
 use super::spawn::PoolError;
 use super::supervisor::PoolSupervisorMsg;
-use super::wait_queue::WorkerWaitQueue;
+use super::worker_availability::WorkerAvailability;
 use crate::refs::{
     ActorRef, Ask, AskError, Deliver, GuardedRef, Reply, Route, Router, SendError, Target, Tell,
     TrySendError,
@@ -35,8 +35,8 @@ pub(super) struct Shared<M> {
     pub(super) routing: Routing<M>,
     /// The workers. The list is copy-on-write, so senders hold the lock only to clone the `Arc`.
     pub(super) workers: Mutex<Arc<[Worker<M>]>>,
-    pub(super) wait_queue: Arc<WorkerWaitQueue<M>>,
-    /// `wait_queue` as a trait object: the target of messages while there is no live worker.
+    pub(super) availability: Arc<WorkerAvailability<M>>,
+    /// `availability` as a trait object: the target of messages while there is no live worker.
     pub(super) fallback: Arc<dyn Deliver<M>>,
     pub(super) next_index: AtomicUsize,
 }
@@ -87,7 +87,7 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
     }
 
     fn is_closed(&self) -> bool {
-        self.wait_queue.is_closed()
+        self.availability.is_closed()
     }
 
     fn fallback(&self) -> &Arc<dyn Deliver<M>> {

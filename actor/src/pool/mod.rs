@@ -5,7 +5,7 @@ mod handle;
 mod routing;
 mod spawn;
 mod supervisor;
-mod wait_queue;
+mod worker_availability;
 
 pub use autoscale::{Autoscale, AutoscaleError};
 pub use handle::{BroadcastReport, Pool};

@@ -12,7 +12,7 @@ use super::autoscale::{Autoscale, AutoscaleError};
 use super::handle::{Pool, Shared};
 use super::routing::{Routing, RoutingKind};
 use super::supervisor::PoolSupervisor;
-use super::wait_queue::WorkerWaitQueue;
+use super::worker_availability::WorkerAvailability;
 use crate::behavior::{Actor, Context};
 use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
@@ -159,12 +159,12 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         let dead_ref = DeadRef::new(path, Arc::clone(&environment));
         let watcher_id = WatcherId::new(&environment, dead_ref.id());
         let shared = Arc::new_cyclic(|shared| {
-            let wait_queue = Arc::new(WorkerWaitQueue::new(dead_ref, Weak::clone(shared)));
+            let availability = Arc::new(WorkerAvailability::new(dead_ref, Weak::clone(shared)));
             Shared {
                 routing: self.routing,
                 workers: Mutex::new(Arc::from(Vec::new())),
-                fallback: Arc::clone(&wait_queue) as _,
-                wait_queue,
+                fallback: Arc::clone(&availability) as _,
+                availability,
                 next_index: AtomicUsize::new(0),
             }
         });
@@ -172,10 +172,10 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         let factory_shared = Arc::clone(&shared);
         let factory = move || PoolSupervisor::new(Arc::clone(&spec), Arc::clone(&factory_shared));
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory).await?;
-        let wait_queue = Arc::clone(&shared.wait_queue);
+        let availability = Arc::clone(&shared.availability);
         supervisor.inner().watch(Watcher {
             id: watcher_id,
-            callback: Box::new(move |_| wait_queue.close()),
+            callback: Box::new(move |_| availability.close()),
         });
         Ok(Pool { shared, supervisor })
     }

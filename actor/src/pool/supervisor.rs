@@ -132,7 +132,7 @@ impl<A: Actor> PoolSupervisor<A> {
         let result = update(&mut workers);
         let previous = std::mem::replace(&mut *self.shared.workers.lock(), workers.into());
         drop(previous);
-        self.shared.wait_queue.notify_workers_changed();
+        self.shared.availability.notify_workers_changed();
         result
     }
 }
@@ -170,7 +170,7 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
                 workers.is_empty()
             });
             if is_empty {
-                self.shared.wait_queue.close();
+                self.shared.availability.close();
             }
         }
         Ok(())

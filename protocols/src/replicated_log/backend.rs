@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::error::ProposeError;
 #[cfg(doc)]
 use super::handle::ReplicatedLog;
-use super::leadership::LeaderLease;
+use super::leader_lease::LeaderLease;
 use super::state_machine::StateMachine;
 
 /// The consensus engine behind a [`ReplicatedLog`] on one node: either the built-in Raft of

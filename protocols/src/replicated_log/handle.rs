@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::backend::{ConsensusBackend, LeaderInfo};
 use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
-use super::leadership::Leadership;
+use super::leader_lease::Leadership;
 use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
 use super::transport::{InProcessNetwork, Transport};

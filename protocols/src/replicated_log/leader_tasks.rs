@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::error::ProposeError;
 use super::handle::ReplicatedLog;
-use super::leadership::Leadership;
+use super::leader_lease::Leadership;
 use super::state_machine::StateMachine;
 
 impl<A: StateMachine> ReplicatedLog<A> {

@@ -10,8 +10,8 @@ mod event_logging;
 mod handle;
 mod journal;
 mod kv;
+mod leader_lease;
 mod leader_tasks;
-mod leadership;
 #[cfg(feature = "openraft")]
 pub mod openraft;
 mod pending_requests;
@@ -34,8 +34,8 @@ pub use greenroom_protocols_core::raft::{
 };
 pub use handle::ReplicatedLog;
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
+pub use leader_lease::{LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
-pub use leadership::{LeaderLease, Leadership};
 pub use raft_handle::{RaftHandle, Status};
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
 pub use state_machine::StateMachine;

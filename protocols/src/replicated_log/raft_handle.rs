@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
 use super::error::ProposeError;
-use super::leadership::LeaderLease;
+use super::leader_lease::LeaderLease;
 use super::replica_io::{ReplicaHost, ReplicaMsg, validate_command};
 use super::state_machine::StateMachine;
 use crate::driver::DriverMsg;

@@ -20,7 +20,7 @@ use greenroom_protocols_core::raft::{
 use super::error::{ProposeError, StartError};
 use super::event_logging::ReplicaLogger;
 use super::journal::ReplicaJournal;
-use super::leadership::LeaderLease;
+use super::leader_lease::LeaderLease;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
 use super::stale_journal::StaleJournalDetector;

@@ -3,26 +3,28 @@
 
 use super::field_spec::{FieldSpec, ValueType};
 
-mod attempts;
 mod breaker;
+mod hedge;
 mod limits;
 mod overload;
+mod retry;
+mod timeouts;
 
 const SCHEDULES: ValueType = ValueType::Enum(&["exponential", "fibonacci"]);
 const JITTERS: ValueType = ValueType::Enum(&["full", "equal", "decorrelated", "none"]);
 
 /// The keys grouped by policy, from the outermost policy to the innermost.
 const FIELDS: &[&[FieldSpec]] = &[
-    attempts::TIMEOUT,
-    attempts::RETRY,
+    timeouts::TIMEOUT,
+    retry::RETRY,
     breaker::CIRCUIT_BREAKER,
     overload::THROTTLE,
     limits::RATE_LIMIT,
     limits::BULKHEAD,
     overload::LOAD_SHED,
     overload::ADAPTIVE_CONCURRENCY,
-    attempts::ATTEMPT_TIMEOUT,
-    attempts::HEDGE,
+    timeouts::ATTEMPT_TIMEOUT,
+    hedge::HEDGE,
 ];
 
 pub(super) fn all() -> impl Iterator<Item = &'static FieldSpec> {

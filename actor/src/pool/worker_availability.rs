@@ -1,4 +1,4 @@
-//! [`WorkerWaitQueue`]: parks senders while a pool has no live worker.
+//! [`WorkerAvailability`]: makes senders wait while a pool has no live worker.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,8 +11,8 @@ use crate::refs::{AnyActor, DeadRef, Deliver, Forwarder, Undelivered};
 use crate::sync::Mutex;
 
 /// The delivery target of a pool that has no live worker. Senders wait here while the pool
-/// restarts, and are refused once the queue is closed.
-pub(super) struct WorkerWaitQueue<M> {
+/// restarts, and are refused once no further worker is expected. It holds no messages.
+pub(super) struct WorkerAvailability<M> {
     dead_ref: Arc<DeadRef>,
     pool: Weak<Shared<M>>,
     state: Mutex<State>,
@@ -20,13 +20,13 @@ pub(super) struct WorkerWaitQueue<M> {
 
 #[derive(Default)]
 struct State {
-    /// Whether no further worker is expected. Resizing the pool reopens the queue.
+    /// Whether no further worker is expected. Resizing the pool resets this flag.
     closed: bool,
     last_waiter_id: u64,
     wakers: BTreeMap<u64, Waker>,
 }
 
-impl<M> WorkerWaitQueue<M> {
+impl<M> WorkerAvailability<M> {
     pub(super) fn new(dead_ref: DeadRef, pool: Weak<Shared<M>>) -> Self {
         Self {
             dead_ref: Arc::new(dead_ref),
@@ -36,12 +36,12 @@ impl<M> WorkerWaitQueue<M> {
     }
 
     /// Wakes all senders that are waiting for a pool worker, so that they check for one again. Also
-    /// reopens the wait queue if it was closed.
+    /// reverts an earlier [`close`](Self::close).
     pub(super) fn notify_workers_changed(&self) {
         self.set_closed_and_wake(false);
     }
 
-    /// Closes the queue after the pool, or every worker, has terminated.
+    /// Refuses current and future senders, because the pool or every worker has terminated.
     pub(super) fn close(&self) {
         self.set_closed_and_wake(true);
     }
@@ -60,7 +60,7 @@ impl<M> WorkerWaitQueue<M> {
     }
 }
 
-impl<M: Send + 'static> Forwarder for WorkerWaitQueue<M> {
+impl<M: Send + 'static> Forwarder for WorkerAvailability<M> {
     fn own_id(&self) -> ActorId {
         self.dead_ref.id()
     }
@@ -74,7 +74,7 @@ impl<M: Send + 'static> Forwarder for WorkerWaitQueue<M> {
     }
 }
 
-impl<M: Send + 'static> Deliver<M> for WorkerWaitQueue<M> {
+impl<M: Send + 'static> Deliver<M> for WorkerAvailability<M> {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         let reason = match self.state.lock().closed {
             true => RefusalReason::Stopped,
@@ -83,8 +83,8 @@ impl<M: Send + 'static> Deliver<M> for WorkerWaitQueue<M> {
         Err(Refused { envelope, reason }.into())
     }
 
-    /// Waits until the pool has a live worker or this queue is closed. Never reserves capacity: it
-    /// then returns `Stopped`, which makes the sender select a worker again.
+    /// Waits until the pool has a live worker or expects none. Never reserves capacity: it then
+    /// returns `Stopped`, which makes the sender select a worker again.
     fn poll_reserve(
         &self,
         reservation: &mut Reservation,
