@@ -165,6 +165,27 @@ async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresEr
     Ok(skips_standby.then_some("synchronous_commit=on"))
 }
 
+/// Starts a new session of `participant` and returns its fencing token, or `None` if a process with
+/// a later `epoch` has taken over.
+async fn claim_participant(
+    pool: &Pool,
+    participant: &str,
+    epoch: i64,
+) -> Result<Option<i64>, PostgresError> {
+    let transaction = pool.begin().await?;
+    let claimed = transaction
+        .query_typed_opt(
+            CLAIM_PARTICIPANT,
+            &[(&participant, Type::TEXT), (&epoch, Type::INT8)],
+        )
+        .await?;
+    let Some(row) = claimed else {
+        return Ok(None);
+    };
+    transaction.finish("COMMIT").await?;
+    Ok(Some(row.try_get(0)?))
+}
+
 /// Waits for the transactions that may have passed their ownership check before this session took
 /// over. Until they end, one of them can still become prepared, and recovery would miss it.
 async fn wait_for_running(client: &Client, participant: &str) -> Result<(), tokio_postgres::Error> {
@@ -209,20 +230,13 @@ impl Session {
             .create_table("greenroom_transactions", SCHEMA_SQL)
             .await?;
         let epoch = epoch.get_or_try_init(|| phase_two.new_epoch()).await?;
-        let transaction = phase_two.begin().await?;
-        let claimed = transaction
-            .query_typed_opt(
-                CLAIM_PARTICIPANT,
-                &[(&participant, Type::TEXT), (epoch, Type::INT8)],
-            )
-            .await?;
-        let claimed = claimed.ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
-        transaction.finish("COMMIT").await?;
+        let sequence = claim_participant(&phase_two, participant, *epoch).await?;
+        let sequence = sequence.ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
         phase_one.on_begin(MARK_RUNNING);
         phase_two.on_begin(MARK_RUNNING);
         Ok(Self {
             participant: participant.to_owned(),
-            sequence: claimed.try_get(0)?,
+            sequence,
             phase_one,
             phase_two,
             prepared: Mutex::default(),
@@ -404,22 +418,12 @@ fn is_read_only(failure: &Failure) -> bool {
     error.and_then(|error| error.code()) == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
 }
 
-/// Adds the server's message, which the `Display` of a tokio-postgres error omits.
-fn with_cause(failure: Failure) -> Failure {
-    match (*failure).downcast_ref::<tokio_postgres::Error>() {
-        Some(error) => StorageError::new(StorageError::format_chain(error)).into(),
-        None => failure,
-    }
-}
-
 impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
     type Operation = W;
 
     async fn recover(&self, name: &str) -> Result<ParticipantLog, Failure> {
         *self.session.lock() = None;
-        let session = Session::open(&self.postgres, &self.epoch, name)
-            .await
-            .map_err(with_cause)?;
+        let session = Session::open(&self.postgres, &self.epoch, name).await?;
         let log = session.recover().await?;
         *self.session.lock() = Some(Arc::new(session));
         Ok(log)
@@ -437,7 +441,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
             .await
         {
             Ok(vote) => vote,
-            Err(failure) => Vote::No(no_vote_reason(&failure).ok_or_else(|| with_cause(failure))?),
+            Err(failure) => Vote::No(no_vote_reason(&failure).ok_or(failure)?),
         };
         session.prune().await?;
         Ok(vote)
@@ -451,10 +455,7 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
         let ParticipantRecord::Finished(id, branch_outcome) = record else {
             return Ok(());
         };
-        self.session()?
-            .finish(&id, branch_outcome, is_forced)
-            .await
-            .map_err(with_cause)
+        self.session()?.finish(&id, branch_outcome, is_forced).await
     }
 
     async fn locks(&self, id: &TransactionId) -> Vec<String> {

@@ -13,12 +13,14 @@ use greenroom_protocols::journal::{
 use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaOutcome};
 use greenroom_protocols::two_phase::{
-    Coordinator, Participant, ParticipantKey, PostgresResource, SqlOperation, TransactionError,
-    TwoPhaseConfig,
+    Coordinator, Decision, Participant, ParticipantKey, ParticipantRecord, PostgresResource,
+    ResourceManager, SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
 };
+use greenroom_protocols_core::two_phase::BranchOutcome;
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
+use tokio_postgres::error::DbError;
 use tokio_postgres::{Client, NoTls};
 
 const NORTH: ParticipantKey<Sql> = ParticipantKey::from_static("north");
@@ -393,7 +395,7 @@ async fn assert_commit_waits_for_standby(shop: &Shop, admin: &Client) -> ActorRe
     require_standby(admin, "absent").await?;
     let id = shop.north.in_doubt().await?.remove(0).id;
     shop.north
-        .resolve_heuristically(id, greenroom_protocols::two_phase::Decision::Commit)
+        .resolve_heuristically(id, Decision::Commit)
         .await?;
     let waiting = "SELECT count(*) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND now() - query_start > '2s'";
@@ -559,6 +561,42 @@ async fn opening_reports_the_cause_of_a_failure() -> ActorResult {
         error.to_string().contains(r#""typo" does not exist"#),
         "{error}"
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let postgres = Postgres::new(&server.connection_string())?;
+    let resource = Arc::new(PostgresResource::<Sql>::new(&postgres));
+    resource.recover("north").await?;
+    let reject_writes = "
+        ALTER TABLE greenroom_owners ADD CONSTRAINT frozen CHECK (false) NOT VALID;
+        ALTER TABLE greenroom_transactions ADD CONSTRAINT frozen CHECK (false) NOT VALID";
+    admin.batch_execute(reject_writes).await?;
+    let assert_has_cause = |failure: Failure| {
+        assert!(format!("{failure:#}").contains("frozen"), "{failure:#}");
+        let cause = failure.downcast_ref::<DbError>();
+        assert_eq!(cause.and_then(DbError::constraint), Some("frozen"));
+    };
+
+    let id = TransactionId {
+        coordinator: "shop".into(),
+        epoch: 0,
+        number: 0,
+    };
+    let record = ParticipantRecord::Finished(id, BranchOutcome::Decided(Decision::Abort));
+    let finished = Arc::clone(&resource).finish(record, true).await;
+    assert_has_cause(finished.unwrap_err());
+
+    let system = System::new("shop");
+    let opened = NORTH
+        .open(&system, resource, TwoPhaseConfig::default())
+        .await;
+    let error = opened.unwrap_err();
+    assert!(error.to_string().contains("frozen"), "{error}");
+    assert_has_cause(error.into());
     Ok(())
 }
 
