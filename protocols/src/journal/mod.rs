@@ -5,6 +5,7 @@
 mod checkpointed_log;
 #[cfg(feature = "testkit")]
 mod conformance;
+mod epoch;
 mod group_commit;
 mod memory;
 #[cfg(feature = "postgres")]
@@ -18,6 +19,7 @@ mod store;
 pub(crate) use checkpointed_log::CheckpointedLog;
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
+pub(crate) use epoch::begin_epoch;
 pub(crate) use group_commit::WriteCompleted;
 pub use memory::{MemoryDisk, MemoryStorage};
 #[cfg(feature = "postgres")]

@@ -9,7 +9,7 @@ use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
 
 use super::orchestrator_handle::SagaError;
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, begin_epoch};
 
 /// The journal keyspace (section) that stores the name and epoch (restart count) of the
 /// [`Executor`].
@@ -47,20 +47,9 @@ impl Executor {
         next: u64,
         active: BTreeSet<u64>,
     ) -> Result<Arc<Self>, SagaError> {
-        let (name, epoch) = match &journal.read(EXECUTOR_KEYSPACE, ..).await?[..] {
-            [] => (format!("{definition_name}-{:016x}", system.random()), 0),
-            [(_, header), ..] => {
-                let (name, epoch): (String, u64) = postcard::from_bytes(header)?;
-                (name, epoch + 1)
-            }
-        };
-        let mut batch = WriteBatch::default();
-        batch.put(
-            EXECUTOR_KEYSPACE,
-            0,
-            postcard::to_allocvec(&(&name, epoch))?,
-        );
-        journal.write(batch).await?;
+        let new_name = || format!("{definition_name}-{:016x}", system.random());
+        let (name, epoch) =
+            begin_epoch::<_, SagaError>(journal, EXECUTOR_KEYSPACE, new_name).await?;
         let numbers = Mutex::new(SagaNumbers { next, active });
         Ok(Arc::new(Self {
             name,

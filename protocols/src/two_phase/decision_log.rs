@@ -21,7 +21,9 @@ use tokio::time::sleep;
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
 use super::discovery::EndpointName;
 use crate::driver::{Driver, DriverMsg};
-use crate::journal::{CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted};
+use crate::journal::{
+    CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted, begin_epoch,
+};
 use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
 
 /// The replicated state machine that stores coordinators' decisions, so that a replacement
@@ -176,20 +178,8 @@ impl DecisionStore {
                 });
             }
         };
-        let (journal_id, epoch) = match &journal.read(HEADER_KEYSPACE, ..).await?[..] {
-            [] => (new_journal_id, 0),
-            [(_, header), ..] => {
-                let (journal_id, epoch): (u64, u64) = postcard::from_bytes(header)?;
-                (journal_id, epoch + 1)
-            }
-        };
-        let mut batch = WriteBatch::default();
-        batch.put(
-            HEADER_KEYSPACE,
-            0,
-            postcard::to_allocvec(&(journal_id, epoch))?,
-        );
-        journal.write(batch).await?;
+        let (journal_id, epoch) =
+            begin_epoch::<_, Failure>(&journal, HEADER_KEYSPACE, || new_journal_id).await?;
         let records =
             CheckpointedLog::open(&journal, RECORDS_KEYSPACE, CoordinatorLog::apply).await?;
         let coordinator_log = records.state().clone();
