@@ -8,9 +8,10 @@ use greenroom_resilience::{Classification, Outcome};
 use tokio::time::Instant;
 
 use crate::guarded::shop::{
-    ShopMsg, ask_error, build, ms, pipeline_builder, reject_reason, retry_config, retry_pipeline,
+    ShopMsg, ask_error, build, pipeline_builder, reject_reason, retry_config, retry_pipeline,
     spawn_busy_shop, spawn_full_shop, spawn_shop, trip_on_first_failure,
 };
+use crate::support::ms;
 
 /// A payload that is neither `Copy` nor `Clone`.
 struct NotClone;

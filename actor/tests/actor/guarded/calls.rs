@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use greenroom::prelude::*;
 use greenroom_resilience::Outcome;
 
-use crate::guarded::shop::{
-    build, ms, pipeline_builder, reject_reason, retry_config, retry_pipeline,
-};
+use crate::guarded::shop::{build, pipeline_builder, reject_reason, retry_config, retry_pipeline};
+use crate::support::ms;
 
 struct Stock(Arc<AtomicU32>);
 

@@ -11,9 +11,10 @@ use greenroom_resilience::pipeline::RejectReason;
 use tokio::time::Instant;
 
 use crate::guarded::shop::{
-    ShopMsg, ask_error, build, ms, pipeline_builder, reject_reason, retry_config, spawn_busy_shop,
+    ShopMsg, ask_error, build, pipeline_builder, reject_reason, retry_config, spawn_busy_shop,
     spawn_shop,
 };
+use crate::support::ms;
 
 /// Forwards requests to a shop.
 struct Proxy(ActorRef<ShopMsg>);

@@ -6,8 +6,9 @@ use greenroom_resilience::pipeline::{CallError, RejectReason};
 use tower::{Layer, Service, ServiceExt, service_fn};
 
 use crate::guarded::shop::{
-    ShopMsg, build, ms, pipeline_builder, reject_reason, spawn_shop, trip_on_first_failure,
+    ShopMsg, build, pipeline_builder, reject_reason, spawn_shop, trip_on_first_failure,
 };
+use crate::support::ms;
 
 #[tokio::test(start_paused = true)]
 async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {

@@ -7,9 +7,10 @@ use greenroom_resilience::{AdaptiveLimiterConfig, Criticality, LoadShedderConfig
 use tokio::time::Instant;
 
 use crate::guarded::shop::{
-    Gate, ShopMsg, ask_error, build, ms, pipeline_builder, reject_reason, retry_config,
-    shop_factory, spawn_shop,
+    Gate, ShopMsg, ask_error, build, pipeline_builder, reject_reason, retry_config, shop_factory,
+    spawn_shop,
 };
+use crate::support::ms;
 
 /// Spawns a shop whose mailbox sheds with CoDel, using a 10 ms target and a 50 ms interval.
 async fn spawn_shedding_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {

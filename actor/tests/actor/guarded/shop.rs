@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::{GuardedCause, GuardedError};
@@ -11,9 +10,7 @@ use greenroom_resilience::pipeline::{PipelineBuilder, RejectReason};
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use tokio::sync::Semaphore;
 
-pub(crate) fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
+use crate::support::ms;
 
 pub(crate) enum ShopMsg {
     /// Increments the count.

@@ -7,9 +7,10 @@ use greenroom_resilience::{BulkheadConfig, Outcome, RateLimiterConfig};
 use tokio::time::Instant;
 
 use crate::guarded::shop::{
-    ShopMsg, build, ms, pipeline_builder, reject_reason, retry_config, retry_pipeline,
-    spawn_full_shop, spawn_shop, trip_on_first_failure,
+    ShopMsg, build, pipeline_builder, reject_reason, retry_config, retry_pipeline, spawn_full_shop,
+    spawn_shop, trip_on_first_failure,
 };
+use crate::support::ms;
 
 #[tokio::test(start_paused = true)]
 async fn tell_refused_by_full_mailbox_is_retried() {
