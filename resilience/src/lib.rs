@@ -44,7 +44,8 @@
 //! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
 //! default.
 //!
-//! The `reqwest` feature provides pipelines as middleware for reqwest clients.
+//! The `reqwest` feature provides pipelines as middleware for reqwest clients, and `tonic` as
+//! layers for gRPC clients and servers.
 //!
 //! All policies use tokio's clock, so tests can pause time. Randomness comes from a
 //! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies, so a seed makes a
