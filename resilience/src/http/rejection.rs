@@ -15,7 +15,8 @@ use crate::pipeline::{RejectReason, Rejected};
 ///   the policy's delay rounded up to whole seconds, or 1 if the policy provides none, as for a
 ///   bulkhead.
 /// - 413 if the call's cost exceeds the capacity of the rate limit, so a retry cannot succeed.
-/// - 504 if the outcome of the call is unknown, for example after a timeout.
+/// - 504 if the caller's deadline expired, or if the outcome of the call is unknown, for example
+///   after a timeout.
 ///
 /// The response exposes no details of the pipeline, not even its name.
 #[must_use]
@@ -26,15 +27,19 @@ use crate::pipeline::{RejectReason, Rejected};
 pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
     let mut response = Response::new(B::default());
     *response.status_mut() = match (rejected.outcome(), rejected.reason) {
-        (Outcome::Unknown | Outcome::Done, _) => StatusCode::GATEWAY_TIMEOUT,
+        (Outcome::Unknown | Outcome::Done, _) | (_, RejectReason::DeadlineExceeded) => {
+            StatusCode::GATEWAY_TIMEOUT
+        }
         (Outcome::Refused, RejectReason::RateLimit) => StatusCode::TOO_MANY_REQUESTS,
         (Outcome::Refused, RejectReason::InsufficientCapacity { .. }) => {
             StatusCode::PAYLOAD_TOO_LARGE
         }
         (Outcome::Refused, _) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    let is_retryable = !matches!(rejected.reason, RejectReason::InsufficientCapacity { .. });
-    if rejected.outcome() == Outcome::Refused && is_retryable {
+    if matches!(
+        response.status(),
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
+    ) {
         let retry_after = ceil_seconds(rejected.retry_after.unwrap_or_default()).max(1);
         let retry_after = HeaderValue::from(retry_after);
         response.headers_mut().insert(RETRY_AFTER, retry_after);

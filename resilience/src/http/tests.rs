@@ -181,3 +181,18 @@ async fn classifying_rejection_response_preserves_outcome_and_delay() {
         assert!(StatusClassifier.retry_after(&result) >= rejected.retry_after);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn expired_deadline_gives_504_without_retry_after() {
+    let pipeline = Pipeline::builder("shop").build().unwrap();
+    let call = pipeline.call(|| async { Ok::<_, ()>(()) });
+    let result = crate::Deadline::after(Duration::ZERO).scope(call).await;
+    let Err(CallError::Rejected(rejected, _)) = result else {
+        panic!("expected a rejection, got {result:?}");
+    };
+    let response = rejection_response::<()>(rejected);
+    assert_eq!(
+        (response.status().as_u16(), response.headers().len()),
+        (504, 0)
+    );
+}

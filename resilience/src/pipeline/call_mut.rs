@@ -70,8 +70,8 @@ impl<C: ?Sized, F> fmt::Debug for WithMut<'_, C, F> {
 }
 
 impl Pipeline {
-    /// Executes a call on a client whose methods take `&mut self`. `make_attempt` is called once per
-    /// attempt, with a guard that dereferences to `client`.
+    /// Executes a call on a client whose methods take `&mut self`. `make_attempt` is called once
+    /// per attempt, with a guard that dereferences to `client`.
     ///
     /// Attempts run one after another, so the call is retried but not hedged. It is not retried if
     /// the guard outlives its attempt, for example in a spawned task or in the error. Unlike
