@@ -68,6 +68,7 @@ prop_compose! {
         now in any_duration(),
     ) -> FailedAttempt {
         FailedAttempt {
+            retry_after_replaces_backoff: false,
             number,
             outcome,
             idempotent,
