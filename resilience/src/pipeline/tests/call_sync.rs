@@ -106,6 +106,8 @@ fn released_permit_wakes_a_waiting_thread() {
                 assert!(!waiter.is_finished(), "the call should wait");
                 thread::yield_now();
             }
+            // Lets the queued thread block, which cannot be observed. It then needs a wakeup.
+            thread::park_timeout(ms(100));
             waiter
         });
         assert_eq!(waiter.join().unwrap(), Ok(7));
