@@ -44,8 +44,6 @@
 //! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
 //! default.
 //!
-//! The `tonic` feature provides layers for gRPC clients and servers, in the `grpc` module.
-//!
 //! The `reqwest` feature provides pipelines as middleware for reqwest clients, and `tonic` as
 //! layers for gRPC clients and servers.
 //!
