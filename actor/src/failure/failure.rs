@@ -164,13 +164,17 @@ impl Failure {
 
     /// Returns the messages of the underlying error and its sources, separated by colons.
     fn chain_text(&self) -> String {
-        let mut text = self.to_string();
+        let outermost = self.to_string();
+        let mut text = outermost.clone();
         let appended = catch_panic(|| {
             let mut chain = self.chain();
             for source in chain.by_ref().take(MAX_CHAIN_LEN).skip(1) {
-                // Many errors already end with the message of their source.
+                // Many errors already include the messages of their sources.
                 let suffix = format!(": {source}");
-                if !text.ends_with(&suffix) && text != suffix[2..] {
+                let is_repeated = text.ends_with(&suffix)
+                    || text == suffix[2..]
+                    || outermost.contains(&format!("{source}: "));
+                if !is_repeated {
                     text.push_str(&suffix);
                 }
             }

@@ -567,7 +567,7 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
     // The sources of an operation's own error may come from another connection.
     let Some(error) = (**failure).downcast_ref::<tokio_postgres::Error>() else {
         let is_fenced = matches!((**failure).downcast_ref(), Some(DatabaseError::Fenced(_)));
-        return (!is_fenced).then(|| NoVoteReason::Declined(failure.to_string()));
+        return (!is_fenced).then(|| NoVoteReason::Declined(format!("{failure:#}")));
     };
     let is_disconnected = error.is_closed()
         || error

@@ -95,6 +95,14 @@ fn source_that_its_wrapper_prints_is_not_repeated() {
     assert!(failure.downcast_ref::<io::Error>().is_some());
 }
 
+#[test]
+fn chain_that_the_outermost_error_prints_is_not_repeated() {
+    let error = disk_full().context("writing").unwrap_err();
+    let message = format!("saving: {error:#}");
+    let failure = Failure::from(error.context(message));
+    assert_eq!(format!("{failure:#}"), "saving: writing: disk full");
+}
+
 /// An error with a faulty `source`.
 #[derive(Debug)]
 enum Faulty {
