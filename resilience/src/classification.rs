@@ -18,6 +18,9 @@ pub enum Classification {
     Refused,
     /// The call failed, but may have taken effect.
     Unknown,
+    /// The call lost to a concurrent one and had no effect, as after a database deadlock. It is
+    /// retried like `Refused`, but the service is healthy, so policies do not count it.
+    Conflict,
     /// The result is unrelated to the service's health, such as an invalid request. Policies
     /// neither count nor retry it.
     Ignored,
@@ -39,6 +42,18 @@ impl Classification {
         matches!(self, Self::Refused | Self::Unknown)
     }
 
+    /// Returns whether another attempt could succeed: after a failure of the service or a conflict.
+    #[inline]
+    pub(crate) const fn is_transient(self) -> bool {
+        matches!(self, Self::Refused | Self::Unknown | Self::Conflict)
+    }
+
+    /// Returns whether the policies that track the health of the service count this result.
+    #[inline]
+    pub(crate) const fn is_counted(self) -> bool {
+        !matches!(self, Self::Conflict | Self::Ignored)
+    }
+
     /// Turns `Unknown` into `Refused` if the attempt never `started`, because an attempt that did
     /// not reach the service had no effect.
     #[inline]
@@ -54,7 +69,7 @@ impl Classification {
     pub const fn outcome(self) -> Outcome {
         match self {
             Self::Success | Self::Ignored => Outcome::Done,
-            Self::Refused => Outcome::Refused,
+            Self::Refused | Self::Conflict => Outcome::Refused,
             Self::Unknown => Outcome::Unknown,
         }
     }
@@ -78,6 +93,7 @@ mod tests {
     #[test]
     fn only_refused_and_unknown_count_as_failures() {
         assert!(!Classification::Ignored.is_failure());
+        assert!(!Classification::Conflict.is_failure());
         assert!(!Classification::Success.is_failure());
         assert!(Classification::Refused.is_failure() && Classification::Unknown.is_failure());
     }

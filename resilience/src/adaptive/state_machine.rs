@@ -127,11 +127,11 @@ impl AdaptiveLimiterCore {
         }
     }
 
-    /// Releases `permit` and records the latency of its call, unless the call is `Ignored` or from
-    /// an older generation.
+    /// Releases `permit` and records the latency of its call, unless the call is `Ignored`, a
+    /// `Conflict` or from an older generation.
     pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         let now = self.advance_clock(now);
-        if permit.generation == self.generation && classification != Classification::Ignored {
+        if permit.generation == self.generation && classification.is_counted() {
             self.record_sample(now - permit.started_at, classification.is_failure(), now);
         }
         self.cancel(permit);

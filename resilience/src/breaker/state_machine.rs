@@ -106,7 +106,7 @@ impl BreakerCore {
             return;
         }
         let now = self.advance_clock(now);
-        if result.classification == Classification::Ignored {
+        if !result.classification.is_counted() {
             if let State::HalfOpen(trial) = &mut self.state {
                 trial.release();
             }

@@ -64,6 +64,13 @@ pub trait MakeAttempt<T, E> {
         true
     }
 
+    /// Returns whether the attempts that a timeout has just canceled had no effect although they
+    /// reached the service, like a transaction before its commit. Their outcome is then refused
+    /// instead of unknown. Default: `false`.
+    fn is_rolled_back(&self) -> bool {
+        false
+    }
+
     /// Returns whether this factory can create another attempt. If it cannot, the call is neither
     /// retried nor hedged. Default: `true`.
     fn can_retry(&self) -> bool {

@@ -51,6 +51,8 @@ pub(super) enum Stage {
 pub(super) struct AttemptSummary {
     /// Whether the attempt reached the service. If not, it had no effect.
     pub(super) reached_service: bool,
+    /// Whether the attempt was canceled, and had no effect although it reached the service.
+    pub(super) is_rolled_back: bool,
     /// Whether the attempt factory can create another attempt.
     pub(super) can_retry: bool,
 }
@@ -275,7 +277,7 @@ impl CallState {
             false => Classification::Ignored,
         };
         let reached_service = attempted && (summary.reached_service || is_injected_fault);
-        let classification = classification.for_attempt(reached_service);
+        let classification = classification.for_attempt(reached_service && !summary.is_rolled_back);
         self.any_outcome_unknown |= attempted && classification == Classification::Unknown;
         let completion = Completion {
             classification: Some(classification),

@@ -166,6 +166,7 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
                 let this = self.as_mut().project();
                 let summary = AttemptSummary {
                     reached_service: false,
+                    is_rolled_back: false,
                     can_retry: this.attempt_factory.can_retry(),
                 };
                 // Unlike `handle_rejection`, this builds the error where the caller reads it.
@@ -288,7 +289,7 @@ where
     ) -> Poll<Option<Result<T, CallError<E>>>> {
         loop {
             if let Poll::Ready(attempt_result) = polled {
-                if !(attempt_result.classification.is_failure() && self.attempts.is_running()) {
+                if !(attempt_result.classification.is_transient() && self.attempts.is_running()) {
                     return Poll::Ready(self.handle_result(shared, attempt_result));
                 }
                 self.state.on_hedged_attempt_failed(
@@ -374,6 +375,7 @@ where
         let can_retry = self.attempt_factory.can_retry();
         let summary = AttemptSummary {
             reached_service,
+            is_rolled_back: false,
             can_retry,
         };
         let next = self.state.on_attempt_result(
@@ -406,8 +408,10 @@ where
         shared: &Shared,
         rejection: &PolicyRejection,
     ) -> Option<CallError<E>> {
+        let reached_service = self.cancel_attempts();
         let summary = AttemptSummary {
-            reached_service: self.cancel_attempts(),
+            reached_service,
+            is_rolled_back: reached_service && self.attempt_factory.is_rolled_back(),
             can_retry: self.attempt_factory.can_retry(),
         };
         let next = self.state.on_rejection(shared, rejection, summary);

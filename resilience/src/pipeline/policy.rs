@@ -64,7 +64,7 @@ impl Completion {
     pub(super) fn failure_outcome(&self) -> Option<Outcome> {
         match self.classification {
             _ if !self.attempted => Some(Outcome::Refused),
-            Some(classification) if classification.is_failure() => Some(classification.outcome()),
+            Some(classification) if classification.is_transient() => Some(classification.outcome()),
             _ => None,
         }
     }

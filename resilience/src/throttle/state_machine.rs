@@ -133,10 +133,10 @@ impl ThrottleCore {
         })
     }
 
-    /// Records a completed call as accepted unless it failed. An `Ignored` call is removed from the
-    /// counts.
+    /// Records a completed call as accepted unless it failed. An `Ignored` call or a `Conflict` is
+    /// removed from the counts.
     pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
-        if classification == Classification::Ignored {
+        if !classification.is_counted() {
             return self.cancel(permit, now);
         }
         let accepted = !classification.is_failure();

@@ -175,9 +175,10 @@ fn hanging_service_is_throttled_before_calls_complete() {
 }
 
 #[test]
-fn cancelled_and_ignored_calls_are_not_counted() {
+fn cancelled_ignored_and_conflicting_calls_are_not_counted() {
     let mut client = Client::new(ThrottleConfig::default());
     client.call(Critical, Classification::Ignored, 1_000);
+    client.call(Critical, Classification::Conflict, 1_000);
     for _ in 0..1_000 {
         let permit = client.try_acquire(Critical).expect("no call has failed");
         client.core.cancel(permit, client.now);

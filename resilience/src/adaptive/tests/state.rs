@@ -98,7 +98,7 @@ fn slow_window_lowers_aimd_limit() {
 }
 
 #[test]
-fn cancelled_and_ignored_calls_do_not_change_limit() {
+fn cancelled_ignored_and_conflicting_calls_do_not_change_limit() {
     for config in all_algorithms() {
         let mut harness = Harness::new(config);
         for _ in 0..100 {
@@ -108,6 +108,9 @@ fn cancelled_and_ignored_calls_do_not_change_limit() {
                 harness.core.cancel(permit);
             }
             harness.complete_all(Classification::Ignored);
+            harness.saturate();
+            harness.now += ms(60_000);
+            harness.complete_all(Classification::Conflict);
         }
         assert_eq!(harness.core.limit(), 20, "{config:?}");
         assert_eq!(harness.core.in_flight(), 0);

@@ -209,7 +209,7 @@ impl Attempt {
     async fn on_failure(&self, mut failure: Failure) -> Failure {
         self.reader.close();
         self.end_superseded_attempts().await;
-        if !failure.classification.is_failure() {
+        if !failure.classification.is_transient() {
             return failure;
         }
         if let Some(status) = self.call.replay.source_error() {

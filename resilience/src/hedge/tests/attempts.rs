@@ -40,6 +40,7 @@ fn hedge() -> HedgeConfig {
 fn classify(result: &TestResult) -> Classification {
     match result {
         Ok(503) | Err("busy") => Classification::Refused,
+        Err("deadlock") => Classification::Conflict,
         Err("not found") => Classification::Ignored,
         Ok(_) => Classification::Success,
         Err(_) => Classification::Unknown,
@@ -66,6 +67,13 @@ async fn call(
     });
     let result = call.await;
     (result, started.get(), started_at.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn conflict_waits_for_other_attempts() {
+    let pipeline = build(builder().hedge(hedge()));
+    let (result, ..) = call(&pipeline, &[(30, Ok(1)), (1, Err("deadlock"))]).await;
+    assert_eq!(result, Ok(1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,7 +40,7 @@ impl Counters {
             _ if attempts == 0 => 2,
             // An earlier attempt failed, and a policy rejected the retry.
             _ if !completion.attempted => 1,
-            Some(classification) if classification.is_failure() => 1,
+            Some(classification) if classification.is_transient() => 1,
             _ => 0,
         };
         self.calls[index].fetch_add(1, Ordering::Relaxed);

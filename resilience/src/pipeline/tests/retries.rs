@@ -224,3 +224,29 @@ async fn jitter_is_deterministic_only_with_same_seed() {
         "unseeded pipelines should have different jitter"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn conflict_is_retried_and_is_neither_a_failure_nor_a_success() {
+    let pipeline = Pipeline::builder("shop")
+        .retry(RetryConfig::constant(ms(1)))
+        .circuit_breaker(sensitive_breaker())
+        .build()
+        .unwrap();
+    fail(&pipeline, 1).await;
+    let attempts = Cell::new(0);
+    let conflict = |_: &ServiceResult| Classification::Conflict;
+    let call = pipeline.call_builder().classify(conflict).call(|| {
+        attempts.set(attempts.get() + 1);
+        async { Err("deadlock") }
+    });
+    assert_eq!(
+        call.await,
+        Err(CallError::Inner("deadlock", Outcome::Refused))
+    );
+    assert_eq!(attempts.get(), 3);
+    fail(&pipeline, 1).await;
+    assert!(
+        !is_admitted(&pipeline).await,
+        "the two failures are consecutive"
+    );
+}

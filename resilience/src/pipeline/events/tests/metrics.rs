@@ -176,3 +176,18 @@ async fn gauges_of_removed_policy_are_zeroed_once() {
         "a removed gauge is zeroed only once"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn call_that_ends_in_a_conflict_is_counted_as_failed() {
+    let shop = build(builder().circuit_breaker(sensitive_breaker()));
+    collect_metrics(&shop);
+    let conflict = |_: &Result<(), ()>| crate::Classification::Conflict;
+    let call = shop.call_builder().classify(conflict);
+    assert!(call.call(|| async { Err(()) }).await.is_err());
+    let failed = "greenroom_pipeline_calls_total{result=failed}".to_owned();
+    assert!(
+        collect_metrics(&shop)
+            .into_iter()
+            .any(|series| series == (failed.clone(), 1.0))
+    );
+}
