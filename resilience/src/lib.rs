@@ -47,6 +47,9 @@
 //! The `reqwest` feature provides pipelines as middleware for reqwest clients, and `tonic` as
 //! layers for gRPC clients and servers.
 //!
+//! The `postgres` module classifies PostgreSQL errors and retries transactions (features `sqlx`,
+//! `tokio-postgres` and `deadpool-postgres`).
+//!
 //! All policies use tokio's clock, so tests can pause time. Randomness comes from a
 //! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies, so a seed makes a
 //! run reproducible.
@@ -115,6 +118,8 @@ mod lock_backoff;
 mod lru;
 mod outcome;
 pub mod pipeline;
+#[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
+pub mod postgres;
 pub mod rate_limit;
 pub mod registry;
 #[cfg(feature = "reqwest")]

@@ -1,1 +1,14 @@
-//! Tests.
+//! Tests of the `postgres` module with each driver, against a real PostgreSQL server.
+
+#![cfg(unix)]
+
+mod conflicts;
+mod database;
+mod driver;
+mod lost_connections;
+mod proxy;
+mod rollbacks;
+mod statements;
+mod timeouts;
+mod unavailable;
+mod user_code;

@@ -1,0 +1,90 @@
+//! [`Canceler`]: cancels the statement of an abandoned tokio-postgres transaction.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{FutureExt, StreamExt};
+use tokio::time::timeout;
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::{CancelToken, Client, Error, Socket};
+
+use super::attempt::BoxFuture;
+use super::transaction::TransactionBuilder;
+
+/// The time after which a connection that has not answered is assumed to be running a statement. It
+/// exceeds the round-trip time to a database in the same region.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The time allowed for a cancel request, so that tasks do not accumulate during an outage.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+type SendCancel = dyn Fn(CancelToken) -> BoxFuture<'static, Result<(), Error>> + Send + Sync;
+
+/// A sender of cancel requests, each on a new connection.
+#[derive(Clone)]
+pub(super) struct Canceler(Arc<SendCancel>);
+
+impl Canceler {
+    pub(super) fn new<Tls>(tls: Tls) -> Self
+    where
+        Tls: MakeTlsConnect<Socket, Stream: Send, TlsConnect: Send> + Clone + Send + Sync + 'static,
+        <Tls::TlsConnect as TlsConnect<Socket>>::Future: Send,
+    {
+        Self(Arc::new(move |token| {
+            let tls = tls.clone();
+            Box::pin(async move { token.cancel_query(tls).await })
+        }))
+    }
+
+    /// Returns a future that cancels the statement that `client` is running now, if there is one.
+    ///
+    /// A cancel request stops whichever statement is running when it arrives. To spare the next
+    /// user of an idle connection, an empty query is queued first, and the request is sent only if
+    /// that gets no answer.
+    pub(super) fn cancel_if_busy(&self, client: &Client) -> BoxFuture<'static, ()> {
+        let probe = client.simple_query_raw("").now_or_never();
+        let cancel = (self.0)(client.cancel_token());
+        Box::pin(async move {
+            let Some(Ok(probe)) = probe else {
+                return; // The connection is closed.
+            };
+            if timeout(PROBE_TIMEOUT, pin!(probe).next()).await.is_ok() {
+                return;
+            }
+            let error: Box<dyn std::error::Error> = match timeout(CANCEL_TIMEOUT, cancel).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error.into(),
+                Err(elapsed) => elapsed.into(),
+            };
+            tracing::warn!(
+                ?error,
+                "failed to cancel the statement of an abandoned PostgreSQL transaction; if the \
+                 connection requires TLS, set `TransactionBuilder::cancel_tls`"
+            );
+        })
+    }
+}
+
+impl fmt::Debug for Canceler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Canceler").finish_non_exhaustive()
+    }
+}
+
+impl TransactionBuilder<'_> {
+    /// Sets the TLS connector for the request that cancels a statement after a timeout. Pass the
+    /// connector that the connection was made with. It has no effect with sqlx.
+    ///
+    /// Default: `NoTls`. With `sslmode=require`, the request then fails and a warning is logged.
+    /// With `sslmode=prefer`, the request, which holds the session's cancel key, is not encrypted.
+    pub fn cancel_tls<Tls>(mut self, tls: Tls) -> Self
+    where
+        Tls: MakeTlsConnect<Socket, Stream: Send, TlsConnect: Send> + Clone + Send + Sync + 'static,
+        <Tls::TlsConnect as TlsConnect<Socket>>::Future: Send,
+    {
+        self.canceler = Canceler::new(tls);
+        self
+    }
+}

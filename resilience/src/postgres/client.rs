@@ -1,0 +1,132 @@
+//! Transactions on one tokio-postgres client.
+
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio_postgres::{Client, Error, Transaction};
+
+use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
+use super::body::{self, TransactionBody};
+use super::cancel::Canceler;
+use super::error_chain::AsError;
+use super::transaction::{IsolationLevel, TransactionBuilder};
+use crate::classification::Classification;
+use crate::pipeline::CallError;
+
+impl TransactionBuilder<'_> {
+    /// Runs `body` in a transaction on `client` (feature `tokio-postgres`). Commits if it returns
+    /// `Ok`, and otherwise rolls back.
+    ///
+    /// A client cannot reconnect, so the transaction is not retried if the connection is lost or
+    /// read-only. Use a pool for that.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CallError`] with the error of `body`, `BEGIN` or `COMMIT`, or with a policy's
+    /// rejection. If its [outcome](CallError::outcome) is unknown, the transaction may have
+    /// committed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the running statement and rolls back, unless `COMMIT` has been
+    /// sent. Later statements on `client` wait for that, and run outside the transaction.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::Pipeline;
+    /// use greenroom_resilience::postgres::IsolationLevel::Serializable;
+    /// use tokio_postgres::Client;
+    ///
+    /// async fn book(db: &Pipeline, client: &mut Client, guest: &str) -> anyhow::Result<u64> {
+    ///     let booked = db.transaction(Serializable).run_tokio_postgres(client, async |tx| {
+    ///         let sql = "INSERT INTO guests SELECT $1 WHERE (SELECT count(*) FROM guests) < 8";
+    ///         tx.execute(sql, &[&guest]).await
+    ///     });
+    ///     Ok(booked.await?)
+    /// }
+    /// ```
+    #[expect(clippy::manual_async_fn, reason = "the signature guarantees `Send`")]
+    pub fn run_tokio_postgres<F, T, E, M>(
+        self,
+        client: &mut Client,
+        body: F,
+    ) -> impl Future<Output = Result<T, CallError<E>>> + Send
+    where
+        F: AsyncFnOnce(&mut Transaction<'_>) -> Result<T, E>,
+        F: for<'t, 'c> TransactionBody<&'t mut Transaction<'c>, Result<T, E>>,
+        T: Send,
+        E: AsError<M> + From<Error> + Send,
+    {
+        async move {
+            // The mutex lends the client to one attempt after another. It is never contended.
+            let (client, progress) = (&Mutex::new(client), &Progress::default());
+            let (level, canceler) = (self.isolation_level.into(), &self.canceler);
+            let call = self.run(progress, false, move || {
+                let body = body.clone();
+                Box::pin(async move {
+                    let mut guard = ClientGuard {
+                        client: client.lock().await,
+                        has_begun: false,
+                        progress,
+                        canceler,
+                    };
+                    let begin = guard.client.build_transaction().isolation_level(level);
+                    let mut transaction = begin.start().await.inspect_err(|error| {
+                        if error.is_closed() {
+                            progress.set(Phase::Unusable(Classification::Refused));
+                        }
+                    })?;
+                    guard.has_begun = true;
+                    let result = body::call(body, &mut transaction).await;
+                    finish(transaction, result, progress).await
+                })
+            });
+            call.await
+        }
+    }
+}
+
+/// A guard that cancels the statement of an abandoned attempt. The driver queues the rollback.
+struct ClientGuard<'a, 'c> {
+    client: MutexGuard<'a, &'c mut Client>,
+    /// Whether `BEGIN` was answered. Until then, a running statement is not this attempt's.
+    has_begun: bool,
+    progress: &'a Progress,
+    canceler: &'a Canceler,
+}
+
+impl Drop for ClientGuard<'_, '_> {
+    fn drop(&mut self) {
+        // Canceling a `COMMIT` that waits for a synchronous standby would commit it unreplicated.
+        if self.has_begun
+            && self.progress.phase() == Phase::BeforeCommit
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(self.canceler.cancel_if_busy(&self.client));
+        }
+    }
+}
+
+impl<'a> OpenTransaction<'a, Error> for Transaction<'a> {
+    fn check(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.batch_execute(CHECK_BEFORE_COMMIT))
+    }
+
+    fn commit(self) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.commit())
+    }
+
+    fn rollback(self) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.rollback())
+    }
+}
+
+impl From<IsolationLevel> for tokio_postgres::IsolationLevel {
+    fn from(level: IsolationLevel) -> Self {
+        match level {
+            IsolationLevel::ReadCommitted => Self::ReadCommitted,
+            IsolationLevel::RepeatableRead => Self::RepeatableRead,
+            IsolationLevel::Serializable => Self::Serializable,
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Transactions on a deadpool-postgres pool.
+
+use deadpool_postgres::{Object, Pool, PoolError, Transaction};
+use tokio::runtime::Handle;
+use tokio_postgres::Error;
+
+use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
+use super::body::{self, TransactionBody};
+use super::cancel::Canceler;
+use super::error_chain::AsError;
+use super::transaction::TransactionBuilder;
+use crate::pipeline::CallError;
+
+impl TransactionBuilder<'_> {
+    /// Runs `body` in a transaction on a connection from `pool` (feature `deadpool-postgres`).
+    /// Commits if it returns `Ok`, and otherwise rolls back.
+    ///
+    /// Each attempt takes a connection from the pool. A connection that is lost or read-only, or
+    /// whose attempt timed out, is closed instead of returned.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`CallError`] with the error of `body`, the pool, `BEGIN` or `COMMIT`, or with a
+    /// policy's rejection. If its [outcome](CallError::outcome) is unknown, the transaction may
+    /// have committed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future closes the connection. Unless `COMMIT` has been sent, it also cancels
+    /// the running statement, and the server rolls back.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use deadpool_postgres::Pool;
+    /// use greenroom_resilience::Pipeline;
+    /// use greenroom_resilience::pipeline::CallError;
+    /// use greenroom_resilience::postgres::IsolationLevel::RepeatableRead;
+    ///
+    /// async fn sell(db: &Pipeline, pool: &Pool, item: &str) -> anyhow::Result<()> {
+    ///     let sold = db.transaction(RepeatableRead).run_deadpool(pool, async |tx| {
+    ///         let sql = "UPDATE stock SET count = count - 1 WHERE item = $1 AND count > 0";
+    ///         let updated = tx.execute(&tx.prepare_cached(sql).await?, &[&item]).await?;
+    ///         anyhow::ensure!(updated == 1, "{item} is sold out");
+    ///         Ok(())
+    ///     });
+    ///     sold.await.map_err(CallError::flatten)
+    /// }
+    /// ```
+    #[expect(clippy::manual_async_fn, reason = "the signature guarantees `Send`")]
+    pub fn run_deadpool<F, T, E, M>(
+        self,
+        pool: &Pool,
+        body: F,
+    ) -> impl Future<Output = Result<T, CallError<E>>> + Send
+    where
+        F: AsyncFnOnce(&mut Transaction<'_>) -> Result<T, E>,
+        F: for<'t, 'c> TransactionBody<&'t mut Transaction<'c>, Result<T, E>>,
+        T: Send,
+        E: AsError<M> + From<Error> + From<PoolError> + Send,
+    {
+        async move {
+            let progress = &Progress::default();
+            let (level, canceler) = (self.isolation_level.into(), &self.canceler);
+            let call = self.run(progress, true, move || {
+                let body = body.clone();
+                Box::pin(async move {
+                    let mut guard = ObjectGuard {
+                        object: None,
+                        progress,
+                        canceler,
+                    };
+                    let client = guard.object.insert(pool.get().await?);
+                    let begin = client.build_transaction().isolation_level(level);
+                    let mut transaction = begin.start().await?;
+                    let result = body::call(body, &mut transaction).await;
+                    finish::<Error, _, _, _>(transaction, result, progress).await
+                })
+            });
+            call.await
+        }
+    }
+}
+
+/// A guard that returns a connection to the pool only if its transaction ended normally.
+struct ObjectGuard<'a> {
+    object: Option<Object>,
+    progress: &'a Progress,
+    canceler: &'a Canceler,
+}
+
+impl Drop for ObjectGuard<'_> {
+    fn drop(&mut self) {
+        let phase = self.progress.phase();
+        let Some(object) = self.object.take_if(|_| !matches!(phase, Phase::Ended(_))) else {
+            return;
+        };
+        let client = Object::take(object);
+        if phase == Phase::BeforeCommit
+            && let Ok(runtime) = Handle::try_current()
+        {
+            let cancel = self.canceler.cancel_if_busy(&client);
+            runtime.spawn(async move {
+                cancel.await;
+                drop(client);
+            });
+        }
+    }
+}
+
+impl<'a> OpenTransaction<'a, Error> for Transaction<'a> {
+    fn check(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.batch_execute(CHECK_BEFORE_COMMIT))
+    }
+
+    fn commit(self) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.commit())
+    }
+
+    fn rollback(self) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.rollback())
+    }
+}

@@ -1,0 +1,76 @@
+//! [`Proxy`]: a TCP proxy in front of the server's Unix socket, which can lose a reply.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
+
+pub(crate) struct Proxy {
+    pub(crate) port: u16,
+    state: Arc<State>,
+}
+
+#[derive(Default)]
+struct State {
+    connections: AtomicUsize,
+    cuts_next_commit: AtomicBool,
+}
+
+impl Proxy {
+    pub(crate) async fn start(socket: PathBuf) -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let proxy = Self {
+            port: listener.local_addr()?.port(),
+            state: Arc::default(),
+        };
+        let state = Arc::clone(&proxy.state);
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                state.connections.fetch_add(1, SeqCst);
+                tokio::spawn(forward(client, socket.clone(), Arc::clone(&state)));
+            }
+        });
+        Ok(proxy)
+    }
+
+    /// Returns the number of connections so far, including cancel requests.
+    pub(crate) fn connections(&self) -> usize {
+        self.state.connections.load(SeqCst)
+    }
+
+    /// Forwards the next `COMMIT`, and closes the connection instead of forwarding the reply.
+    pub(crate) fn cut_next_commit(&self) {
+        self.state.cuts_next_commit.store(true, SeqCst);
+    }
+}
+
+async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> io::Result<()> {
+    client.set_nodelay(true)?;
+    let mut server = UnixStream::connect(socket).await?;
+    let (mut request, mut reply, mut is_cut) = ([0; 4096], [0; 4096], false);
+    loop {
+        tokio::select! {
+            biased;
+            length = client.read(&mut request) => {
+                let request = &request[..length?];
+                if request.is_empty() {
+                    return Ok(());
+                }
+                is_cut |= request.ends_with(b"COMMIT\0")
+                    && state.cuts_next_commit.swap(false, SeqCst);
+                server.write_all(request).await?;
+            }
+            length = server.read(&mut reply) => {
+                let reply = &reply[..length?];
+                if reply.is_empty() || is_cut {
+                    return Ok(());
+                }
+                client.write_all(reply).await?;
+            }
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Timeouts and hedging. Timers are long, and expire when a test advances the clock.
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::future::pending;
+use greenroom_resilience::pipeline::{CallError, CallOptions, RejectReason};
+use greenroom_resilience::postgres::IsolationLevel::ReadCommitted;
+use greenroom_resilience::{HedgeConfig, Outcome, Pipeline, RateLimiterConfig};
+use tokio::sync::Notify;
+use tokio::time::{advance, pause, resume, sleep, timeout};
+use tokio_postgres::config::SslMode;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::database::{Database, PATIENCE, is_open, pipeline, start_server};
+use crate::driver::Step::Sql;
+use crate::driver::{ALL, Driver, INSERT, Step};
+
+const TIMEOUT: Duration = Duration::from_secs(100);
+const STALL: &[Step] = &[INSERT, Sql("SELECT pg_sleep(1000)")];
+const SLEEPING: &str = "wait_event = 'PgSleep'";
+
+/// Lets `TIMEOUT` pass once a session matches `condition`.
+async fn expire_when(db: &Database, condition: &str) {
+    db.wait_for_sessions(1, condition)
+        .await
+        .expect("the statement runs");
+    pause();
+    advance(TIMEOUT).await;
+    resume();
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn timeout_before_commit_stops_the_statement_and_is_retried() -> Result<()> {
+    for kind in ALL {
+        let db = Database::new().await?;
+        let pipeline = pipeline().attempt_timeout(TIMEOUT).build()?;
+        let mut driver = Driver::new(kind, &db).await?;
+        let run = driver.run(
+            &db,
+            pipeline.transaction(ReadCommitted),
+            &[STALL, &[INSERT]],
+        );
+        let (run, ()) = tokio::join!(run, expire_when(&db, SLEEPING));
+        assert!(run.result.is_ok() && run.bodies == 2, "{kind:?}: {run:?}");
+        db.wait_for_sessions(0, "state <> 'idle'").await?;
+        assert_eq!(db.orders().await?, 1, "{kind:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn timeout_before_commit_is_refused_and_uses_its_rate_limit_permit() -> Result<()> {
+    for kind in ALL {
+        let db = Database::new().await?;
+        let limit = RateLimiterConfig::per(1, TIMEOUT * 100);
+        let pipeline = Pipeline::builder("db").rate_limit(limit).build()?;
+        let mut driver = Driver::new(kind, &db).await?;
+        let options = CallOptions::new().timeout(TIMEOUT);
+        let run = driver.run(
+            &db,
+            pipeline.transaction(ReadCommitted).options(options),
+            &[STALL],
+        );
+        let (run, ()) = tokio::join!(run, expire_when(&db, SLEEPING));
+        assert_eq!(run.error().outcome(), Outcome::Refused, "{kind:?}");
+        db.wait_for_sessions(0, "state <> 'idle'").await?;
+
+        let run = driver
+            .run(&db, pipeline.transaction(ReadCommitted), &[&[]])
+            .await;
+        let CallError::Rejected(rejected, ..) = run.error() else {
+            panic!("{kind:?}: expected a rejection, got {run:?}");
+        };
+        assert_eq!(rejected.reason, RejectReason::RateLimit, "{kind:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()> {
+    for kind in ALL {
+        let db = Database::new().await?;
+        db.on_commit("LOCK stock").await?;
+        db.admin.batch_execute("BEGIN; LOCK stock").await?;
+        let pipeline = pipeline().attempt_timeout(TIMEOUT).build()?;
+        let mut driver = Driver::new(kind, &db).await?;
+        let script: &[Step] = &[Sql("SET client_connection_check_interval = 0"), INSERT];
+        let scripts = [script];
+        let run = driver.run(&db, pipeline.transaction(ReadCommitted), &scripts);
+        let (run, ()) = tokio::join!(run, expire_when(&db, "wait_event = 'relation'"));
+        assert_eq!(
+            (run.bodies, run.error().outcome()),
+            (1, Outcome::Unknown),
+            "{kind:?}"
+        );
+        sleep(Duration::from_millis(200)).await; // A cancel request would be sent by now.
+        db.admin.batch_execute("COMMIT").await?;
+        db.wait_for_sessions(0, "state <> 'idle'").await?;
+        assert_eq!(
+            (db.orders().await?, db.proxy.connections()),
+            (1, 1),
+            "{kind:?}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn dropped_transaction_is_not_committed_by_the_next_one() -> Result<()> {
+    for kind in ALL {
+        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let mut driver = Driver::new(kind, &db).await?;
+        tokio::select! {
+            biased;
+            run = driver.run(&db, pipeline.transaction(ReadCommitted), &[STALL]) => {
+                panic!("{kind:?}: expected the transaction to stall, got {run:?}")
+            }
+            waited = db.wait_for_sessions(1, SLEEPING) => waited?,
+        }
+        let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]]);
+        let run = timeout(PATIENCE, run).await?;
+        assert!(
+            run.result.is_ok() && db.orders().await? == 1,
+            "{kind:?}: {run:?}"
+        );
+        db.wait_for_sessions(0, SLEEPING).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn idle_client_gets_no_cancel_request() -> Result<()> {
+    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let (mut client, started) = (db.client().await?, Notify::new());
+    // A blocking task keeps the paused clock from advancing, however slowly the server answers.
+    let (release, released) = mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || released.recv());
+    pause();
+    let call = pipeline
+        .transaction(ReadCommitted)
+        .run_tokio_postgres(&mut client, async |_| {
+            started.notify_one();
+            pending::<Result<()>>().await
+        });
+    tokio::select! {
+        biased;
+        result = call => panic!("expected the body to stall, got {result:?}"),
+        () = started.notified() => {}
+    }
+    client.batch_execute("SELECT 1").await?;
+    resume();
+    drop(release);
+    client.batch_execute("SELECT pg_sleep(0.3)").await?;
+    assert_eq!(db.proxy.connections(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn statement_is_canceled_over_tls() -> Result<()> {
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    // The server offers TLS only on TCP.
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?
+        .local_addr()?
+        .port();
+    let server = start_server(&format!("-h 127.0.0.1 -p {port}"));
+    server.enable_tls(
+        &certified.cert.pem(),
+        &certified.signing_key.serialize_pem(),
+    );
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certified.cert.der().clone())?;
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    let tls = MakeRustlsConnect::new(tls.with_no_client_auth());
+
+    let mut db = Database::on(Arc::new(server), port).await?;
+    db.port = port;
+    let (client, connection) = db
+        .config()
+        .ssl_mode(SslMode::Require)
+        .connect(tls.clone())
+        .await?;
+    tokio::spawn(connection);
+    let pipeline = Pipeline::builder("db").timeout(TIMEOUT).build()?;
+    let mut driver = Driver::Client(client);
+    let run = driver.run(
+        &db,
+        pipeline.transaction(ReadCommitted).cancel_tls(tls),
+        &[STALL],
+    );
+    tokio::join!(run, expire_when(&db, SLEEPING));
+    db.wait_for_sessions(1, "state = 'idle'").await
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn statement_timeout_is_refused_and_opens_the_breaker() -> Result<()> {
+    let script = [
+        INSERT,
+        Sql("SET LOCAL statement_timeout = 20; SELECT pg_sleep(1000)"),
+    ];
+    for kind in ALL {
+        let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+        let mut driver = Driver::new(kind, &db).await?;
+        let run = driver
+            .run(&db, pipeline.transaction(ReadCommitted), &[&script])
+            .await;
+        assert_eq!(
+            (run.bodies, run.sqlstate().as_deref()),
+            (3, Some("57014")),
+            "{kind:?}"
+        );
+        assert_eq!(run.error().outcome(), Outcome::Refused, "{kind:?}");
+        assert!(is_open(&pipeline).await, "{kind:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn transaction_is_not_hedged() -> Result<()> {
+    for kind in ALL {
+        let db = Database::new().await?;
+        db.admin.batch_execute("BEGIN; LOCK orders").await?;
+        let pipeline = pipeline()
+            .hedge(HedgeConfig::delay(TIMEOUT))
+            .idempotent()
+            .build()?;
+        let mut driver = Driver::new(kind, &db).await?;
+        let mut events = pipeline.subscribe();
+        let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]]);
+        let (run, unlocked) = tokio::join!(run, async {
+            expire_when(&db, "wait_event = 'relation'").await;
+            db.admin.batch_execute("COMMIT").await
+        });
+        unlocked?;
+        assert!(run.result.is_ok() && run.bodies == 1, "{kind:?}: {run:?}");
+        assert!(
+            events.try_recv().is_none(),
+            "{kind:?}: no attempt is hedged"
+        );
+        assert_eq!(db.orders().await?, 1, "{kind:?}");
+    }
+    Ok(())
+}
