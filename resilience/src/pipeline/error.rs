@@ -1,5 +1,6 @@
 //! [`Rejected`] and [`CallError`]: the errors of a call through a pipeline.
 
+use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
@@ -186,7 +187,7 @@ impl Eq for Rejected {}
 /// The error of a call through a pipeline.
 ///
 /// If `E` implements [`Error`], so does this type, and the chain of sources is preserved.
-/// `anyhow::Error` and `Box<dyn Error>` do not implement it. For those, use
+/// `anyhow::Error` and `Box<dyn Error + Send + Sync>` do not implement it. For those, use
 /// [`flatten`](Self::flatten) before `?`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallError<E> {
@@ -211,7 +212,9 @@ impl<E> CallError<E> {
         }
     }
 
-    /// Converts this error to the inner error type, such as `anyhow::Error` or a boxed error.
+    /// Converts this error to the inner error type, such as `anyhow::Error` or
+    /// `Box<dyn Error + Send + Sync>`. A plain `Box<dyn Error>` cannot be converted, because the
+    /// source of a [`Rejected`] must be `Send` and `Sync`.
     ///
     /// A rejection is converted with `From<Rejected>`, with the last attempt's error as its source.
     /// The outcome of an inner error is discarded, so read [`outcome`](Self::outcome) first if you
@@ -237,11 +240,13 @@ impl<E> CallError<E> {
     /// ```
     pub fn flatten(self) -> E
     where
-        E: From<Rejected> + Into<Box<dyn Error + Send + Sync>>,
+        E: From<Rejected> + Into<Box<dyn Error + Send + Sync>> + 'static,
     {
         match self {
             Self::Inner(error, _) => error,
-            Self::Rejected(rejected, last_error) => rejected.with_source(last_error).into(),
+            Self::Rejected(rejected, last_error) => {
+                rejected.with_source(last_error.map(box_error)).into()
+            }
         }
     }
 
@@ -259,6 +264,20 @@ impl<E> CallError<E> {
             rejected.source = Some(Arc::new(previous.into()));
         }
         Self::Rejected(rejected, last_error)
+    }
+}
+
+/// Boxes `error`. The usual conversion of an `anyhow::Error` hides the type of the error inside it
+/// from downcasts.
+fn box_error(
+    error: impl Into<Box<dyn Error + Send + Sync>> + 'static,
+) -> Box<dyn Error + Send + Sync> {
+    // The `Option` allows the error to be moved out through `dyn Any`.
+    let mut error = Some(error);
+    let as_anyhow = (&mut error as &mut dyn Any).downcast_mut::<Option<anyhow::Error>>();
+    match as_anyhow.and_then(Option::take) {
+        Some(error) => error.reallocate_into_boxed_dyn_error_without_backtrace(),
+        None => error.expect("only an `anyhow::Error` is taken").into(),
     }
 }
 

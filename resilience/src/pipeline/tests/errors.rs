@@ -92,6 +92,7 @@ async fn flatten_keeps_chain_of_anyhow_and_boxed_errors() {
     let error = error.flatten();
     assert!(error.is::<Rejected>());
     assert_rejected_after_request_error(error.as_ref());
+    assert!(error.source().unwrap().is::<AppError>());
 
     let boxed = async || Ok::<_, Box<dyn Error + Send + Sync>>(request().await?);
     let error = opening().build().unwrap().call(boxed).await.unwrap_err();
