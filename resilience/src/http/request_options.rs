@@ -8,7 +8,7 @@ use crate::pipeline::CallOptions;
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// Returns options that mark `request` as idempotent if its method is idempotent (RFC 9110, section
-/// 9.2.2) or it has an `Idempotency-Key` header.
+/// 9.2.2) or it has a non-empty `Idempotency-Key` header.
 ///
 /// Any other request is marked as non-idempotent, overriding the pipeline's setting, and is retried
 /// only if it was refused.
@@ -37,5 +37,7 @@ pub fn call_options<B>(request: &Request<B>) -> CallOptions {
 
 /// Returns whether a request with `method` and `headers` is safe to send more than once.
 pub(crate) fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
-    method.is_idempotent() || headers.contains_key(IDEMPOTENCY_KEY)
+    // A server cannot deduplicate by an empty key, and may treat it as absent.
+    let key = headers.get(IDEMPOTENCY_KEY);
+    method.is_idempotent() || key.is_some_and(|key| !key.as_bytes().trim_ascii().is_empty())
 }

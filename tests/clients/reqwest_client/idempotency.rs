@@ -50,6 +50,16 @@ async fn post_with_idempotency_key_is_resent_unchanged() {
 }
 
 #[tokio::test]
+async fn post_with_an_empty_idempotency_key_is_not_resent() {
+    let (server, client) = (Server::with_status(500).await, client(retrying()));
+    for key in ["", " "] {
+        let request = client.post(&server.url).header("Idempotency-Key", key);
+        request.send().await.unwrap();
+        assert_eq!(server.take_requests(), 1, "{key:?}");
+    }
+}
+
+#[tokio::test]
 async fn call_options_override_the_method_only_if_they_set_idempotency() {
     let (server, client) = (
         Server::with_status(503).await,
