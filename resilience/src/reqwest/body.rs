@@ -1,4 +1,4 @@
-//! [`with_deadline`]: limits the time spent waiting for a response body.
+//! [`with_deadline`]: limits the time to read a response body.
 //!
 //! # Design
 //!
@@ -8,7 +8,7 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use ::reqwest::{Body, Response, ResponseBuilderExt};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use tokio::time::{Sleep, sleep_until};
 
 use crate::deadline::Deadline;
 
-/// Returns `response` with a body that fails instead of waiting for data after `deadline`.
+/// Returns `response` with a body that fails if it is not read completely by `deadline`.
 pub(super) fn with_deadline(response: Response, deadline: Deadline, pipeline: &str) -> Response {
     // The conversion to `http::Response` drops the URL. Only a builder can create the private
     // extension from which the reverse conversion reads it.
@@ -54,10 +54,10 @@ impl http_body::Body for DeadlineBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.project();
-        if let Poll::Ready(frame) = this.inner.poll_frame(cx) {
-            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+        // The timer comes first, because a slow reader of a fast server never has to wait for data.
+        if this.inner.is_end_stream() || this.timer.poll(cx).is_pending() {
+            return this.inner.poll_frame(cx).map_err(Into::into);
         }
-        ready!(this.timer.poll(cx));
         let message = format!(
             "call through pipeline {:?} timed out while reading the response body",
             this.pipeline

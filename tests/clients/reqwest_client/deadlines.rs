@@ -1,8 +1,12 @@
 //! Timeouts and deadlines, before and after the response headers.
 
+use std::convert::Infallible;
+
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect};
 use futures::future::join_all;
+use futures::stream;
 use greenroom_resilience::pipeline::{CallOptions, RejectReason};
 use greenroom_resilience::reqwest::ErrorExt;
 use greenroom_resilience::{BulkheadConfig, Deadline, Outcome, Pipeline};
@@ -106,6 +110,17 @@ async fn stalled_body_fails_at_any_timeout_or_deadline() {
             "call through pipeline \"shop\" timed out while reading the response body"
         );
     }
+}
+
+#[tokio::test]
+async fn endless_body_fails_at_the_timeout_even_if_data_is_ready() {
+    let chunks = || stream::repeat(Ok::<_, Infallible>("more"));
+    let server = Server::start(move |_, _| async move { Body::from_stream(chunks()) }).await;
+    let request = client(Pipeline::builder("shop").timeout(MEDIUM)).get(&server.url);
+    let mut response = request.send().await.unwrap();
+    tokio::time::sleep(MEDIUM + SHORT).await;
+    let error = response.chunk().await.unwrap_err();
+    assert!(error.is_timeout(), "{error:?}");
 }
 
 #[tokio::test]
