@@ -77,6 +77,10 @@ impl Pipeline {
     /// the guard outlives its attempt, for example in a spawned task or in the error. Unlike
     /// [`call`](Self::call), this method allocates once.
     ///
+    /// An async closure may capture only shared references here. If it is `async move` or changes a
+    /// captured variable, the compiler reports that it "does not implement `FnMut`". Remove `move`,
+    /// and make state that attempts change part of `client`, for example with a tuple.
+    ///
     /// # Errors
     ///
     /// Returns a [`CallError`](super::CallError) with the last attempt's error or a policy's
