@@ -46,7 +46,8 @@ pub type ActorResult = Result<(), Failure>;
 ///
 /// `Failure` does not implement [`Error`], because that would conflict with the `From`
 /// implementation that lets `?` convert any error into it. Instead, it dereferences to the
-/// underlying error, or to an error that describes the panic.
+/// underlying error, or to an error that describes the panic. `?` also converts it into an
+/// `anyhow::Error`, whose `chain` then contains that error.
 #[derive(Clone)]
 pub struct Failure(Arc<Cause>);
 
@@ -65,6 +66,14 @@ struct SafeDropError(Option<UserError>);
 enum UserError {
     Boxed(Box<dyn Error + Send + Sync>),
     Anyhow(anyhow::Error),
+}
+
+/// An error that has its own message, and a failure as its source.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct WrappedFailure {
+    message: String,
+    source: Failure,
 }
 
 impl Drop for SafeDropError {
@@ -94,6 +103,14 @@ impl Failure {
 
     fn from_error(error: UserError) -> Self {
         Self(Arc::new(Cause::Error(SafeDropError(Some(error)))))
+    }
+
+    /// Returns an error that prints `message`, and whose source is the underlying error.
+    pub(crate) fn wrap(self, message: String) -> impl Error + Send + Sync {
+        WrappedFailure {
+            message,
+            source: self,
+        }
     }
 
     /// Creates a failure from the payload of a caught panic. The payload may be of any type.
@@ -210,6 +227,12 @@ impl<E: Into<Box<dyn Error + Send + Sync>> + 'static> From<E> for Failure {
             Some(error) => UserError::Anyhow(error),
             None => UserError::Boxed(error.expect("only an `anyhow::Error` is taken").into()),
         })
+    }
+}
+
+impl From<Failure> for anyhow::Error {
+    fn from(failure: Failure) -> Self {
+        Self::new(failure.wrap("an actor or task failed".to_owned()))
     }
 }
 

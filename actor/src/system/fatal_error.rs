@@ -59,7 +59,8 @@ impl System {
         let (system, actor) = (self.clone(), actor.clone());
         let watch = async move {
             if let StopReason::Failed(failure) = actor.terminated().await {
-                system.fail(Failure::message(format!("{}: {failure:#}", actor.path())));
+                let message = format!("{}: {failure:#}", actor.path());
+                system.fail(failure.wrap(message));
             }
         };
         if let Some(runtime) = self.environment().runtime() {

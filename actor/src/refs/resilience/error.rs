@@ -35,8 +35,8 @@ pub enum GuardedCause {
     /// A policy rejected the call before an attempt, or timed it out during one.
     #[error(transparent)]
     Rejected(Rejected),
-    /// A `try_tell` would have had to wait for a policy, such as a bulkhead or a rate limiter. Use
-    /// `tell` to wait.
+    /// A `try_tell` or `try_send` would have had to wait for a policy, such as a bulkhead or a rate
+    /// limiter. Await a tell instead.
     #[error("`try_tell` would have to wait for a pipeline policy; use `tell` to wait")]
     WouldWait,
 }
@@ -147,4 +147,8 @@ impl<M> fmt::Debug for GuardedError<M> {
     }
 }
 
-impl<M> std::error::Error for GuardedError<M> {}
+impl<M> std::error::Error for GuardedError<M> {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.cause.source()
+    }
+}

@@ -5,7 +5,8 @@ use std::{fmt, io};
 
 use anyhow::Context as _;
 use greenroom::prelude::*;
-use greenroom::supervision::OnFailure;
+use greenroom::supervision::{OnFailure, RestartType};
+use greenroom_resilience::Pipeline;
 
 use crate::support::*;
 
@@ -77,6 +78,37 @@ async fn supervisor_finds_the_cause_and_the_chain_is_printed() {
         assert!(failure.downcast_ref::<Fatal>().is_none());
     }
     assert_eq!(archive.ask(|reply| (8, reply)).await.unwrap(), 9);
+}
+
+#[tokio::test(start_paused = true)]
+async fn guarded_ask_keeps_the_cause() {
+    let system = System::new("chains");
+    let archive = system.spawn("archive", || Archive(0)).await.unwrap();
+    let archive = archive.guarded(&Pipeline::builder("archive").build().unwrap());
+    let failure = Failure::from(archive.ask(|reply| (3, reply)).await.unwrap_err());
+    let expected = "the handler failed: writing: disk full";
+    assert_eq!(format!("{failure:#}"), expected);
+    assert!(failure.downcast_ref::<io::Error>().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn fatal_error_of_a_critical_actor_keeps_the_cause() {
+    let system = System::new("chains");
+    let archive = system.spawn("archive", || Archive(0));
+    let archive = archive.restart(RestartType::Temporary).await.unwrap();
+    system.watch_critical(&archive);
+    archive.ask(|reply| (4, reply)).await.unwrap_err();
+    let failure = system.failed().await;
+    let expected = "/user/archive: archiving: writing: disk full";
+    assert_eq!(format!("{failure:#}"), expected);
+    assert!(failure.downcast_ref::<io::Error>().is_some());
+}
+
+#[test]
+fn failure_keeps_its_cause_in_an_anyhow_error() {
+    let error = anyhow::Error::from(Failure::from(disk_full().unwrap_err()));
+    assert_eq!(format!("{error:#}"), "an actor or task failed: disk full");
+    assert!(Failure::from(error).downcast_ref::<io::Error>().is_some());
 }
 
 #[test]
