@@ -102,8 +102,8 @@ impl<M> SendError<M> {
     }
 }
 
-/// The error returned by a `try_tell` that did not enqueue its message. The outcome is always
-/// *refused*.
+/// The error returned by a `try_tell` or `try_send` that did not enqueue its message. The outcome
+/// is always *refused*.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TrySendError<M> {
@@ -133,6 +133,17 @@ impl<M> TrySendError<M> {
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         Outcome::Refused
+    }
+
+    /// Drops the message from the error, so that `?` works even if `M` is not `Sync`.
+    #[must_use]
+    pub fn without_message(self) -> TrySendError<()> {
+        match self {
+            Self::Full(_) => TrySendError::Full(()),
+            Self::Stopped(_) => TrySendError::Stopped(()),
+            Self::Unprocessable(_) => TrySendError::Unprocessable(()),
+            Self::Lost => TrySendError::Lost,
+        }
     }
 
     fn as_str(&self) -> &'static str {

@@ -39,6 +39,8 @@ fn try_send_errors_are_refused_and_return_the_message_unless_lost() {
     for error in errors {
         let is_lost = error == TrySendError::Lost;
         assert_eq!(error.outcome(), Outcome::Refused);
+        let text = error.clone().without_message().to_string();
+        assert_eq!(text, error.to_string());
         assert_eq!(error.into_message(), (!is_lost).then_some(7));
     }
 }
