@@ -245,7 +245,9 @@ impl System {
     /// [`spawn_async`](Self::spawn_async). It receives a clone of the key.
     ///
     /// An entity is created by its first message, so every error of `factory` is reported to the
-    /// entities' supervisor. The message stays queued while the entity is restarted.
+    /// entities' supervisor and logged. The message stays queued while the entity is restarted.
+    /// If the entity exceeds the restart limit, an ask fails with
+    /// [`AskError::Stopped`](crate::AskError::Stopped).
     ///
     /// # Errors
     ///
@@ -295,7 +297,9 @@ impl<A: Actor> Context<A> {
     /// [`spawn_async`](Self::spawn_async). It receives a clone of the key.
     ///
     /// An entity is created by its first message, so every error of `factory` is reported to the
-    /// entities' supervisor. The message stays queued while the entity is restarted.
+    /// entities' supervisor and logged. The message stays queued while the entity is restarted.
+    /// If the entity exceeds the restart limit, an ask fails with
+    /// [`AskError::Stopped`](crate::AskError::Stopped).
     ///
     /// # Errors
     ///

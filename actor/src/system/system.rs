@@ -131,7 +131,10 @@ impl System {
     /// On a restart, messages stay queued while it runs, and an error or a panic is reported to the
     /// supervisor and counts toward the restart limit.
     ///
-    /// An `async` block that uses `?` must name its error type, as in `Ok::<_, Failure>(actor)`.
+    /// The future cannot borrow from the factory, so an `async ||` closure that captures data is
+    /// not accepted. Clone the data for each call, as in `move || Store::open(path.clone())`. Wrap
+    /// a sync constructor that can fail in an `async` block, as in `|| async { Store::new() }`. A
+    /// block that uses `?` must name its error type, as in `Ok::<_, Failure>(actor)`.
     ///
     /// # Errors
     ///
