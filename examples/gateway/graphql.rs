@@ -1,6 +1,10 @@
 //! The GraphQL adapter.
 
-use async_graphql::{EmptySubscription, ErrorExtensions, Object, Result, ResultExt, Schema};
+use std::collections::HashMap;
+
+use async_graphql::{
+    Context, EmptySubscription, ErrorExtensions, Object, Result, ResultExt, Schema,
+};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -8,6 +12,7 @@ use axum::routing::post;
 use axum::{Json, Router};
 use greenroom::{AskError, Outcome};
 use greenroom_resilience::Deadline;
+use tokio::sync::Mutex;
 
 use crate::inventory::{Error, Inventory, Stock};
 
@@ -47,7 +52,7 @@ async fn execute(
         let message = format!("query exceeds {MAX_BRACKETS} brackets or {MAX_SPREADS} spreads");
         return (StatusCode::BAD_REQUEST, message).into_response();
     }
-    let response = schema.execute(request).await;
+    let response = schema.execute(request.data(Reservations::default())).await;
     // An error in a field is never a 503, because other fields may have had an effect.
     let is_late = response.is_err() && Deadline::current().is_some_and(Deadline::is_expired);
     let status = match is_late {
@@ -68,14 +73,25 @@ impl Query {
     }
 }
 
+/// The results of a request's reservations, by response key. GraphQL requires fields with the same
+/// key to run once, but async-graphql runs each of them.
+type Reservations = Mutex<HashMap<String, Result<Stock>>>;
+
 struct Mutation(Inventory);
 
 #[Object]
 impl Mutation {
     /// Takes units of an item out of the available stock.
     #[graphql(complexity = "ASK_COMPLEXITY + child_complexity")]
-    async fn reserve(&self, sku: String, quantity: u32) -> Result<Stock> {
-        self.0.reserve(&sku, quantity).await.extend()
+    async fn reserve(&self, ctx: &Context<'_>, sku: String, quantity: u32) -> Result<Stock> {
+        let key = ctx.field().alias().unwrap_or("reserve");
+        let mut reservations = ctx.data::<Reservations>()?.lock().await;
+        if let Some(result) = reservations.get(key) {
+            return result.clone();
+        }
+        let result = self.0.reserve(&sku, quantity).await.extend();
+        reservations.insert(key.to_owned(), result.clone());
+        result
     }
 
     /// Counts the units on the shelf, which is slow.

@@ -20,7 +20,7 @@ const RECOUNT_TIME: Duration = Duration::from_millis(200);
 /// The warehouse's only barcode scanner. It stands in for a slow dependency.
 pub type Scanner = Arc<Mutex<()>>;
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct Stock {
     pub available: u32,
     /// The time until the request's deadline, as seen by the actor's handler.

@@ -45,6 +45,7 @@ async fn run_round() -> Result<()> {
         admission,
     };
     checks.writes_are_shared().await?;
+    checks.repeated_field_reserves_once().await?;
     checks.domain_errors_have_codes().await?;
     checks.input_is_bounded().await?;
     checks.deadline_reaches_the_handler().await?;
@@ -84,6 +85,17 @@ impl Checks {
             }
             println!("reserved 10 over {writer:?}: all protocols read {expected}");
         }
+        Ok(())
+    }
+
+    async fn repeated_field_reserves_once(&self) -> Result<()> {
+        let field = r#"reserve(sku: "plum", quantity: 1) { available time_left_ms: timeLeftMs }"#;
+        let query = format!("mutation {{ stock: {field} stock: {field} other: {field} }}");
+        let reply = read_reply(self.client.graphql_request(&query).send().await?).await?;
+        reply.map_err(Error::msg)?;
+        let get = Call::Get("plum");
+        let stock = self.succeeds(Protocol::Rest, get, MAX_TIMEOUT).await?;
+        ensure!(stock.available == 98, "two aliases left {stock:?}, not 98");
         Ok(())
     }
 
