@@ -11,10 +11,12 @@ use crate::classification::Classification;
 /// [module documentation](super#classification).
 ///
 /// The error can be the driver's own, or any error that has it as a source. Other errors are
-/// [`Ignored`](Classification::Ignored), except for I/O errors.
+/// [`Ignored`](Classification::Ignored), except for I/O errors, which are
+/// [`Unknown`](Classification::Unknown).
 ///
 /// Do not use it for a call that runs several statements, because a retry would repeat those that
-/// succeeded. Use [`Pipeline::transaction`](crate::Pipeline::transaction) instead.
+/// succeeded. Use [`Pipeline::transaction`](crate::Pipeline::transaction) instead. The same risk
+/// applies to a procedure or `DO` block that commits part of its work.
 ///
 /// # Examples
 ///
@@ -40,81 +42,79 @@ pub fn classify<T, E: AsError<M>, M>(result: &Result<T, E>) -> Classification {
     }
 }
 
-/// Classifies an error that did not come from the server. Returns `None` for an unknown type.
+/// Classifies an error that did not come from the server, or returns `None` if its source decides.
+///
+/// Most errors are recognized by their message. tokio-postgres keeps the kind of an error private,
+/// and `#[error(transparent)]` leaves only the message and the source of any driver's error.
 fn classify_client_error(error: &(dyn Error + 'static)) -> Option<Classification> {
     #[cfg(feature = "tokio-postgres")]
-    if let Some(error) = error.downcast_ref() {
-        return Some(classify_tokio_postgres(error));
+    if let Some(classification) = classify_tokio_postgres(error) {
+        return Some(classification);
     }
     #[cfg(feature = "deadpool-postgres")]
-    if error.is::<deadpool_postgres::PoolError>() {
+    if is_pool_failure(error) {
         return Some(Classification::Refused);
     }
     #[cfg(feature = "sqlx")]
-    if let Some(error) = error.downcast_ref() {
-        return Some(classify_sqlx(error));
+    if let Some(classification) = classify_sqlx(error) {
+        return Some(classification);
     }
-    // `#[error(transparent)]` leaves only the source and the message of the driver's error.
-    if let Some(error) = error.downcast_ref() {
-        return Some(classify_io(error));
-    }
-    classify_message(&error.to_string())
+    // It may be the application's own error, from after the statement.
+    error.is::<io::Error>().then_some(Classification::Unknown)
+}
+
+fn io_source<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a io::Error> {
+    error.source()?.downcast_ref()
 }
 
 #[cfg(feature = "tokio-postgres")]
-fn classify_tokio_postgres(error: &tokio_postgres::Error) -> Classification {
-    // The kind of the error is private, but each kind has a fixed message.
+fn classify_tokio_postgres(error: &(dyn Error + 'static)) -> Option<Classification> {
+    let is_driver_error = error.is::<tokio_postgres::Error>();
     match error.to_string().as_str() {
-        "error connecting to server"
-        | "error performing TLS handshake"
-        | "authentication error"
-        | "invalid configuration" => Classification::Refused,
-        "error communicating with the server"
+        "error connecting to server" if io_source(error).is_some() => Some(Classification::Refused),
+        "error performing TLS handshake" | "authentication error" | "invalid configuration"
+            if is_driver_error =>
+        {
+            Some(Classification::Refused)
+        }
+        "connection closed"
+        | "error communicating with the server"
         | "error parsing response from server"
         | "unexpected message from server"
-        | "timeout waiting for server" => Classification::Unknown,
-        _ if error.is_closed() => Classification::Unknown,
-        _ => Classification::Ignored,
+        | "timeout waiting for server" => Some(Classification::Unknown),
+        _ => is_driver_error.then_some(Classification::Ignored),
     }
+}
+
+#[cfg(feature = "deadpool-postgres")]
+fn is_pool_failure(error: &(dyn Error + 'static)) -> bool {
+    use deadpool_postgres::{PoolError, TimeoutType};
+    if let Some(error) = error.downcast_ref::<PoolError>() {
+        // `?` also converts the error of a statement to `Backend`.
+        return !matches!(error, PoolError::Backend(_));
+    }
+    let message = error.to_string();
+    [TimeoutType::Wait, TimeoutType::Create, TimeoutType::Recycle]
+        .into_iter()
+        .any(|timeout| PoolError::Timeout(timeout).to_string() == message)
 }
 
 #[cfg(feature = "sqlx")]
-fn classify_sqlx(error: &sqlx::Error) -> Classification {
-    use sqlx::Error::{Io, PoolClosed, PoolTimedOut, Protocol, Tls};
-    match error {
-        PoolTimedOut | PoolClosed | Tls(_) => Classification::Refused,
-        Io(error) => classify_io(error),
-        Protocol(_) => Classification::Unknown,
-        _ => Classification::Ignored,
+fn classify_sqlx(error: &(dyn Error + 'static)) -> Option<Classification> {
+    use sqlx::Error::{PoolClosed, PoolTimedOut, Protocol, Tls};
+    let (message, driver_error) = (error.to_string(), error.downcast_ref::<sqlx::Error>());
+    if message.starts_with("error communicating with database: ") {
+        return Some(match io_source(error)?.kind() {
+            // `NotFound` is the error for a Unix socket that does not exist.
+            io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Classification::Refused,
+            _ => Classification::Unknown,
+        });
     }
-}
-
-fn classify_io(error: &io::Error) -> Classification {
-    match error.kind() {
-        // `NotFound` is the error for a Unix socket that does not exist.
-        io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound => Classification::Refused,
-        _ => Classification::Unknown,
-    }
-}
-
-/// Recognizes the driver errors that have no source by their `message`.
-fn classify_message(message: &str) -> Option<Classification> {
-    #[cfg(feature = "tokio-postgres")]
-    if message == "connection closed" {
+    if message.starts_with(&Protocol(String::new()).to_string()) {
         return Some(Classification::Unknown);
     }
-    #[cfg(feature = "deadpool-postgres")]
-    {
-        use deadpool_postgres::{PoolError, TimeoutType};
-        let timeouts = [TimeoutType::Wait, TimeoutType::Create, TimeoutType::Recycle];
-        let mut errors = timeouts.map(PoolError::Timeout).into_iter();
-        if errors.any(|error| error.to_string() == message) {
-            return Some(Classification::Refused);
-        }
-    }
-    #[cfg(feature = "sqlx")]
-    if message == sqlx::Error::PoolTimedOut.to_string() {
+    if matches!(driver_error, Some(PoolClosed | Tls(_))) || message == PoolTimedOut.to_string() {
         return Some(Classification::Refused);
     }
-    None
+    driver_error.map(|_| Classification::Ignored)
 }

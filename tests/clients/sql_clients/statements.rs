@@ -1,10 +1,11 @@
 //! `classify` gives the same answer for each driver, however the error is wrapped.
 
 use std::error::Error;
+use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use deadpool_postgres::Timeouts;
+use deadpool_postgres::{PoolError, Timeouts};
 use greenroom_resilience::Classification::{self, Conflict, Ignored, Refused, Unknown};
 use greenroom_resilience::Outcome;
 use greenroom_resilience::postgres::classify;
@@ -123,4 +124,42 @@ async fn statement_whose_reply_is_lost_is_not_repeated() -> Result<()> {
         .unwrap_err();
     assert_eq!((error.outcome(), db.orders().await?), (Outcome::Unknown, 1));
     Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn statement_error_that_is_converted_to_a_pool_error_is_not_refused() -> Result<()> {
+    let db = Database::new().await?;
+    let pool = db.deadpool()?;
+    let query_one =
+        async |sql| -> Result<_, PoolError> { Ok(pool.get().await?.query_one(sql, &[]).await?) };
+    assert_classified(query_one("INSERT INTO orders VALUES (1)").await, Ignored);
+    let client = pool.get().await?;
+    db.proxy.cut_next_commit();
+    let lost = client
+        .batch_execute("INSERT INTO orders VALUES (1) -- COMMIT")
+        .await;
+    assert_classified(lost.map_err(PoolError::from), Unknown);
+    assert_eq!(db.orders().await?, 2);
+    Ok(())
+}
+
+#[test]
+fn io_error_is_refused_only_if_it_comes_from_the_driver() {
+    for kind in [io::ErrorKind::NotFound, io::ErrorKind::ConnectionRefused] {
+        assert_classified(Err::<(), _>(sqlx::Error::Io(kind.into())), Refused);
+        assert_eq!(classify(&Err::<(), _>(io::Error::from(kind))), Unknown);
+    }
+}
+
+#[test]
+fn protocol_error_has_an_unknown_outcome() {
+    assert_classified(
+        Err::<(), _>(sqlx::Error::Protocol("bad tag".to_owned())),
+        Unknown,
+    );
+    assert_classified(
+        Err::<(), _>(tokio_postgres::Error::__private_api_timeout()),
+        Unknown,
+    );
 }
