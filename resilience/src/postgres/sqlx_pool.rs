@@ -7,7 +7,11 @@ use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Pro
 use super::body::{self, TransactionBody};
 use super::error_chain::AsError;
 use super::transaction::{IsolationLevel, TransactionBuilder};
+use crate::classification::Classification;
 use crate::pipeline::CallError;
+
+const LEAKED: &str = "the transaction was rolled back because its body leaked a nested \
+                      transaction; commit or drop the nested transaction";
 
 impl TransactionBuilder<'_> {
     /// Runs `body` in a transaction on a connection from `pool` (feature `sqlx`). Commits if it
@@ -68,7 +72,13 @@ impl TransactionBuilder<'_> {
                     };
                     let mut transaction = guard.connection.begin_with(begin).await?;
                     let result = body::call(body, &mut *transaction).await;
-                    finish(transaction, result, progress).await
+                    let result = finish(transaction, result, progress).await;
+                    if guard.connection.is_in_transaction() {
+                        // sqlx has ended the nested transaction instead of this one.
+                        progress.set(Phase::Unusable(Classification::Ignored));
+                        return result.and(Err(Error::InvalidArgument(LEAKED.to_owned()).into()));
+                    }
+                    result
                 })
             });
             call.await

@@ -1,10 +1,13 @@
 //! Permanent errors roll back, are not retried, and do not open the breaker.
 
+use std::mem::ManuallyDrop;
+
 use anyhow::Result;
 use greenroom_resilience::Outcome;
 use greenroom_resilience::postgres::IsolationLevel::ReadCommitted;
+use sqlx::{Connection, Executor};
 
-use crate::database::{Database, is_open, pipeline};
+use crate::database::{Database, PATIENCE, is_open, pipeline};
 use crate::driver::Step::{Fail, Sql, Swallow};
 use crate::driver::{ALL, Driver, INSERT, Step};
 
@@ -91,5 +94,23 @@ async fn body_can_recover_with_a_savepoint() -> Result<()> {
             "{kind:?}: {run:?}"
         );
     }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn leaked_nested_transaction_is_not_reported_as_a_commit() -> Result<()> {
+    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    let pool = db.sqlx(PATIENCE);
+    let call = pipeline
+        .transaction(ReadCommitted)
+        .run_sqlx(&pool, async |tx| {
+            tx.execute("INSERT INTO orders VALUES (1)").await?;
+            let _nested = ManuallyDrop::new(tx.begin().await?);
+            Ok::<_, sqlx::Error>(())
+        });
+    assert_eq!(call.await.unwrap_err().outcome(), Outcome::Done);
+    db.wait_for_sessions(0, "state <> 'idle'").await?;
+    assert_eq!(db.orders().await?, 0);
     Ok(())
 }
