@@ -1,4 +1,4 @@
-//! [`Canceler`]: cancels the statement of an abandoned tokio-postgres transaction.
+//! [`Canceler`]: cancels the statement of an abandoned deadpool-postgres transaction.
 
 use std::fmt;
 use std::pin::pin;
@@ -17,7 +17,7 @@ use super::transaction::TransactionBuilder;
 /// exceeds the round-trip time to a database in the same region.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The time allowed for a cancel request, so that tasks do not accumulate during an outage.
+/// The time allowed for a cancellation, so that tasks do not accumulate during an outage.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type SendCancel = dyn Fn(CancelToken) -> BoxFuture<'static, Result<(), Error>> + Send + Sync;
@@ -40,9 +40,11 @@ impl Canceler {
 
     /// Returns a future that cancels the statement that `client` is running now, if there is one.
     ///
-    /// A cancel request stops whichever statement is running when it arrives. To spare the next
-    /// user of an idle connection, an empty query is queued first, and the request is sent only if
-    /// that gets no answer.
+    /// A cancel request stops whichever statement is running when it arrives, so `client` must not
+    /// be used again. It must stay open until the future completes, because PgBouncer discards the
+    /// request of a client that has left.
+    ///
+    /// An empty query is queued first. Its answer shows that no statement is running any more.
     pub(super) fn cancel_if_busy(&self, client: &Client) -> BoxFuture<'static, ()> {
         let probe = client.simple_query_raw("").now_or_never();
         let cancel = (self.0)(client.cancel_token());
@@ -50,9 +52,15 @@ impl Canceler {
             let Some(Ok(probe)) = probe else {
                 return; // The connection is closed.
             };
-            if timeout(PROBE_TIMEOUT, pin!(probe).next()).await.is_ok() {
+            let mut probe = pin!(probe);
+            if timeout(PROBE_TIMEOUT, probe.next()).await.is_ok() {
                 return;
             }
+            let cancel = async {
+                cancel.await?;
+                probe.next().await;
+                Ok::<_, Error>(())
+            };
             let error: Box<dyn std::error::Error> = match timeout(CANCEL_TIMEOUT, cancel).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.into(),
@@ -75,7 +83,7 @@ impl fmt::Debug for Canceler {
 
 impl TransactionBuilder<'_> {
     /// Sets the TLS connector for the request that cancels a statement after a timeout. Pass the
-    /// connector that the connection was made with. It has no effect with sqlx.
+    /// connector that the connection was made with. Only `run_deadpool` uses it.
     ///
     /// Default: `NoTls`. With `sslmode=require`, the request then fails and a warning is logged.
     /// With `sslmode=prefer`, the request, which holds the session's cancel key, is not encrypted.

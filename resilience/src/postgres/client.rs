@@ -1,12 +1,10 @@
 //! Transactions on one tokio-postgres client.
 
-use tokio::runtime::Handle;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 use tokio_postgres::{Client, Error, Transaction};
 
 use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
 use super::body::{self, TransactionBody};
-use super::cancel::Canceler;
 use super::error_chain::AsError;
 use super::transaction::{IsolationLevel, TransactionBuilder};
 use crate::classification::Classification;
@@ -27,8 +25,9 @@ impl TransactionBuilder<'_> {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future cancels the running statement and rolls back, unless `COMMIT` has been
-    /// sent. Later statements on `client` wait for that, and run outside the transaction.
+    /// Dropping the future rolls back, unless `COMMIT` has been sent. The running statement is not
+    /// canceled; see [Timeouts](super#timeouts). Later statements on `client` wait for it, and run
+    /// outside the transaction.
     ///
     /// # Examples
     ///
@@ -60,49 +59,24 @@ impl TransactionBuilder<'_> {
         async move {
             // The mutex lends the client to one attempt after another. It is never contended.
             let (client, progress) = (&Mutex::new(client), &Progress::default());
-            let (level, canceler) = (self.isolation_level.into(), &self.canceler);
+            let level = self.isolation_level.into();
             let call = self.run(progress, false, move || {
                 let body = body.clone();
                 Box::pin(async move {
-                    let mut guard = ClientGuard {
-                        client: client.lock().await,
-                        has_begun: false,
-                        progress,
-                        canceler,
-                    };
-                    let begin = guard.client.build_transaction().isolation_level(level);
+                    // An abandoned statement is not canceled, because the request could arrive
+                    // late and stop the next statement on this client.
+                    let mut client = client.lock().await;
+                    let begin = client.build_transaction().isolation_level(level);
                     let mut transaction = begin.start().await.inspect_err(|error| {
                         if error.is_closed() {
                             progress.set(Phase::Unusable(Classification::Refused));
                         }
                     })?;
-                    guard.has_begun = true;
                     let result = body::call(body, &mut transaction).await;
                     finish(transaction, result, progress).await
                 })
             });
             call.await
-        }
-    }
-}
-
-/// A guard that cancels the statement of an abandoned attempt. The driver queues the rollback.
-struct ClientGuard<'a, 'c> {
-    client: MutexGuard<'a, &'c mut Client>,
-    /// Whether `BEGIN` was answered. Until then, a running statement is not this attempt's.
-    has_begun: bool,
-    progress: &'a Progress,
-    canceler: &'a Canceler,
-}
-
-impl Drop for ClientGuard<'_, '_> {
-    fn drop(&mut self) {
-        // Canceling a `COMMIT` that waits for a synchronous standby would commit it unreplicated.
-        if self.has_begun
-            && self.progress.phase() == Phase::BeforeCommit
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(self.canceler.cancel_if_busy(&self.client));
         }
     }
 }

@@ -67,12 +67,14 @@ impl TransactionBuilder<'_> {
                 Box::pin(async move {
                     let mut guard = ObjectGuard {
                         object: None,
+                        has_begun: false,
                         progress,
                         canceler,
                     };
                     let client = guard.object.insert(pool.get().await?);
                     let begin = client.build_transaction().isolation_level(level);
                     let mut transaction = begin.start().await?;
+                    guard.has_begun = true;
                     let result = body::call(body, &mut transaction).await;
                     finish::<Error, _, _, _>(transaction, result, progress).await
                 })
@@ -85,6 +87,8 @@ impl TransactionBuilder<'_> {
 /// A guard that returns a connection to the pool only if its transaction ended normally.
 struct ObjectGuard<'a> {
     object: Option<Object>,
+    /// Whether `BEGIN` was answered. Until then, a running statement is the previous user's.
+    has_begun: bool,
     progress: &'a Progress,
     canceler: &'a Canceler,
 }
@@ -96,7 +100,9 @@ impl Drop for ObjectGuard<'_> {
             return;
         };
         let client = Object::take(object);
-        if phase == Phase::BeforeCommit
+        // Canceling a `COMMIT` that waits for a synchronous standby would commit it unreplicated.
+        if self.has_begun
+            && phase == Phase::BeforeCommit
             && let Ok(runtime) = Handle::try_current()
         {
             let cancel = self.canceler.cancel_if_busy(&client);

@@ -5,7 +5,7 @@
 
 mod attempt;
 mod body;
-#[cfg(feature = "tokio-postgres")]
+#[cfg(feature = "deadpool-postgres")]
 mod cancel;
 mod classifier;
 #[cfg(feature = "tokio-postgres")]

@@ -1,7 +1,7 @@
 //! [`TransactionBuilder`]: the settings of a retried transaction.
 
 use super::attempt::{Attempts, BoxFuture, Progress};
-#[cfg(feature = "tokio-postgres")]
+#[cfg(feature = "deadpool-postgres")]
 use super::cancel::Canceler;
 use crate::pipeline::{Call, CallError, CallOptions, Pipeline};
 
@@ -26,7 +26,7 @@ pub struct TransactionBuilder<'p> {
     pipeline: &'p Pipeline,
     options: CallOptions,
     pub(super) isolation_level: IsolationLevel,
-    #[cfg(feature = "tokio-postgres")]
+    #[cfg(feature = "deadpool-postgres")]
     pub(super) canceler: Canceler,
 }
 
@@ -38,7 +38,7 @@ impl Pipeline {
             pipeline: self,
             options: CallOptions::new(),
             isolation_level,
-            #[cfg(feature = "tokio-postgres")]
+            #[cfg(feature = "deadpool-postgres")]
             canceler: Canceler::new(tokio_postgres::NoTls),
         }
     }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use deadpool_postgres::{Manager, Pool};
 use greenroom_resilience::pipeline::PipelineBuilder;
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
-use greenroom_support::postgres::Server;
+use greenroom_support::postgres::{PgBouncer, Server};
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use tokio::time::{sleep, timeout};
@@ -43,6 +43,14 @@ pub(crate) async fn connect(config: &Config) -> Result<Client, tokio_postgres::E
     Ok(client)
 }
 
+async fn start_proxy(config: &Config) -> Result<Proxy> {
+    let socket = match &config.get_hosts()[0] {
+        Host::Unix(dir) => dir.join(format!(".s.PGSQL.{}", config.get_ports()[0])),
+        Host::Tcp(host) => anyhow::bail!("expected a Unix socket, got {host}"),
+    };
+    Ok(Proxy::start(socket).await?)
+}
+
 /// A schema with the tables `orders (id)`, which is empty, and `stock (id, count)`, with two rows.
 pub(crate) struct Database {
     /// The name of the schema, and the application name of the connections through the proxy.
@@ -52,6 +60,7 @@ pub(crate) struct Database {
     /// A connection that bypasses the proxy.
     pub(crate) admin: Client,
     pub(crate) proxy: Proxy,
+    pgbouncer: Option<PgBouncer>,
     _server: Arc<Server>,
 }
 
@@ -83,26 +92,37 @@ impl Database {
              INSERT INTO stock VALUES (1, 0), (2, 0)"
         );
         admin.batch_execute(&schema).await?;
-        let socket = match &config.get_hosts()[0] {
-            Host::Unix(dir) => dir.join(format!(".s.PGSQL.{port}")),
-            Host::Tcp(host) => anyhow::bail!("expected a Unix socket, got {host}"),
-        };
-        let proxy = Proxy::start(socket).await?;
+        let proxy = start_proxy(&config).await?;
         Ok(Self {
             name,
             user: "greenroom".to_owned(),
             port: proxy.port,
             admin,
             proxy,
+            pgbouncer: None,
             _server: server,
         })
+    }
+
+    /// Creates a schema on a new server, with PgBouncer between the proxy and the server.
+    pub(crate) async fn behind_pgbouncer() -> Result<Self> {
+        let server = Arc::new(start_server(""));
+        let pgbouncer = server.pgbouncer();
+        let mut db = Self::on(server, 5432).await?;
+        let search_path = format!("ALTER ROLE greenroom SET search_path = {}", db.name);
+        db.admin.batch_execute(&search_path).await?;
+        db.proxy = start_proxy(&pgbouncer.connection_string.parse()?).await?;
+        (db.port, db.pgbouncer) = (db.proxy.port, Some(pgbouncer));
+        Ok(db)
     }
 
     pub(crate) fn config(&self) -> Config {
         let mut config = Config::new();
         config.host("127.0.0.1").port(self.port).user(&self.user);
         config.dbname("postgres").application_name(&self.name);
-        config.options(format!("-c search_path={}", self.name));
+        if self.pgbouncer.is_none() {
+            config.options(format!("-c search_path={}", self.name));
+        }
         config
     }
 
@@ -123,9 +143,14 @@ impl Database {
             .port(self.port)
             .username(&self.user)
             .database("postgres")
-            .application_name(&self.name)
-            .options([("search_path", self.name.as_str())])
-            .options([("client_connection_check_interval", "50ms")]);
+            .application_name(&self.name);
+        let options = match self.pgbouncer {
+            Some(_) => options.extra_float_digits(None),
+            None => options.options([
+                ("search_path", self.name.as_str()),
+                ("client_connection_check_interval", "50ms"),
+            ]),
+        };
         let pool = PgPoolOptions::new().max_connections(1);
         pool.acquire_timeout(acquire_timeout)
             .connect_lazy_with(options)

@@ -6,6 +6,7 @@ mod conflicts;
 mod database;
 mod driver;
 mod lost_connections;
+mod pgbouncer;
 mod proxy;
 mod rollbacks;
 mod statements;

@@ -5,9 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::time::sleep;
+
+const CANCEL_REQUEST_CODE: [u8; 4] = 80_877_102_u32.to_be_bytes();
 
 pub(crate) struct Proxy {
     pub(crate) port: u16,
@@ -59,6 +63,10 @@ async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> i
                 let request = &request[..length?];
                 if request.is_empty() {
                     return Ok(());
+                }
+                if request.get(4..8) == Some(&CANCEL_REQUEST_CODE) {
+                    // Cancel requests use another connection, so later messages can overtake them.
+                    sleep(Duration::from_millis(50)).await;
                 }
                 is_cut |= request.ends_with(b"COMMIT\0")
                     && state.cuts_next_commit.swap(false, SeqCst);

@@ -1,25 +1,25 @@
 //! Timeouts and hedging. Timers are long, and expire when a test advances the clock.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use futures::future::pending;
+use deadpool_postgres::{Manager, Pool};
+use futures::FutureExt;
 use greenroom_resilience::pipeline::{CallError, CallOptions, RejectReason};
 use greenroom_resilience::postgres::IsolationLevel::ReadCommitted;
 use greenroom_resilience::{HedgeConfig, Outcome, Pipeline, RateLimiterConfig};
-use tokio::sync::Notify;
 use tokio::time::{advance, pause, resume, sleep, timeout};
 use tokio_postgres::config::SslMode;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::database::{Database, PATIENCE, is_open, pipeline, start_server};
 use crate::driver::Step::Sql;
-use crate::driver::{ALL, Driver, INSERT, Step};
+use crate::driver::{ALL, Driver, INSERT, Kind, POOLS, Step};
 
 const TIMEOUT: Duration = Duration::from_secs(100);
-const STALL: &[Step] = &[INSERT, Sql("SELECT pg_sleep(1000)")];
-const SLEEPING: &str = "wait_event = 'PgSleep'";
+pub(crate) const STALL: &[Step] = &[INSERT, Sql("SELECT pg_sleep(1000)")];
+pub(crate) const SLEEPING: &str = "wait_event = 'PgSleep'";
 
 /// Lets `TIMEOUT` pass once a session matches `condition`.
 async fn expire_when(db: &Database, condition: &str) {
@@ -34,7 +34,7 @@ async fn expire_when(db: &Database, condition: &str) {
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn timeout_before_commit_stops_the_statement_and_is_retried() -> Result<()> {
-    for kind in ALL {
+    for kind in POOLS {
         let db = Database::new().await?;
         let pipeline = pipeline().attempt_timeout(TIMEOUT).build()?;
         let mut driver = Driver::new(kind, &db).await?;
@@ -54,7 +54,7 @@ async fn timeout_before_commit_stops_the_statement_and_is_retried() -> Result<()
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn timeout_before_commit_is_refused_and_uses_its_rate_limit_permit() -> Result<()> {
-    for kind in ALL {
+    for kind in POOLS {
         let db = Database::new().await?;
         let limit = RateLimiterConfig::per(1, TIMEOUT * 100);
         let pipeline = Pipeline::builder("db").rate_limit(limit).build()?;
@@ -77,6 +77,25 @@ async fn timeout_before_commit_is_refused_and_uses_its_rate_limit_permit() -> Re
         };
         assert_eq!(rejected.reason, RejectReason::RateLimit, "{kind:?}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn retry_on_a_client_waits_for_the_abandoned_statement() -> Result<()> {
+    let db = Database::new().await?;
+    db.admin.batch_execute("BEGIN; LOCK stock").await?;
+    let pipeline = pipeline().attempt_timeout(TIMEOUT).build()?;
+    let mut driver = Driver::new(Kind::Client, &db).await?;
+    let scripts: [&[Step]; 2] = [&[INSERT, Sql("LOCK stock")], &[INSERT]];
+    let run = driver.run(&db, pipeline.transaction(ReadCommitted), &scripts);
+    let (run, unlocked) = tokio::join!(run, async {
+        expire_when(&db, "wait_event = 'relation'").await;
+        db.admin.batch_execute("COMMIT").await
+    });
+    unlocked?;
+    assert!(run.result.is_ok() && run.bodies == 2, "{run:?}");
+    assert_eq!(db.orders().await?, 1);
     Ok(())
 }
 
@@ -113,7 +132,7 @@ async fn timeout_during_commit_is_unknown_and_does_not_cancel_it() -> Result<()>
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn dropped_transaction_is_not_committed_by_the_next_one() -> Result<()> {
-    for kind in ALL {
+    for kind in POOLS {
         let (db, pipeline) = (Database::new().await?, pipeline().build()?);
         let mut driver = Driver::new(kind, &db).await?;
         tokio::select! {
@@ -136,29 +155,48 @@ async fn dropped_transaction_is_not_committed_by_the_next_one() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn idle_client_gets_no_cancel_request() -> Result<()> {
+async fn client_gets_no_cancel_request() -> Result<()> {
     let (db, pipeline) = (Database::new().await?, pipeline().build()?);
-    let (mut client, started) = (db.client().await?, Notify::new());
-    // A blocking task keeps the paused clock from advancing, however slowly the server answers.
-    let (release, released) = mpsc::channel::<()>();
-    tokio::task::spawn_blocking(move || released.recv());
-    pause();
-    let call = pipeline
-        .transaction(ReadCommitted)
-        .run_tokio_postgres(&mut client, async |_| {
-            started.notify_one();
-            pending::<Result<()>>().await
-        });
+    db.admin.batch_execute("BEGIN; LOCK stock").await?;
+    let mut driver = Driver::new(Kind::Client, &db).await?;
+    let scripts: [&[Step]; 1] = [&[INSERT, Sql("LOCK stock")]];
     tokio::select! {
         biased;
-        result = call => panic!("expected the body to stall, got {result:?}"),
-        () = started.notified() => {}
+        run = driver.run(&db, pipeline.transaction(ReadCommitted), &scripts) => {
+            panic!("expected the transaction to stall, got {run:?}")
+        }
+        waited = db.wait_for_sessions(1, "wait_event = 'relation'") => waited?,
     }
-    client.batch_execute("SELECT 1").await?;
-    resume();
-    drop(release);
-    client.batch_execute("SELECT pg_sleep(0.3)").await?;
-    assert_eq!(db.proxy.connections(), 1);
+    // A cancel request would be sent by now. If it were delayed, it would stop the next statement.
+    sleep(Duration::from_millis(300)).await;
+    db.admin.batch_execute("COMMIT").await?;
+    let run = driver
+        .run(&db, pipeline.transaction(ReadCommitted), &[&[INSERT]])
+        .await;
+    assert!(run.result.is_ok(), "{run:?}");
+    assert_eq!((db.orders().await?, db.proxy.connections()), (1, 1));
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn statement_of_the_previous_user_of_a_connection_is_not_canceled() -> Result<()> {
+    let (db, pipeline) = (Database::new().await?, pipeline().build()?);
+    db.admin.batch_execute("BEGIN; LOCK orders").await?;
+    let pool = db.deadpool()?;
+    let previous = pool.get().await?;
+    let insert = previous.batch_execute("INSERT INTO orders VALUES (1)");
+    assert!(insert.now_or_never().is_none());
+    db.wait_for_sessions(1, "wait_event = 'relation'").await?;
+    drop(previous);
+
+    let mut driver = Driver::Deadpool(pool);
+    let run = driver.run(&db, pipeline.transaction(ReadCommitted), &[&[]]);
+    assert!(timeout(Duration::from_millis(50), run).await.is_err());
+    sleep(Duration::from_millis(300)).await; // A cancel request would be sent by now.
+    db.admin.batch_execute("COMMIT").await?;
+    db.wait_for_sessions(0, "state <> 'idle'").await?;
+    assert_eq!((db.orders().await?, db.proxy.connections()), (1, 1));
     Ok(())
 }
 
@@ -185,21 +223,18 @@ async fn statement_is_canceled_over_tls() -> Result<()> {
 
     let mut db = Database::on(Arc::new(server), port).await?;
     db.port = port;
-    let (client, connection) = db
-        .config()
-        .ssl_mode(SslMode::Require)
-        .connect(tls.clone())
-        .await?;
-    tokio::spawn(connection);
+    let mut config = db.config();
+    config.ssl_mode(SslMode::Require);
+    let pool = Pool::builder(Manager::new(config, tls.clone())).build()?;
     let pipeline = Pipeline::builder("db").timeout(TIMEOUT).build()?;
-    let mut driver = Driver::Client(client);
+    let mut driver = Driver::Deadpool(pool);
     let run = driver.run(
         &db,
         pipeline.transaction(ReadCommitted).cancel_tls(tls),
         &[STALL],
     );
     tokio::join!(run, expire_when(&db, SLEEPING));
-    db.wait_for_sessions(1, "state = 'idle'").await
+    db.wait_for_sessions(0, "true").await
 }
 
 #[tokio::test]
