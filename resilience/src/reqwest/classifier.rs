@@ -50,7 +50,7 @@ impl Classify<Response, Error> for ResponseClassifier<'_> {
 
     fn retry_after(&self, result: &Result<Response>) -> Option<Duration> {
         let delay = retry_after(result.as_ref().ok()?.headers())?;
-        self.classify(result).is_failure().then_some(delay)
+        self.classify(result).is_transient().then_some(delay)
     }
 }
 

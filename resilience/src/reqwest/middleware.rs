@@ -86,9 +86,10 @@ impl PipelineMiddleware {
     /// Sets a closure that replaces the [default classification](super#classification) of the
     /// results for which it returns `Some`. It may be called more than once per result.
     ///
-    /// A result classified as [`Refused`](Classification::Refused) is retried even if the request
-    /// is not idempotent. That is safe only if the client does not follow redirects, because the
-    /// result may otherwise come from a redirect that followed a successful POST.
+    /// A [`Refused`](Classification::Refused) result or a [`Conflict`](Classification::Conflict) is
+    /// retried even if the request is not idempotent. That is safe only if the client does not
+    /// follow redirects, because the result may otherwise come from a redirect that followed a
+    /// successful POST.
     ///
     /// # Examples
     ///

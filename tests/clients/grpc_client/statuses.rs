@@ -122,7 +122,7 @@ async fn classifier_overrides_the_default() {
     let mut server = Server::start();
     let layer = retrying().build().unwrap().grpc_client_layer();
     let layer = layer.classify(|code, _| match code {
-        Code::Aborted => Classification::Refused,
+        Code::Aborted => Classification::Conflict,
         _ => Classification::Ignored,
     });
     let client = EchoClient::new(layer.service(endpoint(server.address).connect_lazy()));

@@ -48,6 +48,23 @@ async fn retry_waits_for_retry_after() {
 }
 
 #[tokio::test]
+async fn conflict_waits_for_retry_after_and_does_not_open_the_breaker() {
+    let server = Server::start(async |number, _| match number {
+        1 => retry_after(409, "1"),
+        _ => "stock".into_response(),
+    });
+    let pipeline = with_breaker(retrying()).build().unwrap();
+    let middleware = pipeline.middleware().override_classification(|result| {
+        (result.as_ref().ok()?.status() == 409).then_some(Classification::Conflict)
+    });
+    let client = stack(Client::builder()).with(middleware).build();
+    let (server, start) = (server.await, Instant::now());
+    let response = client.post(&server.url).send().await.unwrap();
+    assert!(start.elapsed() >= Duration::from_secs(1));
+    assert_eq!(response.text().await.unwrap(), "stock");
+}
+
+#[tokio::test]
 async fn readme_recipe_fails_at_once_if_retry_after_exceeds_the_timeout() {
     // The policies of the README, with timeouts that a slow machine does not reach.
     let warehouse = Pipeline::builder("warehouse")

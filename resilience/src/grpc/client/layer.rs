@@ -71,7 +71,7 @@ impl GrpcClientLayer {
     ///
     /// let shop = Pipeline::builder("shop").build()?;
     /// let layer = shop.grpc_client_layer().classify(|code, pushback| match code {
-    ///     Code::Aborted => Classification::Refused, // This server has rolled the call back.
+    ///     Code::Aborted => Classification::Conflict, // This server has rolled the call back.
     ///     _ => grpc::classify_code(code, pushback),
     /// });
     /// # Ok::<(), Box<dyn std::error::Error>>(())
