@@ -5,11 +5,11 @@ use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
-use super::bucket::TokenBucket;
 use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
 use super::rate::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
-use super::window::SlidingWindow;
+use super::sliding_window::SlidingWindow;
+use super::token_bucket::TokenBucket;
 use crate::lru::LruMap;
 
 /// The default key capacity. It exceeds the number of clients that one process serves while a

@@ -3,14 +3,14 @@
 //!
 #![doc = include_str!("../../docs/rate_limit.md")]
 
-mod bucket;
 mod config;
 mod keyed;
 mod limiter;
 mod rate;
 mod reservation;
+mod sliding_window;
 mod state_machine;
-mod window;
+mod token_bucket;
 
 pub use config::{RateLimiterConfig, RateLimiterConfigError};
 pub use keyed::KeyedRateLimiter;

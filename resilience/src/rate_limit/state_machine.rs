@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::bucket::RefundableBucket;
 use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
 use super::rate::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
-use super::window::SlidingWindow;
+use super::sliding_window::SlidingWindow;
+use super::token_bucket::RefundableBucket;
 
 /// The state machine of one rate limit.
 ///

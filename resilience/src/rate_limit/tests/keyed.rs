@@ -143,7 +143,7 @@ fn refund_for_evicted_key_is_ignored() {
 
 #[test]
 fn per_key_bucket_is_size_of_duration() {
-    let size = size_of::<crate::rate_limit::bucket::TokenBucket>();
+    let size = size_of::<crate::rate_limit::token_bucket::TokenBucket>();
     assert_eq!(size, size_of::<std::time::Duration>());
 }
 

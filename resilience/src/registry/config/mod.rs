@@ -19,8 +19,8 @@ mod field_spec;
 mod fields;
 mod file;
 mod json;
+mod json_schema;
 mod load;
-mod schema;
 mod settings;
 mod settings_to_builder;
 mod syntax_tree;
@@ -31,8 +31,8 @@ pub use changes::{ConfigChange, ConfigChanges};
 pub use diagnostic::{Diagnostic, Diagnostics, MAX_DIAGNOSTICS};
 pub use error::ConfigError;
 pub use file::MAX_FILE_SIZE;
+pub use json_schema::schema;
 pub(super) use load::FileConfig;
-pub use schema::schema;
 pub use watcher::ConfigWatcher;
 
 #[cfg(test)]
