@@ -36,9 +36,9 @@
 //! ```
 
 use std::error::Error;
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use greenroom_resilience::Registry;
 use greenroom_resilience::pipeline::{CallError, Pipeline, Rejected};
@@ -85,7 +85,12 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let inventory = registry.get("inventory").ok_or("no `inventory` pipeline")?;
 
     for _ in 0..3 {
-        let down = call_service(&inventory, Err("down"), Duration::ZERO).await;
+        let down = call_service(
+            &inventory,
+            Err(io::ErrorKind::ConnectionReset),
+            Duration::ZERO,
+        )
+        .await;
         assert!(matches!(down, Err(CallError::Inner("down", _))));
     }
     let rejected = expect_rejection(&inventory).await;
@@ -146,12 +151,12 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
 /// Calls a simulated service that returns `result` after `latency`.
 async fn call_service(
     inventory: &Pipeline,
-    result: Result<u32, &'static str>,
+    result: Result<u32, io::ErrorKind>,
     latency: Duration,
-) -> Result<u32, CallError<&'static str>> {
+) -> Result<u32, CallError<io::Error>> {
     let attempt = || async {
         sleep(latency).await;
-        result
+        Ok(result?)
     };
     inventory.call(attempt).await
 }
@@ -171,7 +176,7 @@ fn format_retry_after(rejected: &Rejected) -> String {
 }
 
 /// Writes a temporary file and renames it to `path`, so that readers never see a partial file.
-fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
+fn write_atomically(path: &Path, text: &str) -> io::Result<()> {
     let temp_path = path.with_extension("new");
     fs::write(&temp_path, text)?;
     fs::rename(temp_path, path)
