@@ -1,6 +1,6 @@
 //! Parsing of a whole configuration file: the sets of defaults and the instances that extend them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::diagnostic::DiagnosticCollector;
@@ -62,7 +62,11 @@ fn read_root(
         return Instances::new();
     };
     let (mut sets, mut instances) = (BTreeMap::new(), None);
+    let mut seen = BTreeSet::new();
     for entry in entries {
+        if !seen.insert(&entry.key) {
+            diagnostics.report_at(entry.key_span.start, &entry.key, "duplicate key");
+        }
         let mut section = || expect_table(&entry.node, &entry.key, diagnostics);
         match entry.key.as_str() {
             "defaults" => {

@@ -25,7 +25,7 @@ pub(super) enum Value {
 #[derive(Debug, Clone)]
 pub(super) struct Setting {
     pub(super) value: Value,
-    /// The value as written in the file.
+    /// The setting's value as written in the file, truncated if it is long or has several lines.
     pub(super) source_text: String,
     pub(super) span: Range<usize>,
     /// The setting's full path in the file, such as `defaults.default.retry.max_attempts`.
@@ -62,7 +62,8 @@ impl SettingsMap {
         for entry in entries {
             let path = join_path(parent, &entry.key);
             let full_path = join_path(section, &path);
-            let Some(field) = FieldSpec::lookup(&path) else {
+            // A quoted key with a dot would match a nested field without enabling its table.
+            let Some(field) = FieldSpec::lookup(&path).filter(|_| !entry.key.contains('.')) else {
                 let known: Vec<_> = FieldSpec::children(parent).map(|(key, _)| key).collect();
                 let message = format!("unknown key; expected one of: {}", known.join(", "));
                 diagnostics.report_at(entry.key_span.start, &full_path, message);

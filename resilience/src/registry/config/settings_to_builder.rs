@@ -63,7 +63,7 @@ pub(super) fn builder(
             diagnostics,
         )
     {
-        builder = builder.load_shed(load_shed(settings));
+        builder = builder.load_shed(load_shed(settings, diagnostics));
     }
     if settings.is_enabled("adaptive_concurrency")
         && require_all(settings, &["adaptive_concurrency.algorithm"], diagnostics)
@@ -118,7 +118,8 @@ fn require_all(
     all_present
 }
 
-/// Returns whether exactly one of `keys` is set in the table `parent`, and reports an error if not.
+/// Returns whether exactly one of `keys` is set and not `false` in the table `parent`, and reports
+/// an error if not.
 fn require_exactly_one(
     settings: &SettingsMap,
     keys: &[&str; 2],
@@ -332,8 +333,16 @@ fn throttle(settings: &SettingsMap) -> ThrottleConfig {
     }
 }
 
-fn load_shed(settings: &SettingsMap) -> LoadShedderConfig {
+fn load_shed(
+    settings: &SettingsMap,
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> LoadShedderConfig {
     if let Some(limit) = settings.count("load_shed.max_in_flight") {
+        if settings.is_enabled("load_shed.interval") {
+            let interval = &settings.by_path["load_shed.interval"];
+            let message = "applies only to \"target_delay\"; remove it or set it to false";
+            diagnostics.report_at(interval.span.start, &interval.full_path, message);
+        }
         return LoadShedderConfig::in_flight(limit as usize);
     }
     let target = settings

@@ -187,6 +187,11 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "load_shed.target_delay = @\"5ms\"",
         "load_shed.target_delay",
     ),
+    (
+        "load_shed = { max_in_flight = 3, interval = @\"1s\" }",
+        "load_shed.interval",
+    ),
+    ("@\"retry.max_attempts\" = 5", "retry.max_attempts"),
     ("load_shed.max_in_flight = @0", "load_shed.max_in_flight"),
     (
         "load_shed = { target_delay = \"5ms\", interval = @\"1ms\" }\n\

@@ -142,3 +142,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn duplicate_top_level_key_in_json_is_reported() {
+    let text = r#"{ "instances": { "shop": {} }, "instances": {} }"#;
+    let found = diagnostics_for_file("a.json", text);
+    assert_eq!(found, ["a.json:1:32: instances: duplicate key"]);
+}
