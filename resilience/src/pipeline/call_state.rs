@@ -180,7 +180,7 @@ impl CallState {
         if let Some(schedule) = &mut self.permits.cold_mut().hedge {
             schedule.advance();
         }
-        if !can_retry {
+        if !can_retry || Deadline::current().is_some_and(Deadline::is_expired) {
             return TimerAction::KeepWaiting;
         }
         if !shared.try_withdraw_hedge() {

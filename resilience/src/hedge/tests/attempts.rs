@@ -389,3 +389,15 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
     }
     unreachable!("every attempt eventually completes")
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_hedged_attempt_starts_after_the_deadline() {
+    let (pipeline, attempts) = (build(builder().hedge(hedge())), Cell::new(0));
+    let call = pipeline.call(|| async {
+        attempts.set(attempts.get() + 1);
+        sleep(ms(100)).await;
+        TestResult::Ok(7)
+    });
+    assert_eq!(crate::Deadline::after(ms(30)).scope(call).await, Ok(7));
+    assert_eq!(attempts.get(), 2);
+}
