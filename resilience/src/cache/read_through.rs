@@ -43,8 +43,8 @@ struct ErrorCaching<E> {
 struct CacheEntry<T, E> {
     result: Result<T, E>,
     stored_at: Instant,
-    /// A flag that marks this entry as unusable if its key was invalidated while the call that
-    /// produced it was in flight.
+    /// A flag that marks this entry as unusable if the call that produced it was invalidated, or
+    /// replaced by a newer one, while in flight.
     token: ValidityToken,
 }
 
@@ -119,8 +119,9 @@ where
     /// # Cancel safety
     ///
     /// As for [`SingleFlight::call`]: the future can be dropped at any point without leaking state,
-    /// and the next waiter then makes its own call. A result is cached as soon as its call
-    /// completes.
+    /// and the next waiter then makes its own call. A cacheable result is stored as soon as its
+    /// call completes, unless the call was invalidated, was replaced after `max_join_age`, or
+    /// bypassed coalescing because `capacity` keys were already loading.
     ///
     /// # Examples
     ///
@@ -191,6 +192,8 @@ where
         // concurrently.
         self.single_flight.forget(key);
         self.entries.invalidate(key);
+        // A flight that started in between may have read the old entry.
+        self.single_flight.forget(key);
     }
 
     /// Returns the approximate number of entries, including expired ones. The count lags behind
