@@ -50,7 +50,7 @@ impl CachedNow {
         clock.since_origin(self.instant())
     }
 
-    /// Returns the instant `timeout` from now, capped at the farthest representable deadline.
+    /// Returns the instant `timeout` from now, with `timeout` capped at 30 years to avoid overflow.
     #[inline]
     pub(crate) fn deadline_after(&mut self, timeout: Duration) -> Instant {
         self.instant() + timeout.min(FAR_FUTURE)

@@ -51,8 +51,8 @@
 //! `tokio-postgres` and `deadpool-postgres`).
 //!
 //! All policies use tokio's clock, so tests can pause time. Randomness comes from a
-//! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies, so a seed makes a
-//! run reproducible.
+//! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies or seeds, so a run
+//! can be reproduced.
 //!
 //! # Examples
 //!

@@ -30,7 +30,8 @@ use std::fmt;
 pub enum Outcome {
     /// The call was executed and its effects stand, whatever result it returned.
     Done,
-    /// The call was definitely not executed, and never will be. Retrying cannot execute it twice.
+    /// The call had no effect and never will: it was not executed, or was rolled back. Retrying
+    /// cannot duplicate its effect.
     Refused,
     /// The call may have been executed, may still be, or may never be. Examples are a timeout, or a
     /// connection lost after the request was written.

@@ -22,12 +22,13 @@ const SMOOTHING: f64 = 0.2;
 /// Gradient2: weight of one window in the long-term moving average, which spans about 100 windows.
 const LONG_RTT_WEIGHT: f64 = 0.02;
 
-/// The measurements of one window.
+/// The latency and concurrency measurements of one sampling window.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WindowSample {
-    /// Mean latency in seconds.
+    /// Mean latency of the sampling window's calls, in seconds.
     pub(super) latency: f64,
-    /// Whether the number of calls in flight reached the limit.
+    /// Whether the number of calls in flight reached the concurrency limit during the sampling
+    /// window.
     pub(super) saturated: bool,
     /// Whether this sampling window was a probe: the concurrency limit was lowered to measure the
     /// no-load latency.
@@ -64,7 +65,7 @@ impl LimitEstimator {
         self.config.algorithm != Algorithm::Aimd
     }
 
-    /// Returns the next limit, not yet clamped to the configured range.
+    /// Returns the next concurrency limit, not yet clamped to the configured range.
     pub(super) fn next_limit(&mut self, limit: f64, sample: WindowSample) -> f64 {
         match self.config.algorithm {
             Algorithm::Aimd => self.aimd(limit, sample.latency),

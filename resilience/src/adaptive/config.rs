@@ -32,7 +32,7 @@ pub struct AdaptiveLimiterConfig {
     pub(super) latency_threshold: Option<Duration>,
 }
 
-/// The algorithm that adjusts the limit.
+/// The algorithm that adjusts the concurrency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Algorithm {
     Aimd,
@@ -43,9 +43,9 @@ pub(super) enum Algorithm {
 impl AdaptiveLimiterConfig {
     /// Creates a configuration for AIMD (additive increase, multiplicative decrease).
     ///
-    /// The limit grows by 1 after each healthy window and shrinks by 10% after each unhealthy one.
-    /// A window is unhealthy if it exceeds the [`latency_threshold`](Self::latency_threshold) or
-    /// the [`failure_rate`](Self::failure_rate).
+    /// The limit grows by 1 after each healthy window in which at least half of it was in use, and
+    /// shrinks by 10% after each unhealthy one. A window is unhealthy if it exceeds the
+    /// [`latency_threshold`](Self::latency_threshold) or the [`failure_rate`](Self::failure_rate).
     ///
     /// Based on Chiu and Jain, "Analysis of the Increase and Decrease Algorithms for Congestion
     /// Avoidance in Computer Networks" (1989), with the backoff ratio of Netflix's
@@ -58,7 +58,8 @@ impl AdaptiveLimiterConfig {
     /// Creates a configuration for the Vegas algorithm.
     ///
     /// Vegas estimates the service's queue length by comparing the current latency with the minimum
-    /// latency, and keeps it between about `3 × log10(limit)` and `6 × log10(limit)`.
+    /// latency, and keeps it between about `3 × log10(limit)` and `6 × log10(limit)`, or between 3
+    /// and 6 for a limit below 10.
     ///
     /// Based on Brakmo and Peterson, "TCP Vegas: End to End Congestion Avoidance on a Global
     /// Internet" (1995), with the thresholds of Netflix's concurrency-limits.
@@ -69,9 +70,9 @@ impl AdaptiveLimiterConfig {
 
     /// Creates a configuration for the Gradient2 algorithm.
     ///
-    /// Gradient2 compares the current latency with the long-term average. The limit falls when
-    /// latency exceeds 1.5 times that average, and otherwise grows, allowing for a queue of 4
-    /// calls.
+    /// Gradient2 compares the current latency with the long-term average. The limit moves toward a
+    /// target: the current limit, scaled down by at most half if latency exceeds 1.5 times that
+    /// average, plus a queue of 4 calls.
     ///
     /// Based on Netflix's concurrency-limits, "Performance Under Load" (2018).
     #[must_use]
@@ -107,8 +108,8 @@ impl AdaptiveLimiterConfig {
         self
     }
 
-    /// Sets how long calls are sampled before the limit is updated. A window is extended until it
-    /// has at least 10 calls. Default: 100 ms.
+    /// Sets how long calls are sampled before the concurrency limit is updated. A window is
+    /// extended until it has at least 10 calls. Default: 100 ms.
     ///
     /// A window that is too short has too few samples, and one that is too long reacts late when
     /// the service slows down.
@@ -118,8 +119,8 @@ impl AdaptiveLimiterConfig {
         self
     }
 
-    /// Sets the fraction of failed calls in a window above which the limit decreases, with any
-    /// algorithm. Default: 0.1.
+    /// Sets the fraction of failed calls in a window above which the concurrency limit decreases,
+    /// with any algorithm. Default: 0.1.
     ///
     /// With a lower `rate`, normal background errors can keep the limit at its minimum.
     #[must_use]
@@ -128,9 +129,11 @@ impl AdaptiveLimiterConfig {
         self
     }
 
-    /// Sets the mean latency of a window above which the limit decreases. Valid only for AIMD.
+    /// Sets the mean latency of a window above which the concurrency limit decreases. Valid only
+    /// for AIMD.
     ///
-    /// Default: none, so that only failures, including attempt timeouts, decrease the limit.
+    /// Default: none, so that slow calls decrease the limit only if they fail, as with an attempt
+    /// timeout.
     #[must_use]
     pub const fn latency_threshold(mut self, threshold: Duration) -> Self {
         self.latency_threshold = Some(threshold);
@@ -145,7 +148,7 @@ pub enum AdaptiveLimiterConfigError {
     /// The minimum limit is 0, so the limiter could end up rejecting every call.
     #[error("adaptive limiter minimum limit must be at least 1")]
     ZeroMin,
-    /// The minimum limit is greater than the maximum.
+    /// The minimum concurrency limit is greater than the maximum.
     #[error("adaptive limiter minimum limit ({min}) must not exceed the maximum ({max})")]
     EmptyRange {
         /// The configured minimum concurrency limit.
@@ -153,24 +156,24 @@ pub enum AdaptiveLimiterConfigError {
         /// The configured maximum concurrency limit.
         max: usize,
     },
-    /// The initial limit is outside the limit range.
+    /// The initial concurrency limit is outside `limit_range`.
     #[error("adaptive limiter initial limit ({initial}) must be between {min} and {max}")]
     InitialOutOfBounds {
-        /// The configured initial concurrency limit.
+        /// The configured `initial_limit`, which is outside `limit_range`.
         initial: usize,
         /// The configured minimum concurrency limit.
         min: usize,
         /// The configured maximum concurrency limit.
         max: usize,
     },
-    /// The window is zero, so the limit would change every 10 calls. Use a few times the latency of
-    /// a call.
+    /// The sampling window is zero, so the concurrency limit would change every 10 calls. Use a few
+    /// times the latency of a call.
     #[error("adaptive limiter `window` must be greater than zero")]
     EmptyWindow,
     /// The failure rate is not greater than 0 and at most 1.
     #[error("adaptive limiter `failure_rate` must be greater than 0 and at most 1, got {rate}")]
     InvalidFailureRate {
-        /// The configured fraction of failed calls above which the concurrency limit decreases.
+        /// The invalid `failure_rate` that was configured.
         rate: f64,
     },
     /// The latency threshold is zero, so every call would count as slow. Use a latency that healthy

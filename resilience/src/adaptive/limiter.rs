@@ -90,7 +90,9 @@ impl AdaptiveLimiter {
         lock_with_backoff(&self.core).force_acquire(now)
     }
 
-    /// Releases `permit`, and records the latency and `classification` of its call.
+    /// Releases `permit`, and records the latency and `classification` of its call. The call is not
+    /// measured if it is `Ignored` or a `Conflict`, or if the limit has decreased or been
+    /// reconfigured since it started.
     #[inline(never)]
     pub fn record(&self, permit: Permit, classification: Classification) {
         let now = self.clock.now();
@@ -107,7 +109,8 @@ impl AdaptiveLimiter {
     /// Reports the `utilization`, from 0 to 1, of a downstream queue, such as the mailbox of the
     /// actor that serves the calls.
     ///
-    /// At 0.8 or above, the limit decreases by 10%, at most once per window.
+    /// At 0.8 or above, the limit decreases by 10%, at most once per window and not below its
+    /// minimum.
     pub fn observe_queue_utilization(&self, utilization: f64) {
         let now = self.clock.now();
         lock_with_backoff(&self.core).observe_queue_utilization(utilization, now);

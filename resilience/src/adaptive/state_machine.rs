@@ -15,13 +15,14 @@ const MIN_CALLS: u32 = 10;
 /// latency. This costs 1% of throughput, and detects a change in the service within seconds.
 const PROBE_INTERVAL_WINDOWS: u32 = 50;
 
-/// Downstream queue utilization at which the limit decreases.
+/// Downstream queue utilization at which the concurrency limit decreases.
 const QUEUE_HIGH_WATERMARK: f64 = 0.8;
 
 /// A permit for one call through an adaptive limiter.
 ///
-/// A call is not measured if the limit has decreased since its permit was issued. It ran under the
-/// old, excessive limit, and would lower the limit again for the same congestion event.
+/// A call is not measured if the limit has decreased or been reconfigured since its permit was
+/// issued. After a decrease, it ran under the old, excessive limit, and would lower the limit again
+/// for the same congestion event.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit is released only by `record` or `cancel`"]
 pub struct Permit {
@@ -57,7 +58,7 @@ pub(super) struct AdaptiveLimiterCore {
     /// The concurrency limit to restore after a probe, which lowers it to measure the no-load
     /// latency. `None` if not probing.
     limit_before_probe: Option<f64>,
-    /// Earliest time at which a full downstream queue may lower the limit again.
+    /// Earliest time at which a full downstream queue may lower the concurrency limit again.
     next_decrease_at: Duration,
     last_now: Duration,
 }

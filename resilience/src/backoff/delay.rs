@@ -18,7 +18,8 @@ const DEFAULT_FACTOR: f64 = 2.0;
 /// function of the attempt number, the previous delay and a random fraction.
 ///
 /// The schedule assigns each attempt a *ceiling*, which starts at the minimum of the range, never
-/// decreases and never exceeds the maximum. The jitter selects a delay at or below the ceiling.
+/// decreases and never exceeds the maximum. The jitter selects a delay at or below the ceiling,
+/// except for decorrelated jitter, which ignores the ceiling.
 ///
 /// The constructors never fail. Call [`validate`](Self::validate) on a backoff built from user
 /// input. [`delay`](Self::delay) describes how an invalid backoff behaves.
@@ -235,9 +236,9 @@ pub enum BackoffError {
     /// The minimum delay is longer than the maximum. Swap the bounds of the range.
     #[error("backoff range is inverted: minimum {min:?} is longer than maximum {max:?}")]
     InvertedRange {
-        /// The configured minimum delay.
+        /// The configured minimum backoff delay, which is longer than the maximum.
         min: Duration,
-        /// The configured maximum delay.
+        /// The configured maximum backoff delay, which is shorter than the minimum.
         max: Duration,
     },
     /// An exponential or Fibonacci schedule has a minimum of zero, so every delay would be zero.
@@ -248,7 +249,7 @@ pub enum BackoffError {
     /// The multiplier of an exponential backoff is below 1, infinite or NaN.
     #[error("backoff factor must be finite and at least 1, but is {factor}")]
     InvalidFactor {
-        /// The configured backoff multiplier.
+        /// The invalid backoff multiplier that was configured.
         factor: f64,
     },
     /// The factor has no effect. Only the exponential schedule uses a factor, and [decorrelated

@@ -1,8 +1,9 @@
 //! Backoff: computes the delay between attempts, with jitter.
 //!
 //! A [`Backoff`] combines a schedule (exponential, constant or Fibonacci), which assigns each
-//! attempt a *ceiling*, with a [`Jitter`], which selects a delay at or below that ceiling. Without
-//! jitter, callers that fail at the same time would retry at the same time and fail again.
+//! attempt a *ceiling*, with a [`Jitter`], which selects a delay at or below that ceiling
+//! (decorrelated jitter ignores the ceiling). Without jitter, callers that fail at the same time
+//! would retry at the same time and fail again.
 //!
 //! The jitter strategies come from Marc Brooker's article "[Exponential Backoff And Jitter][1]" in
 //! the AWS Architecture Blog, which also compares them.

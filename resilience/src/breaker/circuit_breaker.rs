@@ -19,10 +19,10 @@ use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 
 /// A circuit breaker that can be shared between tasks and threads.
 ///
-/// While the breaker is closed, acquiring a permit costs one atomic load, and so does recording a
-/// success that would not change the window. A time-based window counts successes without locking.
-/// Operations that can change the state hold the lock for a few nanoseconds. Recording calls does
-/// not allocate.
+/// While the breaker is closed, acquiring a permit costs one atomic load, plus a clock read with a
+/// time-based window or slow-call tracking. Recording a success that would not change the window
+/// also costs one atomic load. A time-based window counts successes without locking. Calls that can
+/// change the state hold the lock briefly. Recording calls does not allocate.
 ///
 /// # Examples
 ///
@@ -252,7 +252,8 @@ impl CircuitBreaker {
         });
     }
 
-    /// Sets the manual override and resets the window and all counters.
+    /// Sets the breaker's manual override, ends any open or half-open state, and resets the window
+    /// and all counters.
     pub fn set_control(&self, control: ManualControl) {
         self.with_core(|core, _| core.set_control(control));
     }
@@ -282,8 +283,8 @@ impl CircuitBreaker {
         Ok(())
     }
 
-    /// Returns the current state. An open breaker becomes half-open only on the first call after
-    /// its open duration has elapsed.
+    /// Returns the breaker's current state. An open breaker becomes half-open only on the first
+    /// call after its open duration has elapsed.
     #[must_use]
     pub fn state(&self) -> BreakerState {
         self.inner.lock().core.state()

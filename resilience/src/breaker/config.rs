@@ -54,25 +54,26 @@ pub(super) struct SlowCallConfig {
 pub enum HalfOpen {
     /// Permits the given number of trial calls. The breaker closes when all have completed, or
     /// reopens as soon as a threshold is reached. Permits are reserved before each call starts, so
-    /// the number is never exceeded.
+    /// concurrent callers cannot exceed the number. An ignored call frees its permit for another
+    /// trial call.
     Calls(u32),
     /// Permits a random, growing fraction of calls: 0.1%, 1%, 5%, 10%, 25% and 50%. Each step lasts
-    /// for the given duration and at least one call. The breaker reopens if any step reaches the
-    /// failure rate threshold. Use this for services that would fail again if their full load
-    /// returned at once.
+    /// for the given duration and at least one call. The breaker reopens as soon as a threshold is
+    /// reached, with rates computed over the current step and regardless of `min_calls`. Use this
+    /// for services that would fail again if their full load returned at once.
     Ramp(Duration),
 }
 
 /// The way a breaker records a call that is dropped before it completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnCancel {
-    /// Ignores the call, because a cancellation does not indicate the health of the service.
+    /// Ignores a canceled call, because a cancellation does not indicate the health of the service.
     #[default]
     Ignore,
     /// Records a canceled call as a success.
     Success,
-    /// Records the call as a failure. Use this if callers cancel because the service is slow and
-    /// there is no timeout inside the breaker to record the failure.
+    /// Records a canceled call as a failure. Use this if callers cancel because the service is slow
+    /// and there is no timeout inside the breaker to record the failure.
     Failure,
 }
 
@@ -191,7 +192,8 @@ impl CircuitBreakerConfig {
         self
     }
 
-    /// Sets how the half-open breaker tests for recovery. Default: 10 trial calls.
+    /// Sets how the half-open breaker tests for recovery. If no failure rate threshold is set, one
+    /// of 50% applies to the trial calls. Default: 10 trial calls.
     #[must_use]
     pub const fn half_open(mut self, half_open: HalfOpen) -> Self {
         self.half_open = half_open;
@@ -199,7 +201,7 @@ impl CircuitBreakerConfig {
     }
 
     /// Sets how long a half-open breaker waits for its trial calls after the last one has started.
-    /// The breaker reopens when `timeout` expires. Default: 60 s.
+    /// The first call that arrives after `timeout` reopens the breaker. Default: 60 s.
     ///
     /// Without this timeout, trial calls that hang would block all other calls forever. It does not
     /// apply to [`HalfOpen::Ramp`], which permits another call whenever a step passes without a
@@ -231,9 +233,9 @@ pub enum CircuitBreakerConfigError {
     /// The failure rate or slow-call rate threshold is not in `(0, 1]`.
     #[error("circuit breaker {name} must be greater than 0 and at most 1, but is {rate}")]
     InvalidRate {
-        /// The name of the threshold: `failure rate` or `slow-call rate`.
+        /// The name of the invalid threshold: `failure rate` or `slow-call rate`.
         name: &'static str,
-        /// The configured failure rate or slow-call rate threshold.
+        /// The invalid failure rate or slow-call rate threshold that was configured.
         rate: f64,
     },
     /// No threshold is set, so the breaker would never open.
@@ -255,16 +257,16 @@ pub enum CircuitBreakerConfigError {
          a time-based window"
     )]
     WindowTooLarge {
-        /// The configured window size, in calls.
+        /// The configured window size, in calls, which exceeds the maximum.
         calls: u32,
     },
     /// The count-based window is smaller than `min_calls`, so the rate thresholds would never
     /// apply. Enlarge the window or lower `min_calls`.
     #[error("circuit breaker `min_calls` ({min_calls}) must not exceed `window` ({window} calls)")]
     MinCallsExceedWindow {
-        /// The configured number of calls required before the breaker's rate thresholds apply.
+        /// The configured `min_calls`, which is more than the breaker's window can hold.
         min_calls: u32,
-        /// The configured window size, in calls.
+        /// The configured window size, in calls, which is smaller than `min_calls`.
         window: u32,
     },
     /// `min_calls` is zero. A rate needs at least one call.

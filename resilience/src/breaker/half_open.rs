@@ -17,7 +17,7 @@ const DEFAULT_FAILURE_RATE: f64 = 0.5;
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct HalfOpenTrial {
     /// The time at which the latest trial call was admitted or, for a ramp, the current step
-    /// started.
+    /// started or a stalled probe was replaced.
     started_at: Duration,
     /// The number of admitted calls that have not completed.
     in_flight: u32,
@@ -132,8 +132,8 @@ impl HalfOpenTrial {
         ) && now.saturating_sub(self.started_at) >= config.half_open_timeout
     }
 
-    /// Evaluates the rates over all `max_calls` trial calls. Fails early if the outstanding calls
-    /// cannot change the result.
+    /// Evaluates the failure and slow-call rates over all `max_calls` trial calls. Fails the trial
+    /// early if the outstanding calls cannot change the result.
     fn evaluate_calls(&self, max_calls: u32, config: &CircuitBreakerConfig) -> Option<bool> {
         if self.exceeds_thresholds(max_calls, config) {
             return Some(false);

@@ -160,7 +160,8 @@ impl BreakerCore {
         self.record(permit, result, now, rng);
     }
 
-    /// Sets the manual override and resets the window and all counters.
+    /// Sets the breaker's manual override, ends any open or half-open state, and resets the window
+    /// and all counters.
     pub(super) fn set_control(&mut self, control: ManualControl) {
         let from = self.state();
         self.control = control;
@@ -200,8 +201,8 @@ impl BreakerCore {
         self.pending_transition.take()
     }
 
-    /// Returns the generation, which increases with every transition. Permits from other
-    /// generations are ignored.
+    /// Returns the breaker's generation, which increases with every state transition. Permits from
+    /// other generations are ignored.
     pub(super) fn generation(&self) -> u64 {
         self.generation
     }
@@ -236,7 +237,7 @@ impl BreakerCore {
     }
 
     /// Returns the bounds within which successes may be counted without locking, or `None` if every
-    /// call must be recorded here.
+    /// call must be recorded in the state machine.
     pub(super) fn fast_path_bounds(&self) -> Option<FastPathBounds> {
         let is_recording = matches!(
             self.control,

@@ -11,17 +11,19 @@ use super::window::Counts;
 #[non_exhaustive]
 #[doc(alias = "CircuitState")]
 pub enum BreakerState {
-    /// Permits every call and records its result.
+    /// The breaker permits every call and records its result.
     Closed,
-    /// Rejects every call until the open duration has elapsed.
+    /// The breaker rejects every call until the open duration has elapsed.
     Open,
-    /// Permits a limited number of trial calls to test whether the service has recovered.
+    /// The breaker permits a limited number or fraction of calls, as trial calls, to test whether
+    /// the service has recovered.
     HalfOpen,
-    /// Rejects every call until the [`ManualControl`] is changed.
+    /// The breaker rejects every call until the [`ManualControl`] is changed.
     ForcedOpen,
-    /// Permits every call and records nothing.
+    /// The breaker permits every call and records nothing.
     Disabled,
-    /// Permits and records every call but never opens. Useful for evaluating a configuration.
+    /// The breaker permits and records every call but never opens. Useful for evaluating a
+    /// configuration.
     MetricsOnly,
 }
 
@@ -54,8 +56,8 @@ impl BreakerState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BreakerStatus {
-    /// The current state. An open breaker becomes half-open only on the first call after its open
-    /// duration has elapsed.
+    /// The breaker's current state. An open breaker becomes half-open only on the first call after
+    /// its open duration has elapsed.
     pub state: BreakerState,
     /// The call counts of the sliding window. While the breaker is open or half-open, these are the
     /// calls that caused it to open, minus those that have expired since.
@@ -74,19 +76,19 @@ pub enum ManualControl {
     Automatic,
     /// Holds the breaker open, so that it rejects every call.
     ForceOpen,
-    /// Permits every call and records nothing.
+    /// The breaker permits every call and records nothing.
     Disable,
-    /// Permits and records every call, but never opens.
+    /// The breaker permits and records every call, but never opens.
     MetricsOnly,
 }
 
 /// A transition of a circuit breaker from one state to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateTransition {
-    /// The state before the transition.
+    /// The breaker's state before the transition.
     pub from: BreakerState,
-    /// The state after the transition.
+    /// The breaker's state after the transition.
     pub to: BreakerState,
-    /// The open duration, if the new state is `Open`.
+    /// The time for which the breaker stays open, if its new state is `Open`.
     pub open_duration: Option<Duration>,
 }

@@ -6,14 +6,14 @@ use thiserror::Error;
 
 /// The largest valid value of [`BulkheadConfig::max_queued`].
 ///
-/// This bounds memory: each queue slot takes about 50 bytes and is kept for the lifetime of the
+/// This bounds memory: each queue slot takes about 80 bytes and is kept for the lifetime of the
 /// bulkhead. A queue of this length already indicates overload.
 pub const MAX_QUEUE_LEN: usize = 1_000_000;
 
 /// The highest priority, which is served first. Larger values are clamped to it.
 ///
 /// The four levels, 0 to 3, are enough to distinguish background, normal, interactive and critical
-/// work. Each level costs a few bytes.
+/// work. Each level costs 32 bytes per bulkhead.
 pub const HIGHEST_PRIORITY: u8 = 3;
 
 /// The configuration of a [`Bulkhead`](super::Bulkhead): a concurrency limit and an optional
@@ -94,8 +94,8 @@ impl BulkheadConfig {
         self
     }
 
-    /// Serves the newest waiter first (LIFO). Default: oldest first (FIFO), which is fair and
-    /// minimizes the longest wait.
+    /// Serves the newest waiter of each priority first (LIFO). Default: oldest first (FIFO), which
+    /// is fair and minimizes the longest wait.
     ///
     /// LIFO helps under overload. With a long queue, FIFO serves each caller just before or after
     /// it gives up, whereas LIFO serves some callers promptly and lets the others time out.
@@ -127,23 +127,23 @@ pub enum BulkheadConfigError {
     /// that many callers in a useful time.
     #[error("bulkhead `max_queued` ({max_queued}) exceeds the maximum of {max}")]
     QueueTooLong {
-        /// The configured queue length.
+        /// The configured bulkhead queue length, which exceeds the maximum.
         max_queued: usize,
-        /// The maximum queue length.
+        /// The largest `max_queued` that a bulkhead accepts.
         max: usize,
     },
     /// A queue is configured, but `max_wait` is unset or zero. Set [`BulkheadConfig::max_wait`] or
     /// remove the queue.
     #[error("bulkhead `max_queued` ({max_queued}) requires a nonzero `max_wait`")]
     QueueWithoutWait {
-        /// The configured queue length.
+        /// The length of the bulkhead queue that was configured without a nonzero `max_wait`.
         max_queued: usize,
     },
     /// `max_wait` is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove
     /// `max_wait`.
     #[error("bulkhead `max_wait` ({max_wait:?}) requires a nonzero `max_queued`")]
     WaitWithoutQueue {
-        /// The configured maximum wait for a bulkhead permit.
+        /// The configured `max_wait`, which has no effect because the bulkhead has no queue.
         max_wait: Duration,
     },
     /// LIFO order is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove

@@ -30,15 +30,16 @@ pub enum AcquireError {
     /// Raising the limit helps only if the dependency can handle more concurrency.
     #[error("bulkhead is full: concurrency limit of {max_concurrent} reached, {queued} queued")]
     Full {
-        /// The concurrency limit.
+        /// The bulkhead's concurrency limit when it rejected the call.
         max_concurrent: usize,
-        /// The number of queued callers.
+        /// The number of queued callers when the bulkhead rejected the call.
         queued: usize,
     },
     /// No permit became available within `max_wait`.
     #[error("timed out after {waited:?} waiting for a bulkhead permit")]
     TimedOut {
-        /// The value of `max_wait` when the caller was queued.
+        /// The time that the caller waited for a permit: the `max_wait` in effect when it was
+        /// queued.
         waited: Duration,
     },
     /// The caller was removed from the full queue to admit a caller with a higher priority.
@@ -56,7 +57,7 @@ pub struct Occupancy {
     /// after the limit is lowered, or while a permit passes from a canceled
     /// [blocking call](crate::blocking) to its thread.
     pub in_use: usize,
-    /// The number of permits granted to waiters that have not been polled since.
+    /// The number of permits reserved for waiters that have not yet been polled to take them.
     pub granted: usize,
     /// The number of callers waiting for a permit.
     pub queued: usize,

@@ -2,8 +2,8 @@
 //!
 //! A permit is free, in use or *granted*, which means reserved for a waiter that has not been
 //! polled since. Two invariants hold after every operation: the permits in use plus those granted
-//! do not exceed the limit, unless the limit was lowered; and no caller is queued while a permit is
-//! free.
+//! do not exceed the limit, unless the limit was lowered or `force_acquire` was used; and no caller
+//! is queued while a permit is free.
 
 use std::time::Duration;
 
@@ -51,9 +51,9 @@ pub(super) enum PollOutcome {
 
 /// The state machine of a bulkhead. Times are measured from an origin that the caller chooses.
 ///
-/// Every operation takes constant time except [`resize`](Self::resize), which is linear in the
-/// number of permits that it grants. Nothing is allocated unless callers are queued. Memory is
-/// bounded by the peak number of queued and granted waiters.
+/// Every operation takes constant time except [`resize`](Self::resize) and `reconfigure`, which are
+/// linear in the number of permits that they grant. Nothing is allocated unless callers are queued.
+/// Memory is bounded by the peak number of queued and granted waiters.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct BulkheadCore {
@@ -89,7 +89,8 @@ impl BulkheadCore {
         self.in_use
     }
 
-    /// Returns the number of permits reserved for waiters that have not been polled since.
+    /// Returns the number of permits reserved for waiters that have not yet been polled to take
+    /// them.
     pub(super) const fn granted(&self) -> usize {
         self.granted
     }

@@ -33,7 +33,7 @@ pub struct CacheConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CacheConfigError {
-    /// The capacity is 0. Set it to the number of keys that are read repeatedly.
+    /// The cache capacity is 0. Set it to the number of keys that are read repeatedly.
     #[error("cache capacity must be at least 1")]
     ZeroCapacity,
     /// The TTL is unset or zero. Set [`CacheConfig::ttl`], which has no default because the
@@ -41,7 +41,7 @@ pub enum CacheConfigError {
     /// [`SingleFlight`](crate::coalesce::SingleFlight).
     #[error("cache `ttl` must be set and greater than zero")]
     MissingTtl,
-    /// The single-flight configuration for cache misses is invalid.
+    /// The single-flight configuration for cache misses is invalid, because `max_join_age` is zero.
     #[error("invalid cache configuration: {0}")]
     SingleFlight(#[from] SingleFlightConfigError),
 }
@@ -74,7 +74,8 @@ impl CacheConfig {
     }
 
     /// Sets the maximum age of a call in flight that other callers may join. See
-    /// [`SingleFlightConfig::max_join_age`]. Default: unlimited.
+    /// [`SingleFlightConfig::max_join_age`]. The result of a call that a newer one has replaced is
+    /// not cached, so choose an `age` above the usual latency. Default: unlimited.
     pub const fn max_join_age(mut self, age: Duration) -> Self {
         self.max_join_age = Some(age);
         self

@@ -86,28 +86,28 @@ impl Default for ChaosConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum ChaosConfigError {
-    /// A rate is not between 0 and 1.
+    /// A fault injection rate is not between 0 and 1.
     #[error("chaos {name} rate must be between 0 and 1, got {rate}")]
     InvalidRate {
-        /// The invalid rate: `"refused"`, `"unknown"` or `"latency"`.
+        /// The name of the invalid fault injection rate: `"refused"`, `"unknown"` or `"latency"`.
         name: &'static str,
-        /// The configured fraction of calls to fail or delay.
+        /// The invalid fault injection rate that was configured.
         rate: f64,
     },
     /// The two failure rates sum to more than 1.
     #[error("chaos `refused_rate` ({refused}) plus `unknown_rate` ({unknown}) must not exceed 1")]
     FaultRatesExceedOne {
-        /// The configured `refused_rate`.
+        /// The configured `refused_rate`, whose sum with `unknown_rate` exceeds 1.
         refused: f64,
-        /// The configured `unknown_rate`.
+        /// The configured `unknown_rate`, whose sum with `refused_rate` exceeds 1.
         unknown: f64,
     },
     /// The minimum latency is greater than the maximum.
     #[error("chaos minimum latency ({min:?}) must not exceed the maximum ({max:?})")]
     InvertedLatency {
-        /// The configured minimum of the injected latency.
+        /// The configured minimum of the injected latency, which exceeds the maximum.
         min: Duration,
-        /// The configured maximum of the injected latency.
+        /// The configured maximum of the injected latency, which is below the minimum.
         max: Duration,
     },
     /// The latency rate is positive, but the maximum latency is zero.

@@ -21,8 +21,8 @@ pub struct InjectedFault {
 impl ChaosConfig {
     /// Samples the fault for the next call.
     ///
-    /// Always consumes three numbers from `rng`, so that changing one rate does not affect the
-    /// samples for the others.
+    /// Always consumes three numbers from `rng`, so that changing a failure rate does not affect
+    /// which calls are delayed, and vice versa.
     ///
     /// # Examples
     ///

@@ -22,7 +22,7 @@ pub(super) struct Entry<V> {
     flight: Arc<Flight<V>>,
     /// Number of callers that share the call, including the one executing it. Always at least 1.
     waiters: usize,
-    /// Start time, recorded only if `max_join_age` is set.
+    /// Start time of the shared call, recorded only if `max_join_age` is set.
     started_at: Option<Instant>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct ValidityToken {
 
 impl ValidityToken {
     /// Returns whether the shared call was removed by `forget`, or replaced by a newer one for the
-    /// same key.
+    /// same key before it completed.
     #[cfg(any(feature = "cache", all(test, greenroom_loom)))]
     pub(crate) fn is_invalidated(&self) -> bool {
         self.invalidated.load(Ordering::Acquire)

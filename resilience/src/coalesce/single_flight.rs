@@ -3,9 +3,9 @@
 //! # Design
 //!
 //! Each shared call is a tokio `OnceCell`, which lets one caller run at a time and passes the turn
-//! to the next if that caller fails, panics or is dropped. No task or channel is needed, and a
-//! waiter cannot be stranded. At capacity, a call runs on its own instead of being rejected,
-//! because coalescing is an optimization and not admission control.
+//! to the next if that caller panics, is dropped or does not share its result. No task or channel
+//! is needed, and a waiter cannot be stranded. At capacity, a call runs on its own instead of being
+//! rejected, because coalescing is an optimization and not admission control.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -181,13 +181,14 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         forget(&self.table, key);
     }
 
-    /// Returns the number of joinable calls in flight, which is at most the capacity.
+    /// Returns the number of keys with a shared call in flight, which is at most the capacity. This
+    /// includes calls too old to join, but not forgotten calls or those that bypassed coalescing.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.lock().len()
     }
 
-    /// Returns whether there are no joinable calls in flight.
+    /// Returns whether no key has a shared call in flight, not even one that is too old to join.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -210,7 +210,7 @@ pub fn none<F: Future>(future: F) -> Scoped<F> {
 
 /// The future returned by [`Deadline::scope`] and [`none`].
 ///
-/// It stores the inner future inline. Each poll costs two thread-local writes.
+/// It stores the inner future inline. Each poll costs at most two thread-local writes.
 ///
 /// # Cancel safety
 ///

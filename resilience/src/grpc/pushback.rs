@@ -7,7 +7,7 @@ use ::http::{HeaderMap, HeaderName};
 /// The trailer in which a server delays or forbids a retry (gRFC A6).
 pub const RETRY_PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 
-/// The trailer that carries the delay if it ends after the request's deadline.
+/// The trailer that carries the retry delay if that would outlast the request's deadline.
 pub(super) const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 
 /// A server's instruction on whether and when to retry a failed call (gRFC A6).

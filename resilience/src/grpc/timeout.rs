@@ -8,11 +8,11 @@ use thiserror::Error;
 /// The request header that carries the time until the client's deadline.
 pub const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
-/// The number of digits that the protocol allows.
+/// The maximum number of digits in a `grpc-timeout` value.
 const MAX_DIGITS: usize = 8;
 const MAX_VALUE: u128 = 99_999_999;
 
-/// The units of the protocol, shortest first.
+/// The time units of `grpc-timeout`, shortest first.
 const UNITS: [(u8, Duration); 6] = [
     (b'n', Duration::from_nanos(1)),
     (b'u', Duration::from_micros(1)),
@@ -30,7 +30,7 @@ pub struct InvalidTimeout;
 
 /// Returns the value of the `grpc-timeout` header for `timeout`, in the shortest unit that fits.
 ///
-/// The value is rounded down, so the server never waits longer than the client. The protocol
+/// The value is rounded down, so the server's timeout is not longer than the client's. The protocol
 /// requires a positive value, so zero becomes one nanosecond. The maximum is 99,999,999 hours.
 ///
 /// # Examples

@@ -9,13 +9,14 @@ use crate::retry::RetryBudgetConfig;
 /// Upper bound on concurrent attempts. Each further attempt costs as much and helps less.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// Upper bound on the quantile, which leaves 5 slower calls in a window of 512.
+/// Upper bound on the latency quantile for the hedge delay, which leaves 5 slower calls in a window
+/// of 512.
 const MAX_QUANTILE: f64 = 0.99;
 
 /// Default number of concurrent attempts. A second attempt avoids nearly all random delays.
 const DEFAULT_MAX_ATTEMPTS: u32 = 2;
 
-/// Default minimum delay for a quantile: the resolution of tokio's timers.
+/// Default minimum for a hedge delay computed from a quantile: the resolution of tokio's timers.
 const DEFAULT_MIN_DELAY: Duration = Duration::from_millis(1);
 
 /// The configuration of hedged requests: when to start another attempt while earlier ones are still
@@ -65,7 +66,8 @@ pub(super) enum HedgeBudget {
 }
 
 impl HedgeConfig {
-    /// Creates a configuration that starts another attempt if there is no response after `delay`.
+    /// Creates a configuration that starts another attempt of an idempotent call if there is no
+    /// response after `delay`.
     pub const fn delay(delay: Duration) -> Self {
         Self::new(HedgeDelay::Fixed(delay))
     }
@@ -73,8 +75,9 @@ impl HedgeConfig {
     /// Creates a configuration that uses the given `quantile` of recent latencies as the hedge
     /// delay. For example, 0.95 hedges the slowest 5% of calls. The maximum is 0.99.
     ///
-    /// The quantile is computed exactly over the last 512 calls. A call that a hedged attempt wins
-    /// is recorded with its total latency. Hedging starts once there are at least 20 samples, and
+    /// The quantile is computed exactly over the last 512 samples. A failed or dropped call is
+    /// sampled only if it lasted at least the hedge delay. A call that a hedged attempt wins is
+    /// recorded with its total latency. Hedging starts once there are at least 20 samples, and
     /// enough of them for one to lie above the quantile: 100 for 0.99.
     pub const fn quantile(quantile: f64) -> Self {
         let min = DEFAULT_MIN_DELAY;
@@ -118,7 +121,7 @@ impl HedgeConfig {
     }
 
     /// Disables the budget. If all calls become slow, the load then multiplies by up to
-    /// `max_attempts`.
+    /// `max_attempts`. This option must not be set in a pipeline with a retry.
     pub const fn no_budget(mut self) -> Self {
         self.budget = HedgeBudget::Unbounded;
         self
@@ -156,23 +159,23 @@ pub enum HedgeConfigError {
     /// The fixed delay or `min_delay` is zero, so every call could be sent twice immediately.
     #[error("hedge `delay` or `min_delay` must be greater than zero")]
     ZeroDelay,
-    /// The quantile is not greater than 0 and at most 0.99. A higher quantile cannot be estimated
-    /// from a few hundred samples.
+    /// The latency quantile for the hedge delay is not in `(0, 0.99]`. A higher quantile cannot be
+    /// estimated from a few hundred samples.
     #[error("hedge `quantile` must be greater than 0 and at most {MAX_QUANTILE}, got {quantile}")]
     InvalidQuantile {
-        /// The configured latency quantile for the hedge delay.
+        /// The invalid latency quantile that was configured for the hedge delay.
         quantile: f64,
     },
     /// The number of attempts, including the first, is not between 2 and 5.
     #[error("hedge `max_attempts` must be between 2 and {MAX_ATTEMPTS}, got {attempts}")]
     InvalidAttempts {
-        /// The configured maximum number of concurrent attempts.
+        /// The invalid `max_attempts` that was configured for hedging.
         attempts: u32,
     },
     /// The budget's ratio of hedges to calls is not between 0 and 1.
     #[error("hedge budget `ratio` must be between 0 and 1, got {ratio}")]
     InvalidBudgetRatio {
-        /// The configured ratio of hedged attempts to calls.
+        /// The invalid ratio of hedged attempts to calls that was configured.
         ratio: f64,
     },
     /// The budget would never allow a hedged attempt. Raise its `ratio` or `min_per_second`.

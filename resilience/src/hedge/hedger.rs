@@ -30,7 +30,7 @@ struct AdaptiveDelay {
     quantile: f64,
     min_delay: Duration,
     latencies: Mutex<LatencyWindow>,
-    /// The current delay in nanoseconds, cached so that calls can read it without the lock.
+    /// The current hedge delay in nanoseconds, cached so that calls can read it without the lock.
     delay: AtomicU64,
 }
 
@@ -108,7 +108,8 @@ impl Hedger {
         self.budget.as_ref().is_none_or(withdraw)
     }
 
-    /// Records the latency of a finished call. `classification` is `None` if the call was dropped.
+    /// Records the latency of a finished call for a quantile-based hedge delay, if the call
+    /// succeeded or lasted at least that delay. `classification` is `None` if the call was dropped.
     #[inline(never)]
     pub(crate) fn finish_call(
         &self,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Number of samples kept: enough to leave 5 above the 0.99 quantile, and few enough to follow a
-/// change within a few hundred calls.
+/// Number of latency samples kept: enough to leave 5 above the 0.99 quantile, and few enough to
+/// follow a change within a few hundred calls.
 pub(super) const WINDOW_SIZE: usize = 512;
 
 /// Minimum number of samples for a meaningful quantile.

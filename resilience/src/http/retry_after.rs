@@ -9,8 +9,8 @@ use httpdate::parse_http_date;
 /// either a number of seconds or a date.
 ///
 /// A date is measured from the `Date` header of the same response, so clock skew between client and
-/// server has no effect. A server that has a clock always sends `Date`. A date in the past gives a
-/// zero delay.
+/// server has no effect. `Date` is optional in a 5xx response. A date before `Date` gives a zero
+/// delay.
 ///
 /// Returns `None` if the header is missing or malformed, or if it holds a date and there is no
 /// valid `Date` header.

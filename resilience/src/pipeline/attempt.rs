@@ -77,9 +77,9 @@ pub trait MakeAttempt<T, E> {
         true
     }
 
-    /// Receives the error that caused a retry, just before the next attempt is created. It must be
-    /// dropped before that attempt is polled, because it may hold a resource that the attempt
-    /// needs. Not called after an `Ok` that was classified as a failure.
+    /// Receives the error that caused a retry, just before the next attempt is created. The error
+    /// must be dropped before that attempt is polled, because it may hold a resource that the
+    /// attempt needs. Not called after an `Ok` that was classified as a failure.
     fn on_retry(&mut self, error: CallError<E>) {
         drop(error);
     }

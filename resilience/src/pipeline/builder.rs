@@ -138,7 +138,7 @@ impl PipelineBuilder {
     }
 
     /// Adds a timeout for each attempt. When it expires, the attempt is dropped and counts as a
-    /// failure with an unknown outcome.
+    /// failure. Its outcome is unknown, unless it was never sent or was rolled back.
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         self.with_policy(PolicySpec::AttemptTimeout(timeout))
     }
@@ -297,8 +297,8 @@ impl PipelineBuilder {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns all validation errors, or an empty list if the builder is valid. Only the first
-    /// error in each policy's own configuration is included.
+    /// Returns the validation errors, or an empty list if the builder is valid. For each policy,
+    /// only the first error in its position and the first in its own configuration are included.
     #[must_use]
     pub fn validation_errors(&self) -> Vec<PipelineError> {
         let mut errors = super::validate::validate_composition(&self.specs, self.idempotency);

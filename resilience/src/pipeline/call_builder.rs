@@ -67,7 +67,7 @@ impl<'p, K> CallBuilder<'p, K> {
         self
     }
 
-    /// Sets the number of rate limit permits that each attempt costs; see [`CallOptions::cost`].
+    /// Sets the number of rate limit permits that the call costs; see [`CallOptions::cost`].
     pub const fn cost(mut self, permits: u32) -> Self {
         self.options = self.options.cost(permits);
         self

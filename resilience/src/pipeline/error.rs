@@ -22,18 +22,21 @@ use crate::throttle::Throttled;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Rejected {
-    /// The name of the pipeline.
+    /// The name of the pipeline that rejected the call or timed it out.
     pub pipeline: PipelineName,
     /// The policy that rejected the call, and the cause.
     pub reason: RejectReason,
-    /// The delay after which the policy may admit the call, if known.
+    /// The delay after which the policy that rejected the call may admit it, if known.
     pub retry_after: Option<Duration>,
-    /// The number of attempts started, including any whose request could not be sent.
+    /// The number of attempts started before the rejection, including any whose request could not
+    /// be sent.
     pub attempts: u32,
-    /// The time remaining until the caller's [deadline](crate::Deadline), if there is one.
+    /// The time that was left until the caller's [deadline](crate::Deadline) at the rejection, if
+    /// there is one.
     pub remaining: Option<Duration>,
     pub(super) outcome: Outcome,
-    /// Behind a thin pointer, to keep this type small.
+    /// The failure of the attempt before a rejected retry. It is behind a thin pointer, to keep
+    /// `Rejected` small.
     pub(super) source: Option<Arc<Box<dyn Error + Send + Sync>>>,
 }
 
@@ -52,9 +55,10 @@ pub enum RejectReason {
     RateLimit,
     /// The call's cost exceeds the capacity of the rate limit, so a retry cannot succeed.
     InsufficientCapacity {
-        /// The cost of the call, in permits.
+        /// The cost of the rejected call, in rate limit permits.
         cost: u32,
-        /// The capacity: `burst` for a token bucket, `permits` for a sliding window.
+        /// The rate limit capacity that the cost exceeds: `burst` for a token bucket, `permits` for
+        /// a sliding window.
         limit: u32,
     },
     /// The load shedder rejected the call because of overload.
@@ -128,8 +132,9 @@ impl fmt::Display for RejectReason {
 }
 
 impl Rejected {
-    /// Returns whether the service may have executed the call: [`Outcome::Unknown`] if an attempt
-    /// timed out or an earlier attempt had an unknown outcome, and [`Outcome::Refused`] otherwise.
+    /// Returns whether the service may have executed the call: [`Outcome::Unknown`] if any attempt
+    /// had an unknown outcome, and [`Outcome::Refused`] otherwise. An attempt that timed out has an
+    /// unknown outcome, unless it was never sent or was rolled back.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         self.outcome

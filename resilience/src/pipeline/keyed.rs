@@ -33,8 +33,8 @@ use crate::lru::{LruMap, MAX_KEYS};
 ///
 /// 1. An idle pipeline: no clone of it exists, its breaker is closed, neither its breaker nor its
 ///    throttle has a failure in its window, its rate limit is fully replenished, its retry budget
-///    is unused, and its adaptive limit has its initial value. A new pipeline would behave
-///    identically.
+///    is unused, its hedge has no history, and its adaptive limit has its initial value. A new
+///    pipeline would behave identically.
 /// 2. The least recently used pipeline that has no clones and a closed breaker. Its failure counts,
 ///    used permits and retry counts are lost.
 /// 3. The least recently used pipeline. Its calls in flight complete normally, but the next call

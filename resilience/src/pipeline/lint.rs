@@ -16,37 +16,37 @@ pub enum Lint {
     /// The attempts and backoff delays together can exceed the call timeout, so the last attempts
     /// may be cut short or never start.
     AttemptsExceedTimeout {
-        /// The maximum number of attempts.
+        /// The configured `max_attempts`, not all of which may fit in the call timeout.
         max_attempts: u32,
-        /// The timeout of each attempt.
+        /// The configured attempt timeout, used as the worst-case duration of each attempt.
         attempt_timeout: Duration,
         /// The longest total time that one call can spend in backoff delays.
         total_backoff: Duration,
-        /// The timeout of the whole call.
+        /// The call timeout that the attempts and backoff delays together can exceed.
         timeout: Duration,
     },
     /// A single backoff delay can use up the whole call timeout.
     BackoffExceedsTimeout {
-        /// The maximum backoff delay.
+        /// The longest backoff delay, which is at least as long as the call timeout.
         max_backoff: Duration,
-        /// The timeout of the whole call.
+        /// The call timeout that a single backoff delay can use up.
         timeout: Duration,
     },
     /// An attempt that hangs uses up the whole call timeout and is never retried. Add an
     /// `attempt_timeout`, unless the wrapped operation has its own timeout.
     MissingAttemptTimeout {
-        /// The maximum number of attempts.
+        /// The configured `max_attempts`, of which only the first runs if it hangs.
         max_attempts: u32,
-        /// The timeout of the whole call.
+        /// The call timeout that one hanging attempt can use up.
         timeout: Duration,
     },
     /// Waiting for a permit can use up the whole call timeout.
     WaitExceedsTimeout {
-        /// The name of the policy that makes calls wait.
+        /// The name of the policy whose `max_wait` can use up the call timeout.
         policy: &'static str,
-        /// The maximum wait for a permit.
+        /// The configured `max_wait` for a permit, which is at least as long as the call timeout.
         max_wait: Duration,
-        /// The timeout of the whole call.
+        /// The call timeout that waiting for a permit can use up.
         timeout: Duration,
     },
     /// A call holds its bulkhead permit while it is idle between attempts. Add the bulkhead after
@@ -62,20 +62,22 @@ pub enum Lint {
     },
     /// Calls time out before they reach the circuit breaker's slow-call threshold.
     SlowThresholdAboveTimeout {
-        /// The duration above which a call counts as slow.
+        /// The configured slow-call threshold, which calls time out before reaching.
         threshold: Duration,
-        /// The timeout policy that expires first: `timeout` or `attempt_timeout`.
+        /// The name of the timeout that expires before the slow-call threshold is exceeded:
+        /// `timeout` or `attempt_timeout`.
         policy: &'static str,
-        /// The configured duration of the timeout that expires first.
+        /// The configured timeout, which is no longer than the slow-call threshold.
         timeout: Duration,
     },
     /// Calls time out before the hedge delay elapses, so no hedged attempt ever starts.
     HedgeDelayExceedsTimeout {
-        /// The minimum hedge delay.
+        /// The shortest possible hedge delay, which calls time out before reaching.
         delay: Duration,
-        /// The timeout policy that expires first: `timeout` or `attempt_timeout`.
+        /// The name of the timeout that expires before the hedge delay is exceeded: `timeout` or
+        /// `attempt_timeout`.
         policy: &'static str,
-        /// The configured duration of the timeout that expires first.
+        /// The configured timeout, which is no longer than the hedge delay.
         timeout: Duration,
     },
 }

@@ -9,8 +9,8 @@ use crate::shed::Criticality;
 /// and criticality.
 ///
 /// Set them individually with the [`CallBuilder`](super::CallBuilder) methods of the same names, or
-/// create them once and pass them to [`CallBuilder::options`](super::CallBuilder::options). An
-/// option has no effect if no policy in the pipeline uses it.
+/// create them once and pass them to [`CallBuilder::options`](super::CallBuilder::options). Except
+/// for the timeout, an option has no effect if no policy in the pipeline uses it.
 ///
 /// # Examples
 ///
@@ -82,8 +82,9 @@ impl CallOptions {
         self
     }
 
-    /// Sets the number of [rate limit](crate::rate_limit) permits that each attempt costs. Default:
-    /// 1.
+    /// Sets the number of [rate limit](crate::rate_limit) permits that the call costs. Each retry
+    /// pays again if the rate limit was added after the retry; hedged attempts never do.
+    /// Default: 1.
     ///
     /// A cost above the limiter's capacity is always rejected. A cost of 0 bypasses the limiter.
     pub const fn cost(mut self, permits: u32) -> Self {

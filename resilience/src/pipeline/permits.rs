@@ -30,7 +30,7 @@ use crate::throttle;
 pub(super) struct Permits {
     pub(super) deadlines: Option<Deadlines>,
     pub(super) retry: Option<RetryState>,
-    /// The circuit breaker's permit. It must be passed to `record` or `cancel` on release.
+    /// The circuit breaker's permit. It must be passed to `complete` on release.
     pub(super) breaker: Option<CallPermit>,
     /// The rate limit reservation. It is refunded if the call never reaches the service.
     pub(super) rate_limit: Option<rate_limit::Reservation>,

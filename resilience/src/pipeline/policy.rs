@@ -121,7 +121,8 @@ impl Policy {
     }
 
     /// Returns this policy with the configuration in `spec`. The state is preserved, so calls in
-    /// flight release their permits to it. If `spec` is of another kind, returns a new policy.
+    /// flight release their permits to it. Returns a new policy instead if `spec` is of another
+    /// kind, or changes a throttle's window or per-criticality counting.
     pub(super) fn reconfigured(
         &self,
         spec: &PolicySpec,

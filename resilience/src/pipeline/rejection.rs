@@ -22,8 +22,8 @@ pub(super) struct PolicyRejection {
 
 impl RejectReason {
     /// Classifies an attempt that ended with this rejection, for policies such as the circuit
-    /// breaker. A timeout is `Unknown`, an injected failure is `Unknown` or `Refused` as
-    /// configured, and any other rejection is `Ignored`.
+    /// breaker. A timeout or an expired deadline is `Unknown`, an injected failure is `Unknown` or
+    /// `Refused` as configured, and any other rejection is `Ignored`.
     pub(super) fn classification(self) -> Classification {
         match self {
             #[cfg(feature = "chaos")]

@@ -79,7 +79,8 @@ impl Pipeline {
     }
 
     /// Replaces the policies with those of `builder`. A policy of a kind that the pipeline already
-    /// has keeps its state, and an unchanged policy is reused as is. The name does not change.
+    /// has keeps its state, except for a throttle whose window or per-criticality counting changes.
+    /// An unchanged policy is reused as is. The name does not change.
     ///
     /// Calls in flight finish with the policies that they started with.
     ///

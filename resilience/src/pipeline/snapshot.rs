@@ -19,7 +19,7 @@ use crate::shed::Criticality;
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Snapshot {
-    /// The name of the pipeline.
+    /// The name of the pipeline that the snapshot describes.
     pub pipeline: Arc<str>,
     /// The state and sliding window statistics of the circuit breaker.
     pub breaker: Option<BreakerStatus>,
@@ -27,7 +27,8 @@ pub struct Snapshot {
     pub bulkhead: Option<Occupancy>,
     /// The number of available rate limit permits. Zero while calls are waiting for permits.
     pub rate_limit_permits_available: Option<u32>,
-    /// The number of retries that the retry budget currently allows.
+    /// The number of retries that the retry budget currently allows, or `None` if there is no
+    /// budget.
     pub retry_budget_available: Option<u64>,
     /// The current adaptive concurrency limit and the number of calls in flight.
     pub adaptive: Option<Concurrency>,
@@ -44,7 +45,7 @@ pub struct Snapshot {
 /// A concurrency limit and its current usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Concurrency {
-    /// The maximum number of concurrent calls.
+    /// The number of concurrent calls that the adaptive limiter currently allows.
     pub limit: usize,
     /// The number of calls in flight. It can temporarily exceed `limit` after the limit decreases.
     pub in_flight: usize,

@@ -27,29 +27,29 @@ pub enum PipelineError {
     /// A timeout is zero. Remove it or set a positive duration.
     #[error("{policy} duration must be greater than zero")]
     ZeroTimeout {
-        /// The name of the policy: `timeout` or `attempt_timeout`.
+        /// The name of the policy whose duration is zero: `timeout` or `attempt_timeout`.
         policy: &'static str,
     },
     /// The attempt timeout is not shorter than the call timeout, so it would never expire first.
     /// Shorten or remove it.
     #[error("attempt_timeout ({attempt_timeout:?}) must be shorter than timeout ({timeout:?})")]
     AttemptTimeoutTooLong {
-        /// The timeout of each attempt.
+        /// The configured attempt timeout, which is not shorter than the call timeout.
         attempt_timeout: Duration,
-        /// The timeout of the whole call.
+        /// The configured call timeout, which the attempt timeout must be shorter than.
         timeout: Duration,
     },
     /// The call timeout is not the outermost policy, so it would not cover the whole call. Add it
     /// first.
     #[error("timeout must be the outermost policy, but was added after {outer}")]
     TimeoutNotOutermost {
-        /// The name of the policy added before the timeout.
+        /// The name of the policy that was wrongly added before the timeout.
         outer: &'static str,
     },
     /// The attempt timeout wraps a policy other than chaos or hedge. Add it after that policy.
     #[error("attempt_timeout must wrap only the attempt; add it after {inner}")]
     AttemptTimeoutNotInnermost {
-        /// The name of the policy added after the attempt timeout.
+        /// The name of the policy that was wrongly added after the attempt timeout.
         inner: &'static str,
     },
     /// A policy that must observe each attempt wraps the retry, so it would count all attempts and
@@ -81,14 +81,14 @@ pub enum PipelineError {
     /// number of keys that are active at the same time.
     #[error("keyed pipeline capacity must be between 1 and u32::MAX - 1, got {capacity}")]
     InvalidCapacity {
-        /// The configured maximum number of keys.
+        /// The invalid `capacity`, in keys, that was passed to `KeyedPipeline::new`.
         capacity: usize,
     },
     /// The hedge wraps another policy, which could not distinguish the concurrent attempts. Add the
     /// hedge last.
     #[error("hedge must be the innermost policy, but was added before {inner}")]
     HedgeNotInnermost {
-        /// The name of the policy added after the hedge.
+        /// The name of the policy that was wrongly added after the hedge.
         inner: &'static str,
     },
     /// The pipeline has a hedge, which can execute a call twice, but does not declare whether calls
@@ -112,7 +112,7 @@ pub enum PipelineError {
     #[cfg(feature = "chaos")]
     #[error("chaos may be followed only by hedge, but was added before {inner}")]
     ChaosNotInnermost {
-        /// The name of the policy added after chaos.
+        /// The name of the policy that was wrongly added after chaos.
         inner: &'static str,
     },
     /// The chaos configuration is invalid.
@@ -142,8 +142,8 @@ pub enum PipelineError {
     Breaker(#[from] CircuitBreakerConfigError),
 }
 
-/// Returns all errors in the combination and order of `specs`. Each policy's own configuration is
-/// validated separately.
+/// Returns the errors in the combination and order of `specs`, with at most one position error per
+/// policy. Each policy's own configuration is validated separately.
 pub(super) fn validate_composition(
     specs: &[PolicySpec],
     idempotency: Idempotency,

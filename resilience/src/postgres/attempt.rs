@@ -27,7 +27,7 @@ pub(super) enum Phase {
     Committing,
     /// The transaction has ended, and the connection can run another.
     Ended(Classification),
-    /// The transaction has failed, and another would also fail on this connection.
+    /// The transaction failed or has an unknown outcome, and the connection must not run another.
     Unusable(Classification),
 }
 

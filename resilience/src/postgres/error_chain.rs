@@ -4,7 +4,8 @@ use std::error::Error;
 use std::iter;
 use std::ops::Deref;
 
-/// The number of sources that are searched. Real chains have a few, but a chain can be cyclic.
+/// The maximum number of errors searched in a `source()` chain. Real chains have a few, but a chain
+/// can be cyclic.
 const MAX_CHAIN_LENGTH: usize = 64;
 
 /// An error whose chain of sources can be searched for a driver's error.

@@ -2,11 +2,12 @@
 
 use crate::classification::Classification;
 
-/// The code for a write on a standby, or in a read-only transaction.
+/// The SQLSTATE code for a write on a standby, or in a read-only transaction.
 pub(super) const READ_ONLY: &str = "25006";
 
-/// Classifies the error `code` of a statement that commits: `COMMIT`, or a statement outside a
-/// transaction block. The codes are from appendix A of the PostgreSQL manual.
+/// Classifies the SQLSTATE `code`, assuming that the statement could have committed, as `COMMIT` or
+/// a statement outside a transaction block can. The codes are from appendix A of the PostgreSQL
+/// manual.
 pub(super) fn classify(code: &str) -> Classification {
     match code {
         // A serialization failure, a deadlock, or an unavailable lock.

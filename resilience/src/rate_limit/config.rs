@@ -147,14 +147,14 @@ pub enum RateLimiterConfigError {
     /// with a longer period.
     #[error("rate limit must allow at least 1 permit per {period:?}")]
     ZeroRate {
-        /// The configured period of the rate limit.
+        /// The period for which zero permits were configured.
         period: Duration,
     },
     /// The period is zero, so the rate would be unlimited. Use a positive period or remove the
     /// limiter.
     #[error("rate limit of {permits} permits requires a `period` greater than zero")]
     ZeroPeriod {
-        /// The configured number of permits per period.
+        /// The number of permits that was configured with a period of zero.
         permits: u32,
     },
     /// The burst is zero, so no call would be admitted. Use a burst of 1 to space calls evenly.
@@ -169,7 +169,7 @@ pub enum RateLimiterConfigError {
     },
     /// The sliding window log would be too large. It needs `permits` entries for the last period
     /// and for each period of `max_wait`, multiplied by the number of keys. Use a token bucket, or
-    /// reduce the period, the maximum wait or the key capacity.
+    /// reduce `permits` (and the period with it, to keep the rate), `max_wait` or the key capacity.
     #[error(
         "sliding window would store {calls} calls, exceeding the limit of {limit}: use a token \
          bucket"
@@ -185,7 +185,7 @@ pub enum RateLimiterConfigError {
     /// number of clients that are active at the same time.
     #[error("keyed rate limiter capacity must be 1 to `u32::MAX - 1` keys, but is {capacity}")]
     InvalidCapacity {
-        /// The configured maximum number of keys to track.
+        /// The invalid key capacity that was configured.
         capacity: usize,
     },
 }

@@ -69,7 +69,8 @@ impl RateLimiter {
     /// after them.
     ///
     /// Earlier reservations from a token bucket can no longer be refunded, unless only `max_wait`
-    /// changed. Their permits are replenished over time.
+    /// changed, nor can any reservation from before a switch of algorithm. Their permits are
+    /// replenished over time.
     ///
     /// # Errors
     ///

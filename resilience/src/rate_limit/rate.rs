@@ -25,9 +25,9 @@ pub(super) struct Rate {
     pub(super) capacity: u32,
     /// The number of ticks needed to refill an empty bucket.
     pub(super) capacity_ticks: u128,
-    /// The maximum wait, in ticks.
+    /// The longest time that a call may wait for its permits, in token bucket ticks.
     pub(super) max_wait_ticks: u128,
-    /// The maximum wait, in nanoseconds.
+    /// The longest time that a call may wait for its permits, in nanoseconds.
     pub(super) max_wait_nanos: u128,
 }
 
@@ -90,7 +90,7 @@ impl Rate {
     }
 }
 
-/// The usage of a limit, independent of its rate and algorithm.
+/// The usage of a rate limit, independent of its rate and algorithm.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
     /// The fraction of the rate limit's capacity that is used, from 0 to 1.

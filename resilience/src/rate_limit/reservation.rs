@@ -54,29 +54,30 @@ impl Reservation {
 #[doc(alias = "RequestNotPermitted")]
 #[doc(alias = "RateLimiterRejectedException")]
 pub enum RateLimited {
-    /// The limit is exhausted, and the call would have to wait longer than `max_wait`.
+    /// The rate limit is exhausted, and the call would have to wait longer than `max_wait`.
     #[error("rate limit exceeded: retry after {retry_after:?}")]
     Exhausted {
         /// The time until the call could start without waiting, if no other call is admitted first.
         retry_after: Duration,
     },
     /// The call costs more permits than can ever be acquired at once, so a retry cannot succeed.
-    /// Split the call or raise the burst.
+    /// Split the call, or raise the burst of a token bucket or the permits of a sliding window.
     #[error(
         "call cost of {cost} permits exceeds the rate limiter's capacity of {limit}: split the \
          call or raise the capacity"
     )]
     InsufficientCapacity {
-        /// The number of rate limit permits that the call requested.
+        /// The number of rate limit permits that the rejected call requested.
         cost: u32,
-        /// The capacity: the burst of a token bucket, or the permits per period of a sliding
-        /// window.
+        /// The rate limiter's capacity, which the call's cost exceeds: the burst of a token bucket,
+        /// or the permits per period of a sliding window.
         limit: u32,
     },
 }
 
 impl RateLimited {
-    /// Returns the time until the call could be admitted, or `None` if it never can be.
+    /// Returns the time until the rejected call could start without waiting, or `None` if its cost
+    /// exceeds the rate limiter's capacity.
     #[must_use]
     pub const fn retry_after(&self) -> Option<Duration> {
         match self {

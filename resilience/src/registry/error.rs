@@ -21,9 +21,9 @@ pub enum RegistryError {
     /// Edit the file instead.
     #[error("cannot update pipeline {name:?}: it is defined in {file}; edit that file instead")]
     ManagedByFile {
-        /// The name of the pipeline.
+        /// The name of the pipeline that could not be updated.
         name: Arc<str>,
-        /// The name of the configuration file.
+        /// The name of the configuration file that defines the pipeline.
         file: Arc<str>,
     },
     /// The configuration of the named pipeline is invalid.

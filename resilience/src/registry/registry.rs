@@ -49,7 +49,7 @@ pub(super) struct Shared {
 
 pub(super) struct Entry {
     pub(super) pipeline: Pipeline,
-    /// Set if a configuration file defines the pipeline.
+    /// The file that defines the pipeline and its settings, or `None` if it is defined in code.
     #[cfg(feature = "config")]
     pub(super) file_config: Option<super::config::FileConfig>,
 }

@@ -16,7 +16,8 @@ pub(super) struct AttemptFactory<'a, 'e> {
     /// The request for the next attempt. `None` after a request with a streaming body was sent.
     pub(super) request: Option<Request>,
     pub(super) extensions: &'a Mutex<&'e mut Extensions>,
-    /// The latest failure, shared with the classifier.
+    /// The error or error status of the latest completed attempt, which a later rejection reports.
+    /// Shared with the classifier.
     pub(super) last_failure: &'a Mutex<Option<::reqwest::Error>>,
     pub(super) next: Next<'a>,
     pub(super) pipeline_name: &'a str,

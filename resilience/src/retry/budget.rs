@@ -41,8 +41,8 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 /// Above 10,000 calls per second, a pipeline counts calls in batches. When such a burst ends, up to
 /// 128 later calls may be dated at its end, and so leave the window early.
 ///
-/// Default: a ratio of 20% and a minimum of 3 per second, as in Envoy and failsafe-go. This type is
-/// stateless; [`RetryBudget`] does the counting.
+/// Default: a ratio of 20% and a minimum of 3 per second. Envoy and failsafe-go use the same
+/// numbers, but for concurrent retries. This type is stateless; [`RetryBudget`] does the counting.
 ///
 /// # Examples
 ///
@@ -154,9 +154,9 @@ pub struct RetryBudget {
     /// The call and retry counts per 100 ms, as a ring buffer with bucket `n` at `n % BUCKETS`.
     /// Expired buckets are zeroed.
     buckets: [Bucket; BUCKETS],
-    /// The total calls in all buckets.
+    /// The total calls in the retry budget's 10 s window.
     calls: u64,
-    /// The total retries in all buckets.
+    /// The total retries in the retry budget's 10 s window.
     retries: u64,
 }
 

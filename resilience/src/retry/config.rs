@@ -75,7 +75,7 @@ impl RetryConfig {
     }
 
     /// Creates a policy with a [constant backoff](Backoff::constant) of up to `delay` before each
-    /// retry. Zero retries immediately.
+    /// retry. A `delay` of zero retries immediately.
     pub const fn constant(delay: Duration) -> Self {
         Self::backoff(Backoff::constant(delay))
     }
@@ -163,7 +163,8 @@ impl RetryConfig {
 
     /// Creates a [`RetryBudget`] for this policy, or returns `None` if the budget is disabled.
     ///
-    /// Share it among all calls to the same service. A budget created per call limits nothing.
+    /// Share it among all calls to the same service. A budget created per call does not limit the
+    /// total load.
     #[must_use]
     pub fn new_budget(&self) -> Option<RetryBudget> {
         self.budget.map(RetryBudget::new)
@@ -185,9 +186,9 @@ pub enum RetryConfigError {
     /// `max_attempts` exceeds the maximum. Lower it, or retry in a loop outside the call.
     #[error("retry `max_attempts` ({attempts}) exceeds the maximum of {max}")]
     TooManyAttempts {
-        /// The configured maximum number of attempts per call.
+        /// The configured `max_attempts`, which exceeds the maximum.
         attempts: u32,
-        /// The maximum number of attempts.
+        /// The largest `max_attempts` that a retry policy accepts.
         max: u32,
     },
     /// `max_elapsed` is zero, so no retry could start. To disable retries, set `max_attempts` to 1.
@@ -198,7 +199,7 @@ pub enum RetryConfigError {
     /// [`no_budget`](RetryConfig::no_budget).
     #[error("retry budget `ratio` must be between 0 and 1, but is {ratio}")]
     InvalidBudgetRatio {
-        /// The configured ratio of retries to calls.
+        /// The invalid ratio of retries to calls that was configured.
         ratio: f64,
     },
     /// The budget allows no retries: `min_per_second` is zero and the ratio rounds to zero parts

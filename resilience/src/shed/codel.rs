@@ -129,7 +129,7 @@ impl Default for CodelConfig {
 pub struct Codel {
     config: CodelConfig,
     last_dequeue_at: Option<Duration>,
-    /// Start of the current period in which every delay exceeded the target.
+    /// Start of the current period in which every queue delay exceeded the target delay.
     above_target_since: Option<Duration>,
     overloaded: bool,
 }
@@ -147,8 +147,8 @@ impl Codel {
         }
     }
 
-    /// Returns a copy of the state with `config` applied. An ongoing overload ends according to the
-    /// new target.
+    /// Returns a copy of this overload detector with `config` applied. An ongoing overload ends
+    /// according to the new target.
     pub(super) fn reconfigured(&self, config: CodelConfig) -> Self {
         Self {
             config,

@@ -18,17 +18,17 @@ use std::fmt;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Criticality {
-    /// Frequent partial and occasional total unavailability is acceptable, as for work that is
-    /// repeated anyway.
+    /// The lowest criticality: frequent partial and occasional total unavailability is acceptable,
+    /// as for work that is repeated anyway.
     Sheddable,
-    /// Partial unavailability is acceptable, as for batch work that is retried after minutes or
-    /// hours.
+    /// The second-lowest criticality: partial unavailability is acceptable, as for batch work that
+    /// is retried after minutes or hours.
     SheddablePlus,
-    /// A failure has a visible impact. This is the default.
+    /// The default criticality, for calls whose failure has a visible impact.
     #[default]
     Critical,
-    /// A failure seriously affects users. A service must have capacity for all expected `Critical`
-    /// and `CriticalPlus` traffic.
+    /// The highest criticality, for calls whose failure seriously affects users. A service must
+    /// have capacity for all expected `Critical` and `CriticalPlus` traffic.
     CriticalPlus,
 }
 

@@ -17,10 +17,9 @@ pub enum LoadShedderConfigError {
     /// as overload. Use an interval of several times the target.
     #[error("load shedding interval ({interval:?}) must exceed the target delay ({target:?})")]
     IntervalTooShort {
-        /// The configured target delay.
+        /// The configured target queue delay, which the interval must exceed.
         target: Duration,
-        /// The configured time for which the queue delay must exceed the target before shedding
-        /// starts.
+        /// The configured interval, which is invalid because it does not exceed the target delay.
         interval: Duration,
     },
     /// The in-flight limit is 0, so every call would be shed.
@@ -35,9 +34,9 @@ pub enum LoadShedderConfigError {
     InvalidWatermarks {
         /// The criticality whose watermarks are invalid.
         criticality: Criticality,
-        /// The configured utilization above which shedding starts.
+        /// The low watermark of the invalid utilization range that was configured.
         low: f64,
-        /// The configured utilization from which all calls of this criticality are shed.
+        /// The high watermark of the invalid utilization range that was configured.
         high: f64,
     },
     /// A criticality would be shed before a less critical one. Raise its watermarks, or lower those

@@ -26,7 +26,7 @@ pub enum ShedReason {
     QueueDelay {
         /// The criticality (importance level) of the call that was shed.
         criticality: Criticality,
-        /// The call's queue delay.
+        /// The time that the call waited in the queue before it was shed.
         waited: Duration,
     },
     /// The utilization was too high for the call's criticality.
@@ -34,7 +34,7 @@ pub enum ShedReason {
     Utilization {
         /// The criticality (importance level) of the call that was shed.
         criticality: Criticality,
-        /// The utilization, in percent, rounded down.
+        /// The utilization at which the call was shed, in percent, rounded down.
         percent: u32,
     },
 }
@@ -204,8 +204,9 @@ impl LoadShedder {
         }
     }
 
-    /// Returns the utilization, from 0 to 1, on which shedding decisions are based. When shedding
-    /// by queue delay, this is 1 while the queue is overloaded, and 0 otherwise.
+    /// Returns the utilization on which shedding decisions are based: 0 is idle and 1 is full, but
+    /// the value is not clamped. When shedding by queue delay, this is 1 if the queue was
+    /// overloaded at the latest call, and 0 otherwise.
     #[must_use]
     pub fn utilization(&self) -> f64 {
         match &self.0 {

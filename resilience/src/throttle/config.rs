@@ -104,10 +104,10 @@ pub enum ThrottleConfigError {
     /// recommended value is 2.
     #[error("throttle `factor` must be finite and at least 1, got {factor}")]
     InvalidFactor {
-        /// The configured number of calls to send for each call that the service accepts.
+        /// The invalid throttle `factor` that was configured.
         factor: f64,
     },
-    /// The window is zero, so no call would ever be counted.
+    /// The throttle's sliding window has a length of zero, so no call would ever be counted.
     #[error("throttle `window` must be greater than zero")]
     EmptyWindow,
 }

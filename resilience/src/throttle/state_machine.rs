@@ -28,15 +28,16 @@ pub struct Permit {
     bucket_index: u64,
 }
 
-/// The error returned when the client rejects a call locally because the service is rejecting too
-/// many. Its outcome is [`Refused`](crate::Outcome::Refused).
+/// The error returned when the client rejects a call locally because too many recent calls were
+/// rejected or failed. Its outcome is [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("client-side throttling is rejecting {percent}% of {criticality} calls")]
 #[non_exhaustive]
 pub struct Throttled {
     /// The criticality (importance level) of the call that was rejected.
     pub criticality: Criticality,
-    /// The current rejection probability for this criticality, in percent, rounded down.
+    /// The probability with which calls of the rejected call's criticality were being throttled, in
+    /// percent, rounded down.
     pub percent: u32,
 }
 
@@ -103,8 +104,8 @@ impl ThrottleCore {
     ///
     /// # Errors
     ///
-    /// Returns [`Throttled`] with probability `(requests − K × accepts) / (requests + 1)`. The call
-    /// still counts as a request.
+    /// Returns [`Throttled`] with probability `(requests − K × accepts) / (requests + 1)`, once the
+    /// window holds `min_calls` requests. The call still counts as a request.
     pub(super) fn try_acquire(
         &mut self,
         criticality: Criticality,

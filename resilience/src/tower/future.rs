@@ -16,7 +16,8 @@ use crate::pipeline::{Call, Classify, Pipeline};
 type ServiceCall<S, Req, K, Q> =
     Call<Pipeline, K, AttemptFactory<S, Req, Q>, AttemptFuture<S, Req>, <S as Service<Req>>::Error>;
 
-/// The response future of a [`PipelineService`](super::PipelineService). It does not allocate.
+/// The response future of a [`PipelineService`](super::PipelineService). It does not allocate,
+/// except to box hedged attempts after the first.
 ///
 /// No policy is consulted and no request is sent until the future is polled.
 ///

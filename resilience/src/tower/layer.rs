@@ -70,7 +70,8 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     /// Sends each request at most once, so requests do not need to implement [`Clone`].
     ///
     /// Intended for pipelines without a retry, such as on a server. If the pipeline has a retry, it
-    /// applies only to requests that were never sent because the inner service was not ready.
+    /// applies only to requests that were never sent, because a policy rejected them or the inner
+    /// service was not ready.
     pub fn once(self) -> PipelineLayer<K, Once, R> {
         self.map_parts(
             |classifier| classifier,

@@ -61,7 +61,8 @@ impl GrpcClientLayer {
     /// Sets the closure that classifies the error codes sent by the server. Default:
     /// [`classify_code`].
     ///
-    /// It is not called for `OK`, timeouts, transport errors or responses that are not gRPC.
+    /// It is not called for `OK`, client-side timeouts, transport errors or responses that are not
+    /// gRPC.
     ///
     /// # Examples
     ///

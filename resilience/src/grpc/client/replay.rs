@@ -34,14 +34,14 @@ struct SharedBuffer(Mutex<Buffer>);
 #[derive(Default)]
 struct Buffer {
     chunks: VecDeque<Bytes>,
-    /// The number of bytes read from the source, and how many of them may be kept.
+    /// The number of bytes read from the caller's request stream, and how many may be kept.
     total_bytes: usize,
     max_bytes: usize,
-    /// How the source ended, if it has.
+    /// How the caller's request stream ended, or `None` if it is still open.
     end: Option<Result<(), Status>>,
     /// The attempt that the call is committed to.
     committed: Option<u32>,
-    /// The positions of the attempts in flight.
+    /// The read positions in the replay buffer of the attempts in flight.
     cursors: Vec<Cursor>,
 }
 

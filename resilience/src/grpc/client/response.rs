@@ -28,7 +28,7 @@ type PipelineCall = Pin<Box<dyn Future<Output = Result<Option<Response<Body>>, S
 pub(super) struct Committed {
     pub(super) response: Response<Body>,
     pub(super) classify: Arc<ClassifyCode>,
-    /// Completes the attempt.
+    /// The sender that completes the attempt with the result of reading its response body.
     pub(super) finish: oneshot::Sender<Result<(), Failure>>,
 }
 
@@ -65,9 +65,9 @@ pub(super) async fn receive(
 struct ResponseBody {
     body: Body,
     classify: Arc<ClassifyCode>,
-    /// `None` once the call has left the pipeline.
+    /// The pipeline call that this body drives, or `None` once it has completed.
     call: Option<PipelineCall>,
-    /// `None` once the end of `body` has been reported.
+    /// The sender that reports the end of `body` to the attempt, or `None` once it has done so.
     finish: Option<oneshot::Sender<Result<(), Failure>>>,
     /// The server's trailers, held back until the policies have recorded them.
     trailers: Option<HeaderMap>,

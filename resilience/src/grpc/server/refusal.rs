@@ -9,15 +9,15 @@ use crate::grpc::pushback::{RETRY_AFTER_MS, RETRY_PUSHBACK};
 use crate::outcome::Outcome;
 use crate::pipeline::{RejectReason, Rejected};
 
-/// The delay if the policy provides none. Pushback replaces the client's backoff, so zero would
-/// cause immediate retries, while a second would exceed many deadlines.
+/// The pushback delay if the rejecting policy provides none. Pushback replaces the client's
+/// backoff, so zero would cause immediate retries, while a second would exceed many deadlines.
 const DEFAULT_DELAY: Duration = Duration::from_millis(100);
 
-/// The value that tells a client not to retry.
+/// The `grpc-retry-pushback-ms` value that tells a client not to retry.
 const STOP: HeaderValue = HeaderValue::from_static("-1");
 
-/// Converts `rejected` to a status, with pushback if the handler was not called. `remaining` is the
-/// time until the client's deadline.
+/// Converts `rejected` to a status, with pushback if the handler was not called and the rejection
+/// is not a timeout. `remaining` is the time until the client's deadline.
 pub(super) fn rejection_status(rejected: Rejected, remaining: Option<Duration>) -> Status {
     let (outcome, reason) = (rejected.outcome(), rejected.reason);
     let delay = rejected.retry_after.unwrap_or(DEFAULT_DELAY);

@@ -33,9 +33,9 @@ use crate::deadline::Deadline;
 pub(super) enum Ending {
     /// A response that has no body or has its status in the headers. Nothing was passed on.
     TrailersOnly(Response<Body>),
-    /// The body ended, with these trailers if it had any.
+    /// The response body ended, with these trailers if it had any.
     Trailers(Option<HeaderMap>),
-    /// The body failed.
+    /// Reading the response body failed with this status.
     Error(Status),
 }
 

@@ -29,9 +29,10 @@ use crate::retry::GiveUpReason;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// The name of the pipeline.
+    /// The name of the pipeline that emitted the event.
     pub pipeline: Arc<str>,
-    /// The name of the policy's builder method, or `deadline` for the caller's deadline.
+    /// The policy that emitted the event, named after its builder method. It is `deadline` for the
+    /// caller's deadline, and `runtime` for a runtime shutdown.
     pub policy: &'static str,
     /// The type and details of the event.
     pub kind: EventKind,
@@ -43,7 +44,7 @@ pub struct Event {
 pub enum EventKind {
     /// The circuit breaker opened and now rejects calls.
     BreakerOpened {
-        /// The time for which the breaker stays open.
+        /// The time for which the breaker that has just opened stays open.
         open_duration: Duration,
     },
     /// The circuit breaker became half-open and admits trial calls to probe for recovery.
@@ -59,7 +60,7 @@ pub enum EventKind {
     Rejected {
         /// The reason for the rejection.
         reason: RejectReason,
-        /// The delay after which the policy may admit the call, if known.
+        /// The delay after which the policy that rejected the call may admit it, if known.
         retry_after: Option<Duration>,
     },
     /// A call or an attempt timed out.
@@ -67,21 +68,21 @@ pub enum EventKind {
         /// The duration of the timeout that expired.
         timeout: Duration,
     },
-    /// An attempt failed and a retry was scheduled.
+    /// An attempt failed or was rejected, and a retry was scheduled.
     Retried {
-        /// The number of attempts started so far.
+        /// The number of attempts that the call had started when the retry was scheduled.
         attempts: u32,
         /// The backoff delay before the next attempt.
         delay: Duration,
     },
-    /// An attempt failed and will not be retried.
+    /// An attempt failed or was rejected, and will not be retried.
     GaveUp {
         /// The reason for not retrying.
         reason: GiveUpReason,
     },
     /// A hedged attempt was started concurrently with the attempts in flight.
     Hedged {
-        /// The number of attempts started so far, including this one.
+        /// The number of attempts that the call has started, including the new hedged attempt.
         attempts: u32,
     },
     /// A hedged attempt was due, but was not started because the budget was exhausted.

@@ -11,24 +11,25 @@ use super::settings::SettingsMap;
 pub enum ConfigChange {
     /// A pipeline was added.
     Added {
-        /// The name of the pipeline.
+        /// The name of the added pipeline.
         pipeline: Arc<str>,
     },
     /// A pipeline was removed from the file. Existing handles to it keep working.
     Removed {
-        /// The name of the pipeline.
+        /// The name of the removed pipeline.
         pipeline: Arc<str>,
     },
     /// A setting of a pipeline changed.
     Modified {
-        /// The name of the pipeline.
+        /// The name of the pipeline whose setting changed.
         pipeline: Arc<str>,
-        /// The path of the setting, such as `retry.max_attempts`.
+        /// The path of the changed setting, such as `retry.max_attempts`.
         path: &'static str,
         /// The setting's previous value as written in the configuration file, possibly in inherited
-        /// defaults, or `None` if it was unset.
+        /// defaults. It is `on` for a table, and `None` if the setting was unset.
         old: Option<String>,
-        /// The new value as written, or `None` if it is now unset.
+        /// The setting's new value as written in the configuration file. It is `on` for a table,
+        /// and `None` if the setting is now unset.
         new: Option<String>,
     },
 }
@@ -72,7 +73,7 @@ impl ConfigChanges {
         &self.list
     }
 
-    /// Returns `true` if nothing changed.
+    /// Returns `true` if loading the configuration file changed no pipeline.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.list.is_empty()

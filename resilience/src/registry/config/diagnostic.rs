@@ -25,16 +25,17 @@ const MAX_SNIPPET_CHARS: usize = 60;
 /// An error at a specific location in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The line number, starting at 1.
+    /// The line of the error in the configuration file, starting at 1.
     pub line: usize,
-    /// The column in characters, starting at 1.
+    /// The column of the error in its line, in characters, starting at 1.
     pub column: usize,
-    /// The path of the setting, such as `instances.inventory.retry.max_attempts`. Empty for a
-    /// syntax error.
+    /// The path of the invalid setting, such as `instances.inventory.retry.max_attempts`. Empty for
+    /// a syntax error, or if the top level of the file is not a table.
     pub path: String,
     /// A description of the error or of the expected value.
     pub message: String,
-    /// The source text of the invalid value, if the error concerns a single value.
+    /// The source text of the invalid value, if the error concerns a single value. It is truncated
+    /// to the first line and to 60 characters.
     pub found: Option<String>,
 }
 
@@ -56,11 +57,12 @@ impl fmt::Display for Diagnostic {
 /// The errors in one configuration file, in source order. At most [`MAX_DIAGNOSTICS`] are listed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostics {
-    /// The file name, as passed by the caller.
+    /// The name of the invalid configuration file, as passed by the caller.
     pub file: Arc<str>,
     /// The errors found in the configuration file, in source order.
     pub list: Vec<Diagnostic>,
-    /// The number of further errors that are not listed.
+    /// The number of errors in the configuration file that exceed the reporting limit and are not
+    /// listed.
     pub omitted: usize,
 }
 

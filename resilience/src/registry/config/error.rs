@@ -15,9 +15,9 @@ pub enum ConfigError {
     /// The file could not be read, for example because it is missing or permission was denied.
     #[error("{file}: failed to read configuration file: {error}")]
     Read {
-        /// The file name.
+        /// The name of the configuration file that could not be read.
         file: Arc<str>,
-        /// The underlying I/O error.
+        /// The I/O error from reading the configuration file.
         #[source]
         error: io::Error,
     },
@@ -31,28 +31,28 @@ pub enum ConfigError {
     /// several files.
     #[error("{file}: configuration file exceeds the limit of {MAX_FILE_SIZE} bytes")]
     TooLarge {
-        /// The file name.
+        /// The name of the configuration file that exceeds the size limit.
         file: Arc<str>,
     },
     /// The file is empty, possibly because it is still being written. To configure no pipelines,
     /// write an empty `instances` table.
     #[error("{file}: configuration file is empty")]
     Empty {
-        /// The file name.
+        /// The name of the configuration file that is empty.
         file: Arc<str>,
     },
     /// The file is not valid UTF-8.
     #[error("{file}: invalid UTF-8 at byte offset {valid_up_to}")]
     InvalidUtf8 {
-        /// The file name.
+        /// The name of the configuration file that is not valid UTF-8.
         file: Arc<str>,
-        /// The length of the valid UTF-8 prefix, in bytes.
+        /// The byte offset of the first invalid UTF-8 sequence in the configuration file.
         valid_up_to: usize,
     },
     /// The file name does not end in `.toml` or `.json`.
     #[error("{file}: unknown configuration format; use a .toml or .json extension")]
     UnknownFormat {
-        /// The file name.
+        /// The name of the configuration file whose extension is not `.toml` or `.json`.
         file: Arc<str>,
     },
     /// The file has syntax errors or invalid settings.

@@ -15,7 +15,7 @@ pub(super) enum NodeKind {
     Integer(i128),
     Number(f64),
     String(String),
-    /// The entries as written, which may include duplicate keys.
+    /// A table with its entries as written, which may include duplicate keys.
     Table(Vec<Entry>),
     /// A value of a type that no setting accepts, such as an array.
     Unsupported,

@@ -52,7 +52,7 @@ pub struct ConfigWatcher {
     path: PathBuf,
     poll_interval: Duration,
     next_poll: Option<Instant>,
-    /// The result of the most recent read.
+    /// The result of the most recent read of the watched file.
     last_read: Option<ReadResult>,
     /// The most recent version of the file that was loaded or reported as an error, kept so that it
     /// is not processed twice.
