@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::http::HeaderMap;
 use tonic::{Code, Status};
 
 use super::pushback::Pushback;
@@ -44,6 +45,9 @@ pub const fn classify_code(code: Code, pushback: Option<Pushback>) -> Classifica
 
 /// A classifier for results whose error is a [`Status`]. It applies [`classify_code`], and passes a
 /// pushback delay to the policies.
+///
+/// Unlike the [client layer](super::client), it cannot follow [`Pushback::Stop`], so an idempotent
+/// call is still retried.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CodeClassifier;
 
@@ -113,6 +117,11 @@ impl From<CallError<Self>> for Status {
         }
         status
     }
+}
+
+/// Returns the code in `headers`, or `None` if they have no status.
+pub(super) fn status_code(headers: &HeaderMap) -> Option<Code> {
+    Some(Code::from_bytes(headers.get("grpc-status")?.as_bytes()))
 }
 
 const fn is_timeout(reason: RejectReason) -> bool {

@@ -120,9 +120,10 @@ impl CallOptions {
     }
 }
 
-#[cfg(feature = "reqwest")]
+#[cfg(any(feature = "reqwest", feature = "tonic"))]
 impl CallOptions {
     /// Sets the idempotency to `idempotent`, unless the caller has set it.
+    #[cfg(feature = "reqwest")]
     pub(crate) fn or_idempotent(mut self, idempotent: bool) -> Self {
         self.idempotent.get_or_insert(idempotent);
         self

@@ -5,6 +5,7 @@ mod fixture;
 mod grpcio;
 mod hedging;
 mod retries;
+mod server_layer;
 mod statuses;
 mod transport;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use greenroom_resilience::Pipeline;
 use greenroom_resilience::pipeline::{CallOptions, EventKind};
-use greenroom_resilience::{BulkheadConfig, Pipeline};
 use tonic::{Code, Request, Status};
 
 use crate::fixture::*;
@@ -88,7 +88,10 @@ async fn retry_replays_the_stream_and_response_headers_commit_the_call() {
         assert_eq!(second.read().await.as_deref(), text);
     }
     replies.send(Err(with_pushback(down(), "0"))).unwrap();
-    assert_eq!(read(&mut stream).await.unwrap_err().message(), "down");
+    let status = read(&mut stream).await.unwrap_err();
+    assert_eq!(status.message(), "down");
+    let pushback = status.metadata().get("grpc-retry-pushback-ms");
+    assert_eq!(pushback, None, "the call has had effects");
     assert_eq!(recorded(&pipeline), (2, 2));
 }
 
@@ -173,29 +176,4 @@ async fn pushback_beyond_the_deadline_returns_the_status_at_once() {
     assert_eq!(status.code(), Code::Unavailable);
     let pushback = status.metadata().get("grpc-retry-pushback-ms");
     assert_eq!(pushback.unwrap(), "61000");
-}
-
-#[tokio::test]
-async fn refusal_by_the_server_layer_is_retried_even_if_not_idempotent() {
-    let bulkhead = BulkheadConfig::max_concurrent_calls(1).max_queued(0);
-    let limit = Pipeline::builder("server")
-        .bulkhead(bulkhead)
-        .build()
-        .unwrap();
-    let mut server = Server::start_with(tonic::transport::Server::builder(), Some(&limit));
-    let retry = retry(MINUTE).max_attempts(100);
-    let pipeline = Pipeline::builder("echo").retry(retry).non_idempotent();
-    let pipeline = pipeline
-        .circuit_breaker(counting_breaker())
-        .build()
-        .unwrap();
-    let client = client(&pipeline, server.address);
-
-    let _first = unary(&client, message("a"));
-    let running = server.next().await;
-    let second = unary(&client, message("b"));
-    until(|| recorded(&pipeline).1 > 0).await;
-    running.reply("a");
-    server.next().await.reply("b");
-    assert_eq!(second.response().await.text, "b");
 }

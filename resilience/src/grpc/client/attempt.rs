@@ -4,6 +4,7 @@ use std::future::{Future, pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use ::http::request::Parts;
 use ::http::{HeaderName, Request, Response};
@@ -11,22 +12,26 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
-use tokio::time::timeout_at;
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 use tower_service::Service;
 
-use super::failure::{BoxError, ClassifyCode, Failure, status_code};
+use super::failure::{BoxError, ClassifyCode, Failure};
 use super::layer::GrpcClientLayer;
 use super::replay::{Reader, Replay};
 use super::response::Committed;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
+use crate::grpc::status::status_code;
 use crate::grpc::{GRPC_TIMEOUT, Pushback, encode_timeout};
 use crate::pipeline::{CallError, MakeAttempt};
 
 /// The request header that counts the attempts sent before this one (gRFC A6).
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
+
+/// A server's `DEADLINE_EXCEEDED` in the last 1/20 of an attempt's time is attributed to the
+/// attempt's own deadline. Each server layer on the path of a call subtracts 1%.
+const MARGIN_DIVISOR: u32 = 20;
 
 /// The response of a successful attempt, or `None` if it was passed on as [`Committed`].
 type AttemptResult = Result<Option<Response<Body>>, Failure>;
@@ -42,8 +47,6 @@ struct SharedCall {
     head: Parts,
     replay: Replay,
     classify: Arc<ClassifyCode>,
-    /// The caller's deadline. Unlike its own timeouts, the pipeline does not enforce it.
-    deadline: Option<Deadline>,
     respond: mpsc::Sender<Committed>,
     progress: Mutex<Progress>,
 }
@@ -65,7 +68,6 @@ impl<S> AttemptFactory<S> {
         channel: S,
         request: Request<Body>,
         layer: &GrpcClientLayer,
-        deadline: Option<Deadline>,
         respond: mpsc::Sender<Committed>,
     ) -> Self {
         let (head, body) = request.into_parts();
@@ -73,7 +75,6 @@ impl<S> AttemptFactory<S> {
             head,
             replay: Replay::new(body, layer.max_replay_bytes),
             classify: Arc::clone(&layer.classify),
-            deadline,
             respond,
             progress: Mutex::default(),
         });
@@ -93,10 +94,12 @@ where
 
     fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Self::Future {
         let mut channel = self.channel.clone();
+        let deadline = Deadline::current();
         let attempt = Attempt {
             call: Arc::clone(&self.call),
             reader: self.call.replay.reader(number),
-            deadline: Deadline::current(),
+            deadline,
+            margin: deadline.map_or(Duration::ZERO, |at| at.remaining() / MARGIN_DIVISOR),
         };
         Box::pin(async move {
             let attempt = &attempt;
@@ -133,8 +136,10 @@ where
 struct Attempt {
     call: Arc<SharedCall>,
     reader: Reader,
-    /// The earliest of the caller's deadline and the pipeline's timeouts.
+    /// The earliest of the caller's deadline and the pipeline's timeouts, which it enforces.
     deadline: Option<Deadline>,
+    /// How long before `deadline` a server may report its expiry.
+    margin: Duration,
 }
 
 impl Attempt {
@@ -155,18 +160,13 @@ impl Attempt {
         Request::from_parts(head, self.reader.body())
     }
 
-    /// Runs the attempt until it ends, the caller's deadline expires, or the call is committed to
-    /// another attempt.
+    /// Runs the attempt until it ends or the call is committed to another attempt.
     async fn run(
         &self,
         send: impl Future<Output = Result<Response<Body>, BoxError>>,
     ) -> AttemptResult {
         let mut exchange = pin!(async {
-            let result = match self.call.deadline {
-                Some(deadline) => timeout_at(deadline.instant(), self.exchange(send)).await,
-                None => Ok(self.exchange(send).await),
-            };
-            match result.unwrap_or_else(|_| Err(Failure::deadline_exceeded())) {
+            match self.exchange(send).await {
                 Ok(response) => Ok(response),
                 Err(failure) => Err(self.on_failure(failure).await),
             }
@@ -215,14 +215,15 @@ impl Attempt {
         if let Some(status) = self.call.replay.source_error() {
             return Failure::new(status, Classification::Ignored);
         }
-        // The channel and the server also enforce `grpc-timeout`, with other codes. The result must
-        // not depend on whose timer fires first.
-        if self.deadline.is_some_and(Deadline::is_expired) {
-            return match self.deadline == self.call.deadline {
-                true => Failure::deadline_exceeded(),
-                // The pipeline is about to cancel this attempt and report its timeout.
-                false => pending().await,
-            };
+        // The channel and the server also enforce `grpc-timeout`, with other codes or slightly
+        // early. The result must not depend on whose timer fires first.
+        let margin = match failure.status.code() {
+            Code::DeadlineExceeded => self.margin,
+            _ => Duration::ZERO,
+        };
+        if self.deadline.is_some_and(|at| at.remaining() <= margin) {
+            // The pipeline is about to cancel this attempt and report its timeout.
+            return pending().await;
         }
         let mut progress = self.call.progress.lock();
         match (failure.pushback, progress.pushback_until) {

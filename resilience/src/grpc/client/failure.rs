@@ -15,7 +15,6 @@ use crate::grpc::Pushback;
 use crate::http::StatusClassifier;
 use crate::pipeline::{CallError, Classify};
 
-const GRPC_STATUS: &str = "grpc-status";
 const STATUS_DETAILS: &str = "grpc-status-details-bin";
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
@@ -38,11 +37,6 @@ impl Failure {
             classification,
             pushback: None,
         }
-    }
-
-    pub(super) fn deadline_exceeded() -> Self {
-        let status = Status::deadline_exceeded("deadline exceeded");
-        Self::new(status, Classification::Unknown)
     }
 
     /// Returns an error unless the status in `trailers` is `OK`.
@@ -135,11 +129,6 @@ impl Failure {
         };
         Self::new(status, Classification::Unknown)
     }
-}
-
-/// Returns the code in `headers`, or `None` if they have no status.
-pub(super) fn status_code(headers: &HeaderMap) -> Option<Code> {
-    Some(Code::from_bytes(headers.get(GRPC_STATUS)?.as_bytes()))
 }
 
 /// Converts the error of a call to the status for the caller.

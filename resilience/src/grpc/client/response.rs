@@ -19,7 +19,9 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::failure::{ClassifyCode, Failure, status_code};
+use super::failure::{ClassifyCode, Failure};
+use crate::grpc::Pushback;
+use crate::grpc::status::status_code;
 
 /// A call through the pipeline. It returns a response only if that has no body.
 type PipelineCall = Pin<Box<dyn Future<Output = Result<Option<Response<Body>>, Status>> + Send>>;
@@ -78,7 +80,9 @@ impl ResponseBody {
     fn last_frame(&mut self, error: Option<Status>) -> Option<Result<Frame<Bytes>, Status>> {
         let code = error.as_ref().map_or(Code::Ok, Status::code);
         match self.trailers.take() {
-            Some(trailers) if status_code(&trailers) == Some(code) => {
+            Some(mut trailers) if status_code(&trailers) == Some(code) => {
+                // The server has run the call, so a handler must not forward this as a refusal.
+                Pushback::remove_delay(&mut trailers);
                 Some(Ok(Frame::trailers(trailers)))
             }
             _ => error.map(Err),

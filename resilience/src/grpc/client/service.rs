@@ -28,7 +28,8 @@ use crate::pipeline::{Call, CallOptions};
 /// # Cancel safety
 ///
 /// Dropping the response future or the response stream cancels the call, including its request
-/// stream, and releases its permits.
+/// stream, and releases its permits. See the [pitfalls](super#pitfalls) for a server that has
+/// stopped reading.
 #[derive(Debug, Clone)]
 pub struct GrpcClient<S> {
     pub(super) channel: S,
@@ -63,8 +64,11 @@ where
             let options = options.retry_after_replaces_backoff();
 
             let (respond, committed) = mpsc::channel(1);
-            let attempts = AttemptFactory::new(channel, request, &layer, deadline, respond);
-            let call = Call::new(layer.pipeline, options, FailureClassifier, attempts);
+            let attempts = AttemptFactory::new(channel, request, &layer, respond);
+            let call = async move {
+                let options = options.enforce_deadline(&layer.pipeline);
+                Call::new(layer.pipeline, options, FailureClassifier, attempts).await
+            };
             // The call keeps the deadline that it started with, in whichever scope its response
             // stream is read.
             let call = deadline::none(async move {

@@ -27,6 +27,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::deadline::Deadline;
+use crate::grpc::status::status_code;
 
 /// The end of a response.
 #[derive(Debug)]
@@ -42,13 +43,11 @@ pub(super) enum Ending {
 impl Ending {
     /// Returns the code that the response ended with, or `None` if it had no `grpc-status`.
     pub(super) fn code(&self) -> Option<Code> {
-        let trailers = match self {
-            Self::TrailersOnly(response) => response.headers(),
-            Self::Trailers(trailers) => trailers.as_ref()?,
-            Self::Error(status) => return Some(status.code()),
-        };
-        let code = trailers.get(Status::GRPC_STATUS)?;
-        Some(Code::from_bytes(code.as_bytes()))
+        match self {
+            Self::TrailersOnly(response) => status_code(response.headers()),
+            Self::Trailers(trailers) => status_code(trailers.as_ref()?),
+            Self::Error(status) => Some(status.code()),
+        }
     }
 
     fn into_last_frame(self) -> Option<Result<Frame<Bytes>, Status>> {
@@ -82,7 +81,7 @@ impl ResponseSender {
     /// Passes on the headers and data of `response`, and returns its end. Reads at most two frames
     /// ahead of the receiver.
     pub(super) async fn send(self, response: Response<Body>) -> Ending {
-        if response.headers().contains_key(Status::GRPC_STATUS) || response.body().is_end_stream() {
+        if status_code(response.headers()).is_some() || response.body().is_end_stream() {
             return Ending::TrailersOnly(response);
         }
         let (head, mut body) = response.into_parts();
