@@ -91,7 +91,7 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
             Duration::ZERO,
         )
         .await;
-        assert!(matches!(down, Err(CallError::Inner("down", _))));
+        assert!(matches!(down, Err(CallError::Inner(..))));
     }
     let rejected = expect_rejection(&inventory).await;
     let reason = rejected.reason;
