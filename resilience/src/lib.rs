@@ -126,7 +126,7 @@ pub mod registry;
 pub mod reqwest;
 pub mod retry;
 pub mod shed;
-mod sync;
+mod sync_primitives;
 #[cfg(test)]
 mod test_support;
 pub mod throttle;

@@ -14,13 +14,13 @@
 //!
 //! [1]: https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/
 
-mod delay;
 mod jitter;
+mod next_delay;
 mod schedule;
 
-pub use delay::{Backoff, BackoffError};
 pub use jitter::Jitter;
 pub(crate) use jitter::random_fraction;
+pub use next_delay::{Backoff, BackoffError};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -10,12 +10,12 @@ use rand_core::SeedableRng;
 
 use super::config::CircuitBreakerConfig;
 use super::fast_path::{FastPathCounter, saturating_nanos};
+use super::observable_state::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 use super::permit::{CallNotPermitted, CallResult, Permit};
 use super::state_machine::BreakerCore;
-use super::status::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
-use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
+use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 
 /// A circuit breaker that can be shared between tasks and threads.
 ///
@@ -301,7 +301,8 @@ impl CircuitBreaker {
         })
     }
 
-    /// Returns whether the breaker is still tracking any failed or slow call.
+    /// Returns whether the window holds a failed or slow call, or a consecutive-failure threshold
+    /// is configured and the count of consecutive failures is nonzero.
     pub(crate) fn has_failures(&self, now: &mut CachedNow) -> bool {
         let now = now.since_origin(&self.clock);
         self.with_core(|core, _| core.has_failures(now))

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::permit::Permit;
-use crate::sync::AtomicU64;
+use crate::sync_primitives::AtomicU64;
 
 /// The most successes that can be counted without locking, and the bit mask of that count. Further
 /// successes must take the breaker's lock.

@@ -6,15 +6,15 @@ mod circuit_breaker;
 mod config;
 mod fast_path;
 mod half_open;
+mod observable_state;
 mod permit;
 mod state_machine;
-mod status;
 mod window;
 
 pub use circuit_breaker::{CallPermit, CircuitBreaker};
 pub use config::{CircuitBreakerConfig, CircuitBreakerConfigError, HalfOpen, OnCancel};
+pub use observable_state::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 pub use permit::CallNotPermitted;
-pub use status::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 pub use window::{Counts, Window};
 
 #[cfg(all(test, greenroom_loom))]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::status::BreakerState;
+use super::observable_state::BreakerState;
 use crate::classification::Classification;
 
 /// A circuit breaker's permit for one call. It stores the breaker's generation, a counter of state

@@ -7,8 +7,8 @@ use rand_core::Rng;
 use super::config::{CircuitBreakerConfig, OnCancel};
 use super::fast_path::FastPathBounds;
 use super::half_open::HalfOpenTrial;
+use super::observable_state::{BreakerState, ManualControl, StateTransition};
 use super::permit::{CallNotPermitted, CallResult, Permit};
-use super::status::{BreakerState, ManualControl, StateTransition};
 use super::window::{CallSample, Counts, SlidingWindow};
 use crate::classification::Classification;
 
@@ -277,7 +277,8 @@ impl BreakerCore {
         self.window.counts(now)
     }
 
-    /// Returns whether the breaker is still tracking any failed or slow call.
+    /// Returns whether the window holds a failed or slow call, or a consecutive-failure threshold
+    /// is configured and the count of consecutive failures is nonzero.
     pub(super) fn has_failures(&mut self, now: Duration) -> bool {
         let Counts { failed, slow, .. } = self.counts(now);
         let has_consecutive_failures =

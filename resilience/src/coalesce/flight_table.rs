@@ -10,7 +10,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::config::SingleFlightConfig;
-use crate::sync::{AtomicBool, Mutex, lock_with_backoff};
+use crate::sync_primitives::{AtomicBool, Mutex, lock_with_backoff};
 
 /// The shared calls in progress (flights), by key. The map is never iterated, so its order does not
 /// matter.

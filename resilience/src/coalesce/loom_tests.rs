@@ -7,7 +7,7 @@ use loom::thread;
 
 use super::SingleFlightConfig;
 use super::flight_table::{FlightTable, Waiter, forget};
-use crate::sync::Mutex;
+use crate::sync_primitives::Mutex;
 
 /// A caller joins the existing flight if and only if `forget` has not invalidated its token.
 #[test]

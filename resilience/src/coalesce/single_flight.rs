@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::config::{SingleFlightConfig, SingleFlightConfigError};
 use super::flight_table::{FlightTable, ValidityToken, Waiter, forget};
-use crate::sync::Mutex;
+use crate::sync_primitives::Mutex;
 
 /// A request coalescer that merges concurrent calls for the same key into one call.
 ///

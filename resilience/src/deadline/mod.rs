@@ -2,11 +2,12 @@
 //!
 #![doc = include_str!("../../docs/deadline.md")]
 
-mod instant;
+#[expect(clippy::module_inception, reason = "named after its main type")]
+mod deadline;
 mod scope;
 
-pub use instant::Deadline;
-pub(crate) use instant::FAR_FUTURE;
+pub use deadline::Deadline;
+pub(crate) use deadline::FAR_FUTURE;
 pub(crate) use scope::ScopeGuard;
 pub use scope::{Scoped, none};
 

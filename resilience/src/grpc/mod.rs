@@ -5,11 +5,11 @@
 pub mod client;
 mod pushback;
 mod server;
-mod status;
-mod timeout;
+mod status_mapping;
+mod timeout_header;
 
 pub use client::{GrpcClient, GrpcClientLayer};
 pub use pushback::{Pushback, RETRY_PUSHBACK};
 pub use server::{GrpcServerLayer, GrpcServerService};
-pub use status::{CodeClassifier, classify_code};
-pub use timeout::{GRPC_TIMEOUT, InvalidTimeout, encode_timeout, parse_timeout};
+pub use status_mapping::{CodeClassifier, classify_code};
+pub use timeout_header::{GRPC_TIMEOUT, InvalidTimeout, encode_timeout, parse_timeout};

@@ -10,7 +10,7 @@ use super::latency_window::LatencyWindow;
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
 use crate::retry::RetryBudget;
-use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
+use crate::sync_primitives::{AtomicU64, Mutex, lock_with_backoff};
 
 /// Sentinel for a hedge delay that is not known yet, because too few latencies have been recorded.
 const UNKNOWN_DELAY: u64 = u64::MAX;

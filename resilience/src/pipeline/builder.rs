@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::events::EventBus;
 use super::name::PipelineName;
 use super::pipeline::{Pipeline, Shared};
-use super::policy::Policy;
+use super::policy_state::Policy;
 use super::validate::PipelineError;
 use crate::adaptive::AdaptiveLimiterConfig;
 use crate::breaker::CircuitBreakerConfig;

@@ -9,10 +9,10 @@ use std::task::{Context, Poll, Waker};
 use pin_project::{pin_project, pinned_drop};
 
 use super::attempt::MakeAttempt;
+use super::call_options::CallOptions;
 use super::classify::Classify;
 use super::error::CallError;
 use super::execution::Execution;
-use super::options::CallOptions;
 use super::pipeline::{Pipeline, Shared};
 use super::reloadable::PolicyGuard;
 

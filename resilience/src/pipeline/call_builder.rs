@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::attempt::{Attempt, WithAttempt};
 use super::call::Call;
+use super::call_options::CallOptions;
 use super::classify::{Classify, RetryAfter, Unclassified};
-use super::options::CallOptions;
 use super::pipeline::Pipeline;
 use crate::shed::Criticality;
 

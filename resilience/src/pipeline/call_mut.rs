@@ -57,7 +57,8 @@ where
         (self.make_attempt)(MutGuard(guard.expect("checked by `can_retry`")))
     }
 
-    /// Returns `false` while an attempt is running, which also prevents hedging.
+    /// Returns whether another attempt can borrow the value. It cannot while an attempt is running,
+    /// which also prevents hedging.
     fn can_retry(&self) -> bool {
         self.client.try_lock().is_ok()
     }

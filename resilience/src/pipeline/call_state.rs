@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::call_options::CallOptions;
 use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
-use super::options::CallOptions;
 use super::permits::{Deadlines, Permits};
 use super::pipeline::Shared;
-use super::policy::{Completion, Policy};
-use super::rejection::PolicyRejection;
+use super::policy_rejection::PolicyRejection;
+use super::policy_state::{Completion, Policy};
 use crate::classification::Classification;
 use crate::clock::CachedNow;
 use crate::deadline::{Deadline, ScopeGuard};

@@ -14,7 +14,7 @@ use super::call_state::{CallState, Stage};
 use super::classify::Classify;
 use super::error::CallError;
 use super::pipeline::{Pipeline, Shared};
-use super::rejection::PolicyRejection;
+use super::policy_rejection::PolicyRejection;
 use crate::deadline::Deadline;
 
 impl Pipeline {
@@ -126,7 +126,7 @@ fn block_on_wait(state: &mut CallState, shared: &Shared) -> Result<(), PolicyRej
     }
 }
 
-/// A waker that unblocks a thread.
+/// A waker that unblocks the thread of a synchronous call that waits for a bulkhead permit.
 #[derive(Default)]
 struct Signal {
     is_woken: Mutex<bool>,

@@ -23,13 +23,13 @@ use pin_project::pin_project;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::attempt::MakeAttempt;
+use super::call_options::CallOptions;
 use super::call_state::{AttemptSummary, CallState, NextStep, Stage, TimerAction};
 use super::classify::Classify;
 use super::error::CallError;
 use super::hedged_attempts::HedgedAttempts;
-use super::options::CallOptions;
 use super::pipeline::Shared;
-use super::rejection::PolicyRejection;
+use super::policy_rejection::PolicyRejection;
 use crate::classification::Classification;
 
 /// The state machine of one call. The policies are not stored here, but passed to each method.

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::builder::PipelineBuilder;
 use super::events::{EventBus, Events};
 use super::pipeline::Pipeline;
-use super::policy::EvictionCost;
+use super::policy_state::EvictionCost;
 use super::reloadable::PolicyGuard;
 use super::validate::PipelineError;
 use crate::clock::CachedNow;

@@ -3,11 +3,12 @@
 #![doc = include_str!("../../docs/pipeline.md")]
 
 mod attempt;
-mod blocking;
 mod builder;
 mod call;
+mod call_blocking;
 mod call_builder;
 mod call_mut;
+mod call_options;
 mod call_state;
 mod call_sync;
 mod classify;
@@ -18,12 +19,11 @@ mod hedged_attempts;
 mod keyed;
 mod lint;
 mod name;
-mod options;
 mod permits;
 #[expect(clippy::module_inception, reason = "named after its main type")]
 mod pipeline;
-mod policy;
-mod rejection;
+mod policy_rejection;
+mod policy_state;
 mod reloadable;
 mod snapshot;
 mod validate;
@@ -33,13 +33,13 @@ pub use builder::PipelineBuilder;
 pub use call::Call;
 pub use call_builder::CallBuilder;
 pub use call_mut::{MutGuard, WithMut};
+pub use call_options::CallOptions;
 pub use classify::{Classify, RetryAfter, Unclassified};
 pub use error::{CallError, RejectReason, Rejected};
 pub use events::{Event, EventKind, Events};
 pub use keyed::KeyedPipeline;
 pub use lint::Lint;
 pub use name::PipelineName;
-pub use options::CallOptions;
 pub use pipeline::Pipeline;
 pub use snapshot::{Concurrency, Snapshot};
 pub use validate::PipelineError;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 #[cfg(feature = "chaos")]
 use super::error::RejectReason;
-use super::rejection::PolicyRejection;
+use super::policy_rejection::PolicyRejection;
 use crate::adaptive;
 use crate::breaker::{CallPermit, CircuitBreaker};
 use crate::bulkhead::{self, Admission, Bulkhead, Waiter};

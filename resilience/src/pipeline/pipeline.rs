@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use super::builder::PipelineBuilder;
 use super::call::Call;
+use super::call_options::CallOptions;
 use super::classify::Unclassified;
 use super::events::{EventBus, EventKind, Events};
 use super::lint::Lint;
 use super::name::PipelineName;
-use super::options::CallOptions;
-use super::policy::Policy;
+use super::policy_state::Policy;
 use super::reloadable::{PolicyGuard, Reloadable};
 use crate::clock::CachedNow;
 use crate::retry::Retrier;

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::builder::{PipelineBuilder, PolicySpec};
 use super::events::EventBus;
 use super::pipeline::{Pipeline, PolicySource, Shared};
-use super::policy::Policy;
+use super::policy_state::Policy;
 use super::validate::PipelineError;
 
 /// The state shared by the clones of a reloadable pipeline.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::pipeline::Pipeline;
-use super::policy::Policy;
+use super::policy_state::Policy;
 use super::reloadable::PolicyGuard;
 use crate::adaptive::AdaptiveLimiter;
 use crate::breaker::{BreakerStatus, CircuitBreaker};

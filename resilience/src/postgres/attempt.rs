@@ -12,12 +12,13 @@ use crate::pipeline::MakeAttempt;
 
 pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Precedes `COMMIT`, which reports success even if an earlier statement failed or no transaction
-/// is open. This statement fails in both cases. It also detects a connection that is already lost,
-/// while a retry is still safe.
+/// The statement that checks a transaction just before `COMMIT`. `COMMIT` reports success even if
+/// an earlier statement failed or no transaction is open, while this statement fails in both cases.
+/// It also detects a connection that is already lost, while a retry is still safe.
 pub(super) const CHECK_BEFORE_COMMIT: &str = "SAVEPOINT greenroom_before_commit";
 
-/// The progress of an attempt.
+/// How far one attempt of a transaction has got, which decides whether it may have committed and
+/// whether its connection can be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Phase {
     /// `COMMIT` has not been sent, so the attempt has no effect if it stops.
@@ -54,9 +55,10 @@ impl Progress {
     }
 }
 
-/// A driver's transaction.
+/// An open transaction of any PostgreSQL driver, which can be checked, committed or rolled back.
+/// `D` is the driver's error type.
 pub(super) trait OpenTransaction<'a, D>: Send {
-    /// Runs [`CHECK_BEFORE_COMMIT`].
+    /// Checks that the transaction can still commit, by running [`CHECK_BEFORE_COMMIT`].
     fn check(&mut self) -> BoxFuture<'_, Result<(), D>>;
 
     fn commit(self) -> BoxFuture<'a, Result<(), D>>;

@@ -22,7 +22,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type SendCancel = dyn Fn(CancelToken) -> BoxFuture<'static, Result<(), Error>> + Send + Sync;
 
-/// A sender of cancel requests, each on a new connection.
+/// A sender of requests that cancel a running PostgreSQL statement, each on a new connection.
 #[derive(Clone)]
 pub(super) struct Canceler(Arc<SendCancel>);
 
@@ -38,7 +38,8 @@ impl Canceler {
         }))
     }
 
-    /// Returns a future that cancels the statement that `client` is running now, if there is one.
+    /// Returns a future that tries to cancel the statement that `client` is running now, if there
+    /// is one. A failure is only logged.
     ///
     /// A cancel request stops whichever statement is running when it arrives, so `client` must not
     /// be used again. It must stay open until the future completes, because PgBouncer discards the

@@ -5,10 +5,10 @@ use tokio::runtime::Handle;
 use tokio_postgres::Error;
 
 use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
-use super::body::{self, TransactionBody};
 use super::cancel::Canceler;
 use super::error_chain::AsError;
 use super::transaction::TransactionBuilder;
+use super::transaction_body::{self, TransactionBody};
 use crate::pipeline::CallError;
 
 impl TransactionBuilder<'_> {
@@ -26,8 +26,10 @@ impl TransactionBuilder<'_> {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future closes the connection. Unless `COMMIT` has been sent, it also cancels
-    /// the running statement, and the server rolls back.
+    /// Dropping the future closes the connection. Unless `COMMIT` has been sent, the server rolls
+    /// back, and a background task tries to cancel the running statement. Cancellation is best
+    /// effort: it needs a tokio runtime and a new connection to the server, and gives up after 5 s.
+    /// If it fails, the statement may keep running and holding its locks until it ends.
     ///
     /// # Examples
     ///
@@ -75,7 +77,7 @@ impl TransactionBuilder<'_> {
                     let begin = client.build_transaction().isolation_level(level);
                     let mut transaction = begin.start().await?;
                     guard.has_begun = true;
-                    let result = body::call(body, &mut transaction).await;
+                    let result = transaction_body::call(body, &mut transaction).await;
                     finish::<Error, _, _, _>(transaction, result, progress).await
                 })
             });

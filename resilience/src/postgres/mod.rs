@@ -4,21 +4,21 @@
 #![doc = include_str!("../../docs/postgres.md")]
 
 mod attempt;
-mod body;
 #[cfg(feature = "deadpool-postgres")]
 mod cancel;
 mod classifier;
-#[cfg(feature = "tokio-postgres")]
-mod client;
 #[cfg(feature = "deadpool-postgres")]
 mod deadpool;
 mod error_chain;
 mod sqlstate;
 #[cfg(feature = "sqlx")]
 mod sqlx_pool;
+#[cfg(feature = "tokio-postgres")]
+mod tokio_postgres_client;
 mod transaction;
+mod transaction_body;
 
-pub use body::TransactionBody;
 pub use classifier::classify;
 pub use error_chain::AsError;
 pub use transaction::{IsolationLevel, TransactionBuilder};
+pub use transaction_body::TransactionBody;

@@ -4,9 +4,9 @@ use sqlx::pool::PoolConnection;
 use sqlx::{Connection, Error, Executor, PgConnection, PgPool, Postgres, Transaction};
 
 use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
-use super::body::{self, TransactionBody};
 use super::error_chain::AsError;
 use super::transaction::{IsolationLevel, TransactionBuilder};
+use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
 use crate::pipeline::CallError;
 
@@ -71,7 +71,7 @@ impl TransactionBuilder<'_> {
                         progress,
                     };
                     let mut transaction = guard.connection.begin_with(begin).await?;
-                    let result = body::call(body, &mut *transaction).await;
+                    let result = transaction_body::call(body, &mut *transaction).await;
                     let result = finish(transaction, result, progress).await;
                     if guard.connection.is_in_transaction() {
                         // sqlx has ended the nested transaction instead of this one.

@@ -58,7 +58,8 @@ impl TransactionBuilder<'_> {
         self
     }
 
-    /// Runs attempts through the pipeline. Each must report its phase to `progress`.
+    /// Runs the attempts of this transaction through the pipeline. Each must report its phase to
+    /// `progress`.
     pub(super) fn run<'a, T: Send + 'a, E: Send + 'a>(
         &'a self,
         progress: &'a Progress,

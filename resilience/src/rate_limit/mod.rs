@@ -6,7 +6,7 @@
 mod config;
 mod keyed;
 mod limiter;
-mod rate;
+mod rate_and_meter;
 mod reservation;
 mod sliding_window;
 mod state_machine;

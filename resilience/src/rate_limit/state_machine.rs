@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
-use super::rate::{Meter, Rate};
+use super::rate_and_meter::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
 use super::sliding_window::SlidingWindow;
 use super::token_bucket::RefundableBucket;

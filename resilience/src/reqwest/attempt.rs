@@ -7,11 +7,11 @@ use ::reqwest::{Request, Response};
 use parking_lot::Mutex;
 use reqwest_middleware::{Error, Next};
 
-use super::body::with_deadline;
+use super::body_deadline::with_deadline;
 use crate::deadline::Deadline;
 use crate::pipeline::{CallError, MakeAttempt};
 
-/// A factory for the attempts of one request.
+/// A factory for attempts that each send one HTTP request to the rest of the middleware stack.
 pub(super) struct AttemptFactory<'a, 'e> {
     /// The request for the next attempt. `None` after a request with a streaming body was sent.
     pub(super) request: Option<Request>,

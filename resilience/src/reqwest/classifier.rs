@@ -25,7 +25,7 @@ use crate::pipeline::Classify;
 /// A closure that replaces the default classification of the results for which it returns `Some`.
 pub(super) type Override = dyn Fn(&Result<Response>) -> Option<Classification> + Send + Sync;
 
-/// The classifier of one request.
+/// The classifier that decides which responses and errors of one HTTP request count as failures.
 pub(super) struct ResponseClassifier<'a> {
     pub(super) custom: Option<&'a Override>,
     /// Receives the error status of each result. The pipeline drops a failed response before the

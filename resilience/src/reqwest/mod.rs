@@ -3,7 +3,7 @@
 #![doc = include_str!("../../docs/reqwest.md")]
 
 mod attempt;
-mod body;
+mod body_deadline;
 mod classifier;
 mod error;
 mod middleware;

@@ -15,8 +15,9 @@ const BUCKETS: usize = 100;
 /// A ratio of 1, in parts per million.
 const MILLION: u64 = 1_000_000;
 
-/// The default retry ratio. A service that fails every call receives 1.2 times its normal load,
-/// instead of `max_attempts` times.
+/// The default ratio of retries to calls. Under heavy traffic, a service that fails every call
+/// receives 1.2 times its normal load, instead of `max_attempts` times. Under light traffic, the
+/// minimum of retries per second allows a larger factor.
 const DEFAULT_RATIO: f64 = 0.2;
 
 /// The default minimum of retries per second. Without it, a client with fewer than five calls in

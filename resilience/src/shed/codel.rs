@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
+use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
-use super::error::LoadShedderConfigError;
 
 /// The configuration of a [`Codel`]: a target queue delay and an interval.
 ///

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::codel::CodelConfig;
-use super::error::LoadShedderConfigError;
+use super::config_error::LoadShedderConfigError;
 use super::watermarks::Watermarks;
 
 /// The configuration of a [`LoadShedder`](super::LoadShedder): the overload signal and its

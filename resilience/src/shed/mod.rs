@@ -4,15 +4,15 @@
 
 mod codel;
 mod config;
+mod config_error;
 mod criticality;
-mod error;
 mod shedder;
 mod watermarks;
 
 pub use codel::{Codel, CodelConfig};
 pub use config::{LoadShedderConfig, UtilizationSignal};
+pub use config_error::LoadShedderConfigError;
 pub use criticality::Criticality;
-pub use error::LoadShedderConfigError;
 pub use shedder::{LoadShedder, ShedReason};
 pub use watermarks::Watermarks;
 

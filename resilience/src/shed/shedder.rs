@@ -10,11 +10,11 @@ use thiserror::Error;
 
 use super::codel::Codel;
 use super::config::{LoadShedderConfig, UtilizationSignal};
+use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
-use super::error::LoadShedderConfigError;
 use super::watermarks::Watermarks;
 use crate::clock::{CachedNow, Clock};
-use crate::sync::{AtomicUsize, Mutex, lock_with_backoff};
+use crate::sync_primitives::{AtomicUsize, Mutex, lock_with_backoff};
 
 /// The reason why a call was shed. The call was not started, so its outcome is
 /// [`Refused`](crate::Outcome::Refused).

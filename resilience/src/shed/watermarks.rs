@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use rand_core::Rng;
 
+use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
-use super::error::LoadShedderConfigError;
 use crate::backoff::random_fraction;
 
 /// The low and high utilization thresholds for shedding calls of each criticality.

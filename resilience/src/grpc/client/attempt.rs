@@ -16,13 +16,13 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower_service::Service;
 
-use super::failure::{BoxError, ClassifyCode, Failure};
+use super::attempt_failure::{BoxError, ClassifyCode, Failure};
 use super::layer::GrpcClientLayer;
-use super::replay::{Reader, Replay};
-use super::response::Committed;
+use super::replay_buffer::{Reader, Replay};
+use super::response_body::Committed;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
-use crate::grpc::status::status_code;
+use crate::grpc::status_mapping::status_code;
 use crate::grpc::{GRPC_TIMEOUT, Pushback, encode_timeout};
 use crate::pipeline::{CallError, MakeAttempt};
 
@@ -36,7 +36,7 @@ const MARGIN_DIVISOR: u32 = 20;
 /// The response of a successful attempt, or `None` if it was passed on as [`Committed`].
 type AttemptResult = Result<Option<Response<Body>>, Failure>;
 
-/// A factory for the attempts of one call.
+/// A factory that creates the first attempt, the retries and the hedges of one gRPC call.
 pub(super) struct AttemptFactory<S> {
     channel: S,
     call: Arc<SharedCall>,
@@ -143,7 +143,8 @@ struct Attempt {
 }
 
 impl Attempt {
-    /// Creates the request. Called once the channel is ready, so `grpc-timeout` excludes that wait.
+    /// Creates the HTTP request of this attempt. Called once the channel is ready, so
+    /// `grpc-timeout` excludes that wait.
     fn request(&self) -> Request<Body> {
         let mut head = self.call.head.clone();
         if let Some(deadline) = self.deadline {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tonic::Code;
 use tower_layer::Layer;
 
-use super::failure::ClassifyCode;
+use super::attempt_failure::ClassifyCode;
 use super::service::GrpcClient;
 use crate::classification::Classification;
 use crate::grpc::{Pushback, classify_code};
@@ -92,7 +92,8 @@ impl GrpcClientLayer {
         self
     }
 
-    /// Wraps `channel`, like [`Layer::layer`].
+    /// Wraps `channel` in a client that sends its calls through the pipeline, like
+    /// [`Layer::layer`].
     pub const fn service<S>(self, channel: S) -> GrpcClient<S> {
         GrpcClient {
             channel,

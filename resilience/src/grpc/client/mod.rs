@@ -3,10 +3,10 @@
 #![doc = include_str!("../../../docs/grpc_client.md")]
 
 mod attempt;
-mod failure;
+mod attempt_failure;
 mod layer;
-mod replay;
-mod response;
+mod replay_buffer;
+mod response_body;
 mod service;
 
 pub use layer::GrpcClientLayer;

@@ -12,9 +12,9 @@ use tonic::body::Body;
 use tower_service::Service;
 
 use super::attempt::AttemptFactory;
-use super::failure::{BoxError, FailureClassifier, into_status};
+use super::attempt_failure::{BoxError, FailureClassifier, into_status};
 use super::layer::GrpcClientLayer;
-use super::response;
+use super::response_body;
 use crate::deadline::{self, Deadline};
 use crate::grpc::parse_timeout;
 use crate::pipeline::{Call, CallOptions};
@@ -78,7 +78,7 @@ where
                 };
                 result.map_err(into_status)
             });
-            response::receive(Box::pin(call), committed).await
+            response_body::receive(Box::pin(call), committed).await
         })
     }
 }

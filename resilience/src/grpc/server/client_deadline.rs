@@ -17,7 +17,7 @@ pub(super) struct ClientDeadline {
 }
 
 impl ClientDeadline {
-    /// Creates a deadline that expires after 99% of `timeout`.
+    /// Creates the server's deadline for a call, which expires after 99% of the client's `timeout`.
     ///
     /// gRPC's C core rounds the header up by as much as 1%. The margin also puts this deadline
     /// before the timer that tonic starts for the same header, which answers `CANCELLED`.

@@ -7,7 +7,7 @@ use ::http::request::Parts;
 use tonic::Code;
 
 use crate::classification::Classification;
-use crate::grpc::status::classify_code;
+use crate::grpc::status_mapping::classify_code;
 use crate::pipeline::{CallOptions, Pipeline};
 
 /// The path prefix of the standard health checking service.

@@ -1,11 +1,11 @@
 //! A pipeline as a layer of a gRPC server.
 
 mod client_deadline;
-mod handler;
+mod handler_adapter;
 mod layer;
 mod refusal;
-mod relay;
 mod request_body;
+mod response_relay;
 mod service;
 
 pub use layer::GrpcServerLayer;

@@ -14,13 +14,13 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::client_deadline::ClientDeadline;
-use super::handler::{BoxError, BoxFuture, Exchange, Handler};
+use super::handler_adapter::{BoxError, BoxFuture, Exchange, Handler};
 use super::layer::GrpcServerLayer;
 use super::refusal::rejection_status;
-use super::relay::{Ending, respond};
 use super::request_body::RequestBody;
+use super::response_relay::{Ending, respond};
 use crate::classification::Classification;
-use crate::grpc::timeout::parse_timeout;
+use crate::grpc::timeout_header::parse_timeout;
 
 /// A gRPC service wrapped in a [`Pipeline`](crate::Pipeline). Created by [`GrpcServerLayer`].
 ///

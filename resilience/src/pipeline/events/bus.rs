@@ -17,7 +17,7 @@ use super::log::EventLogger;
 use super::metrics::Counters;
 use super::subscription::Events;
 #[cfg(feature = "metrics")]
-use crate::pipeline::policy::Completion;
+use crate::pipeline::policy_state::Completion;
 use crate::retry::GiveUpReason;
 
 /// The number of events that a subscriber can lag behind: about one second of rejections at 1,000

@@ -13,7 +13,7 @@ use metrics::{counter, gauge};
 use parking_lot::Mutex;
 
 use crate::breaker::BreakerState;
-use crate::pipeline::policy::Completion;
+use crate::pipeline::policy_state::Completion;
 use crate::pipeline::{Pipeline, Snapshot};
 use crate::registry::Registry;
 

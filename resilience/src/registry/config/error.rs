@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use super::diagnostic::Diagnostics;
-use super::file::MAX_FILE_SIZE;
+use super::read_file::MAX_FILE_SIZE;
 
 /// The error for a configuration file that could not be loaded. The registry is unchanged.
 #[derive(Debug, Error)]

@@ -1,6 +1,6 @@
 //! [`FieldSpec`]: the definition of one configuration key.
 
-use super::fields;
+use super::key_specs;
 
 /// The definition of one configuration key of a pipeline.
 #[derive(Debug)]
@@ -50,13 +50,13 @@ impl ValueType {
 
 impl FieldSpec {
     pub(super) fn lookup(path: &str) -> Option<&'static Self> {
-        fields::all().find(|field| field.path == path)
+        key_specs::all().find(|field| field.path == path)
     }
 
     /// Returns the direct children of `path` with their keys. An empty path gives the top-level
     /// keys of a pipeline.
     pub(super) fn children(path: &str) -> impl Iterator<Item = (&'static str, &'static Self)> {
-        fields::all().filter_map(move |field| {
+        key_specs::all().filter_map(move |field| {
             let (parent, key) = field.path.rsplit_once('.').unwrap_or(("", field.path));
             (parent == path).then_some((key, field))
         })

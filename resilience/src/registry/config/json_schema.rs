@@ -1,4 +1,4 @@
-//! The JSON schema of configuration files, generated from [`fields`](super::fields).
+//! The JSON schema of configuration files, generated from [`key_specs`](super::key_specs).
 
 use serde_json::{Map, Value, json};
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::changes::{ConfigChange, ConfigChanges};
 use super::diagnostic::DiagnosticCollector;
-use super::document::{self, Instances};
 use super::error::ConfigError;
-use super::file;
+use super::parse_document::{self, Instances};
+use super::read_file;
 use super::settings::{SettingsMap, join_path};
 use super::watcher::ConfigWatcher;
 use crate::pipeline::Pipeline;
@@ -49,8 +49,8 @@ impl Registry {
     /// unchanged.
     pub fn load(&self, path: impl AsRef<Path>) -> Result<ConfigChanges, ConfigError> {
         let path = path.as_ref();
-        let text = file::read(path)?;
-        self.load_str(&file::display_name(path), &text)
+        let text = read_file::read(path)?;
+        self.load_str(&read_file::display_name(path), &text)
     }
 
     /// Loads a configuration from `text`, like [`load`](Self::load). `name` identifies the source
@@ -75,14 +75,14 @@ impl Registry {
     /// ```
     pub fn load_str(&self, name: &str, text: &str) -> Result<ConfigChanges, ConfigError> {
         let file: Arc<str> = name.into();
-        if text.len() as u64 > file::MAX_FILE_SIZE {
+        if text.len() as u64 > read_file::MAX_FILE_SIZE {
             return Err(ConfigError::TooLarge { file });
         }
         if text.trim().is_empty() {
             return Err(ConfigError::Empty { file });
         }
         let mut diagnostics = DiagnosticCollector::new(text);
-        let instances = document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
+        let instances = parse_document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
         self.apply(&file, instances, diagnostics)
     }
 
@@ -101,7 +101,7 @@ impl Registry {
         let mut entries = self.shared.entries.lock();
         let is_from_this_file = |entry: &Entry| {
             let owner = entry.file_config.as_ref();
-            owner.is_some_and(|owner| file::is_same_path(&owner.file, file))
+            owner.is_some_and(|owner| read_file::is_same_path(&owner.file, file))
         };
         for (name, instance) in &instances {
             if entries

@@ -13,14 +13,14 @@
 
 mod changes;
 mod diagnostic;
-mod document;
 mod error;
 mod field_spec;
-mod fields;
-mod file;
 mod json;
 mod json_schema;
+mod key_specs;
 mod load;
+mod parse_document;
+mod read_file;
 mod settings;
 mod settings_to_builder;
 mod syntax_tree;
@@ -30,9 +30,9 @@ mod watcher;
 pub use changes::{ConfigChange, ConfigChanges};
 pub use diagnostic::{Diagnostic, Diagnostics, MAX_DIAGNOSTICS};
 pub use error::ConfigError;
-pub use file::MAX_FILE_SIZE;
 pub use json_schema::schema;
 pub(super) use load::FileConfig;
+pub use read_file::MAX_FILE_SIZE;
 pub use watcher::ConfigWatcher;
 
 #[cfg(test)]

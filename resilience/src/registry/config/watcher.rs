@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::changes::ConfigChanges;
 use super::error::ConfigError;
-use super::file;
+use super::read_file;
 use crate::registry::Registry;
 
 /// The default poll interval: responsive enough for manual edits, and negligible work for a file of
@@ -105,7 +105,7 @@ impl ConfigWatcher {
             let next_poll = *self.next_poll.get_or_insert_with(Instant::now);
             sleep_until(next_poll).await;
             let path = self.path.clone();
-            let read = spawn_blocking(move || file::read(&path)).await;
+            let read = spawn_blocking(move || read_file::read(&path)).await;
             self.next_poll = Some(Instant::now() + self.poll_interval);
             // The blocking task is canceled only when the runtime shuts down, which also stops this
             // task.
@@ -129,7 +129,7 @@ impl ConfigWatcher {
             return None;
         }
         self.last_processed.clone_from(&self.last_read);
-        let name = file::display_name(&self.path);
+        let name = read_file::display_name(&self.path);
         match read.and_then(|text| self.registry.load_str(&name, &text)) {
             Ok(changes) if changes.is_empty() => None,
             result => Some(result),

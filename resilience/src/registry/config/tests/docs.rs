@@ -1,6 +1,6 @@
 //! Checks that the settings table in `docs/registry.md` matches the key definitions.
 
-use crate::registry::config::fields;
+use crate::registry::config::key_specs;
 
 const PAGE: &str = include_str!("../../../../docs/registry.md");
 
@@ -14,7 +14,7 @@ fn row(path: &str, types: &str, default: Option<&str>, description: &str) -> Str
 
 #[test]
 fn docs_list_every_setting_with_type_and_default() {
-    let rows = fields::all().map(|field| {
+    let rows = key_specs::all().map(|field| {
         row(
             field.path,
             &field.expected(),

@@ -8,7 +8,7 @@ use crate::bulkhead::BulkheadConfig;
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::RateLimiterConfig;
 use crate::registry::config::field_spec::ValueType;
-use crate::registry::config::fields;
+use crate::registry::config::key_specs;
 use crate::registry::config::settings;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
 use crate::shed::{CodelConfig, LoadShedderConfig};
@@ -254,7 +254,7 @@ fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
 #[test]
 fn documented_defaults_match_actual_defaults() {
     let mut checked = 0;
-    for field in fields::all() {
+    for field in key_specs::all() {
         if let (Some(value), Some((policy, key))) = (field.default, field.path.split_once('.')) {
             let implicit = parse_shop(&config_with(policy, &[]));
             assert_eq!(
@@ -271,7 +271,7 @@ fn documented_defaults_match_actual_defaults() {
 
 #[test]
 fn every_setting_affects_the_pipeline() {
-    for field in fields::all() {
+    for field in key_specs::all() {
         let Some(first_type) = field
             .types
             .iter()
@@ -314,7 +314,7 @@ fn every_setting_affects_the_pipeline() {
 /// Returns the builder of the instance `shop`, ignoring diagnostics.
 fn parse_unchecked(text: &str) -> PipelineBuilder {
     let mut diagnostics = DiagnosticCollector::new(text);
-    let instances = document::parse(&"test.toml".into(), text, None, &mut diagnostics);
+    let instances = parse_document::parse(&"test.toml".into(), text, None, &mut diagnostics);
     let mut instances = instances.expect("the text is TOML");
     instances
         .remove("shop")

@@ -25,7 +25,7 @@ use super::call_builder::CallBuilder;
 use super::classify::Classify;
 use super::error::{CallError, RejectReason};
 use super::pipeline::{Pipeline, PolicySource, Shared};
-use super::policy::Policy;
+use super::policy_state::Policy;
 use crate::adaptive;
 use crate::bulkhead::{Bulkhead, RawPermit};
 use crate::deadline::Deadline;
@@ -138,10 +138,11 @@ impl<K> CallBuilder<'_, K> {
     }
 }
 
-/// The state that the attempts of one call share. Only the caller's task accesses the flags.
+/// The state that the attempts of one blocking call share. Only the caller's task accesses the
+/// flags.
 struct BlockingCall {
     shared: Arc<Shared>,
-    /// Locked by the attempt that runs under the call's own bulkhead permit.
+    /// The lock held by the attempt that runs under the call's own bulkhead permit.
     call_permit: AsyncMutex<()>,
     /// Whether the call's bulkhead permit is needed to cover a thread that outlived its attempt.
     is_over_limit: AtomicBool,
@@ -243,7 +244,7 @@ impl BlockingCall {
 /// A guard that abandons a spawned task if its attempt is dropped first.
 struct AbandonOnDrop<'a> {
     call: &'a BlockingCall,
-    /// `None` once the task has finished.
+    /// The spawned task to abandon on drop, or `None` once it has finished.
     task: Option<Arc<BlockingTask>>,
 }
 
@@ -306,7 +307,7 @@ impl Drop for BlockingTask {
     }
 }
 
-/// The attempt factory of a blocking call.
+/// A factory for attempts that each run the operation on tokio's blocking thread pool.
 struct BlockingFactory<F> {
     call: Arc<BlockingCall>,
     operation: Arc<F>,

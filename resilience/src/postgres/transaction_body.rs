@@ -6,7 +6,7 @@
 /// `AsyncFnOnce` alone cannot express. Each attempt calls a new clone. The closure can therefore
 /// borrow local variables, but not mutably: return values instead of assigning them.
 pub trait TransactionBody<Tx, R>: FnOnce(Tx) -> Self::Future + Clone + Send {
-    /// The future of one attempt.
+    /// The future that runs the statements of one attempt of the transaction.
     type Future: Future<Output = R> + Send;
 }
 

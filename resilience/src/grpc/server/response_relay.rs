@@ -27,9 +27,9 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::deadline::Deadline;
-use crate::grpc::status::status_code;
+use crate::grpc::status_mapping::status_code;
 
-/// The end of a response.
+/// The way a gRPC response ended: with only headers, at the end of its body, or with a body error.
 #[derive(Debug)]
 pub(super) enum Ending {
     /// A response that has no body or has its status in the headers. Nothing was passed on.
@@ -63,7 +63,8 @@ impl Ending {
     }
 }
 
-/// Creates a trailers-only response, which becomes the trailers if the headers were already sent.
+/// Converts a status to an `Ending` with a trailers-only response, which becomes the trailers if
+/// the headers were already sent.
 impl From<Status> for Ending {
     fn from(status: Status) -> Self {
         Self::TrailersOnly(status.into_http())

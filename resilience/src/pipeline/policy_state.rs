@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::builder::PolicySpec;
+use super::call_options::CallOptions;
 use super::events::EventBus;
-use super::options::CallOptions;
 use super::permits::{Permits, RetryState};
 use super::pipeline::Shared;
-use super::rejection::PolicyRejection;
+use super::policy_rejection::PolicyRejection;
 use super::validate::PipelineError;
 use crate::adaptive::AdaptiveLimiter;
 use crate::breaker::{BreakerState, CircuitBreaker};

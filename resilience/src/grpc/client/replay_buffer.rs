@@ -27,8 +27,9 @@ pub(super) struct Replay {
     buffer: Arc<SharedBuffer>,
 }
 
-/// The buffer. It is also the waker of the source, and wakes every reader, because the reader that
-/// polled the source last may be gone when data arrives.
+/// The request data that the attempts of one call share. It is also the waker of the caller's
+/// request stream, and wakes every reader, because the reader that polled the stream last may be
+/// gone when data arrives.
 struct SharedBuffer(Mutex<Buffer>);
 
 #[derive(Default)]
@@ -52,8 +53,8 @@ struct Cursor {
     waker: Option<Waker>,
 }
 
-/// One attempt's access to the buffer. Dropping it fails the attempt's request body, which the
-/// transport may otherwise keep reading.
+/// One attempt's access to the buffered request body. Dropping it fails the attempt's request body,
+/// which the transport may otherwise keep reading.
 pub(super) struct Reader {
     replay: Replay,
     attempt: u32,

@@ -3,7 +3,7 @@
 use ValueType::{Count, Duration, Number, Off, Table};
 
 use crate::registry::config::field_spec::{FieldSpec, ValueType};
-use crate::registry::config::fields::{JITTERS, SCHEDULES};
+use crate::registry::config::key_specs::{JITTERS, SCHEDULES};
 
 pub(super) const RETRY: &[FieldSpec] = &[
     FieldSpec {

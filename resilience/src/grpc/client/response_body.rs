@@ -19,11 +19,11 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::failure::{ClassifyCode, Failure};
+use super::attempt_failure::{ClassifyCode, Failure};
 use crate::grpc::Pushback;
-use crate::grpc::status::status_code;
+use crate::grpc::status_mapping::status_code;
 
-/// A call through the pipeline. It returns a response only if that has no body.
+/// The future of a gRPC call through the pipeline. It returns a response only if that has no body.
 type PipelineCall = Pin<Box<dyn Future<Output = Result<Option<Response<Body>>, Status>> + Send>>;
 
 /// The response of the attempt that a call is committed to.

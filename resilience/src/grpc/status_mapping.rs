@@ -67,7 +67,7 @@ impl<T> Classify<T, Status> for CodeClassifier {
     }
 }
 
-/// Converts a rejection to a status whose `source()` is the rejection.
+/// Converts a policy's rejection to a gRPC `Status` whose `source()` is the rejection.
 ///
 /// | Rejection | Code |
 /// | --- | --- |
@@ -119,7 +119,7 @@ impl From<CallError<Self>> for Status {
     }
 }
 
-/// Returns the code in `headers`, or `None` if they have no status.
+/// Returns the `grpc-status` code in `headers`, or `None` if they have no status.
 pub(super) fn status_code(headers: &HeaderMap) -> Option<Code> {
     Some(Code::from_bytes(headers.get("grpc-status")?.as_bytes()))
 }

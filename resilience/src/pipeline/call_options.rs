@@ -132,7 +132,7 @@ impl CallOptions {
     /// Shortens the timeout of a call through `pipeline` to the task's deadline. A pipeline does
     /// not otherwise cancel a running attempt when that deadline expires.
     pub(crate) fn enforce_deadline(self, pipeline: &super::Pipeline) -> Self {
-        use super::policy::Policy;
+        use super::policy_state::Policy;
         use super::reloadable::PolicyGuard;
 
         let Some(deadline) = crate::Deadline::current_unenforced() else {

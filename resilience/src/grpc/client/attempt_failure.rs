@@ -22,7 +22,7 @@ pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 /// A closure that classifies the error codes sent by the server.
 pub(super) type ClassifyCode = dyn Fn(Code, Option<Pushback>) -> Classification + Send + Sync;
 
-/// The error of an attempt.
+/// The error of a gRPC attempt: its status, its classification and the server's pushback.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) status: Status,
@@ -95,7 +95,10 @@ impl Failure {
         })
     }
 
-    /// Converts an error that the channel returned instead of response headers.
+    /// Classifies an error that the channel returned instead of response headers, and converts it
+    /// to a `Failure`. A transport error is `Refused` if it proves that the server did not process
+    /// the request, and otherwise `Unknown`. A status from an inner layer is classified like a
+    /// server's.
     pub(super) fn from_channel_error(error: BoxError, classify: &ClassifyCode) -> Self {
         let status = match error.downcast::<Status>() {
             // A layer between the pipeline and the transport answered in place of the server.
@@ -113,7 +116,9 @@ impl Failure {
         }
     }
 
-    /// Converts a transport error after which the server may have executed the call.
+    /// Converts a transport error to a `Failure` classified as `Unknown`, because the server may
+    /// have executed the call. A timeout gets the code `DEADLINE_EXCEEDED`, and a broken connection
+    /// `UNAVAILABLE`.
     pub(super) fn from_body_error(status: Status) -> Self {
         let is_reset =
             |cause: &(dyn Error + 'static)| cause.downcast_ref().is_some_and(h2::Error::is_reset);
@@ -131,7 +136,7 @@ impl Failure {
     }
 }
 
-/// Converts the error of a call to the status for the caller.
+/// Converts the pipeline's error to the gRPC `Status` that the caller receives.
 pub(super) fn into_status(error: CallError<Failure>) -> Status {
     Status::from(match error {
         CallError::Inner(failure, outcome) => CallError::Inner(failure.status, outcome),

@@ -11,13 +11,13 @@ use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
 
-use super::relay::{Ending, ResponseSender};
+use super::response_relay::{Ending, ResponseSender};
 use crate::grpc::pushback::Pushback;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub(super) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A request and the destination of its response.
+/// An incoming gRPC request, and the sender that passes its response on to the client.
 pub(super) type Exchange = (Request<Body>, ResponseSender);
 
 /// The inner service, adapted so that a call lasts until its response ends.

@@ -4,9 +4,9 @@ use tokio::sync::Mutex;
 use tokio_postgres::{Client, Error, Transaction};
 
 use super::attempt::{BoxFuture, CHECK_BEFORE_COMMIT, OpenTransaction, Phase, Progress, finish};
-use super::body::{self, TransactionBody};
 use super::error_chain::AsError;
 use super::transaction::{IsolationLevel, TransactionBuilder};
+use super::transaction_body::{self, TransactionBody};
 use crate::classification::Classification;
 use crate::pipeline::CallError;
 
@@ -72,7 +72,7 @@ impl TransactionBuilder<'_> {
                             progress.set(Phase::Unusable(Classification::Refused));
                         }
                     })?;
-                    let result = body::call(body, &mut transaction).await;
+                    let result = transaction_body::call(body, &mut transaction).await;
                     finish(transaction, result, progress).await
                 })
             });
