@@ -10,10 +10,9 @@ const MAX_CHAIN_LENGTH: usize = 64;
 
 /// An error whose chain of sources can be searched for a driver's error.
 ///
-/// Implemented for exactly these types: every sized `'static` type that implements [`Error`]; every
-/// type that dereferences to `dyn Error + Send + Sync`, such as `anyhow::Error` and `Box<dyn Error
-/// + Send + Sync>`; and `Box<dyn Error>`. The compiler infers `Marker`, which only keeps these
-/// implementations from overlapping.
+/// Implemented for every sized `'static` type that implements [`Error`], for `Box<dyn Error>`, and
+/// for types that dereference to `dyn Error + Send + Sync`, such as `anyhow::Error`. The compiler
+/// infers `Marker`, which only keeps these implementations from overlapping.
 #[diagnostic::on_unimplemented(
     note = "use an error type that implements `std::error::Error`, or `anyhow::Error`"
 )]
