@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::future::select;
 use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::net::lookup_host;
 use tokio::runtime::Handle;
@@ -188,7 +190,7 @@ impl NodeBuilder {
         self.config.validate().map_err(NodeError::InvalidTimeouts)?;
         if let Some(identity) = &self.identity {
             identity
-                .validate(&name)
+                .validate_and_register(&name)
                 .map_err(|error| NodeError::Certificate {
                     node: name.to_string(),
                     error,
@@ -298,6 +300,7 @@ async fn start(
         identity,
         config: builder.config,
         transport: bound.transport,
+        tls: builder.identity,
         directory,
         registry,
         trust_policy: builder.trust_policy,
@@ -307,7 +310,7 @@ async fn start(
         peers: Mutex::new(PeerTable::default()),
         warnings: Mutex::default(),
     });
-    let listener_task = system.spawn_task(listen(Arc::downgrade(&shared), bound.listener));
+    let listener_task = spawn_listener(&shared, bound.listener);
     shared.peers.lock().listener_task = Some(listener_task.abort_handle());
     // Leave in the `Close` phase, so that the last replies of the actors are still sent.
     let node = Arc::clone(&shared);
@@ -322,6 +325,18 @@ async fn start(
     Ok(Node {
         shared,
         address: bound.address,
+    })
+}
+
+/// Spawns the task that accepts connections and, for as long as it does, reloads the TLS files.
+fn spawn_listener(node: &Arc<Shared>, listener: Box<dyn Listener>) -> JoinHandle<()> {
+    let listening = listen(Arc::downgrade(node), listener);
+    let Some(tls) = node.tls.clone() else {
+        return node.system.spawn_task(listening);
+    };
+    let name = node.identity.name.clone();
+    node.system.spawn_task(async move {
+        select(pin!(listening), pin!(tls.reload_periodically(&name))).await;
     })
 }
 

@@ -36,8 +36,8 @@ pub enum NodeError {
     /// Peers would reject this node's certificate.
     #[error(
         "the certificate of node {node} is unusable: {error}; it must be within its validity \
-         period, list {node} as a DNS name, allow serverAuth and clientAuth, and be followed by \
-         all intermediates up to the cluster's CA"
+         period, list {node} as a DNS name (or its SPIFFE ID, if `spiffe_id` is set), allow \
+         serverAuth and clientAuth, and be followed by all intermediates up to the cluster's CA"
     )]
     Certificate {
         /// The name of this node.

@@ -78,7 +78,12 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
     .await?;
     let (mut connection, name, channel) = opened;
     let refusal = match verify_name(&name) {
-        Err(_) => Some(HandshakeRefusal::CertificateMismatch(name.clone())),
+        Err(error) => {
+            let refusal = HandshakeRefusal::CertificateMismatch(name.clone());
+            let reason = format!("{refusal}: {error}");
+            node.warn(name.as_str(), FailureCause::Refused, &reason);
+            return connection.refuse(refusal).await;
+        }
         Ok(()) if name == node.identity.name => None,
         Ok(()) => {
             (!node.peers.lock().make_room_for(&name)).then_some(HandshakeRefusal::TooManyPeers)

@@ -35,7 +35,7 @@ use super::link::driver::Link;
 use super::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use super::messages::remote_message::RemoteMessage;
 use super::session::{NodeIdentity, SessionConfig};
-use super::transport::Transport;
+use super::transport::{TlsIdentity, Transport};
 use crate::discovery::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
@@ -78,6 +78,7 @@ struct Shared {
     instance: Instance,
     config: SessionConfig,
     transport: Box<dyn Transport>,
+    tls: Option<TlsIdentity>,
     directory: ActorRef<DirectoryMsg<PublishedActor>>,
     registry: Arc<Mutex<DirectoryRegistry>>,
     /// Decides which peers may stop local actors and spawn actors of registered types.
@@ -114,6 +115,12 @@ impl Node {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the node's TLS identity, or `None` if it does not use TLS.
+    #[must_use]
+    pub fn tls_identity(&self) -> Option<&TlsIdentity> {
+        self.shared.tls.as_ref()
     }
 
     /// Returns the node's generation: a number that differs each time the node starts, so that

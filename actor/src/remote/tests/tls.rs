@@ -22,12 +22,12 @@ fn identity(ca: &TestCa, name: &str, expiry_year: i32) -> TlsIdentity {
 /// Starts with a valid certificate and then switches to `identity`, which may be invalid.
 async fn start_tls_node(name: &str, identity: TlsIdentity) -> TestNode {
     let saved = self::identity(&new_ca(), name, 4000);
-    saved.rotate(&identity);
-    identity.rotate(&self::identity(&new_ca(), name, 4000));
+    saved.rotate_unchecked(&identity);
+    identity.rotate_unchecked(&self::identity(&new_ca(), name, 4000));
     let system = System::new(name);
     let node = Node::builder(name, "127.0.0.1:0").tls(identity.clone());
     let node = node.start(&system).await.expect("the node starts");
-    identity.rotate(&saved);
+    identity.rotate_unchecked(&saved);
     TestNode { system, node }
 }
 
@@ -152,7 +152,7 @@ async fn ca_can_be_rotated_while_nodes_run() {
     let local = start_tls_node("here", identities[0].clone()).await;
     for step in steps {
         for (name, rotated) in names.iter().zip(&identities) {
-            rotated.rotate(&step(name));
+            rotated.rotate(&step(name)).expect("the step is valid");
             let remote = start_tls_node("there", identities[1].clone()).await;
             let connected = remote.node.connect(local.node.address()).await;
             connected.expect("the nodes trust each other");
@@ -226,8 +226,12 @@ async fn certificate_can_be_rotated_while_the_node_runs() {
         let address = remote.node.address().to_string();
         let refused = local.node.connect(address.clone()).await;
         refused.expect_err("one certificate has expired");
-        local_identity.rotate(&identity(&ca, "here", valid));
-        remote_identity.rotate(&identity(&ca, "there", valid));
+        local_identity
+            .rotate(&identity(&ca, "here", valid))
+            .unwrap();
+        remote_identity
+            .rotate(&identity(&ca, "there", valid))
+            .unwrap();
         let connected = local.node.connect(address).await;
         connected.expect("both certificates are valid");
     }

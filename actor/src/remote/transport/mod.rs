@@ -1,11 +1,13 @@
 //! The [`Transport`] abstraction, with TCP and in-memory implementations.
 
+mod certificate_name;
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
 pub(super) mod tcp;
 #[cfg(any(test, feature = "testkit-tls"))]
 mod test_ca;
 mod tls;
+mod tls_files;
 
 use std::io;
 

@@ -47,11 +47,11 @@ impl Transport for TcpTransport {
             };
             let connector = TlsConnector::from(identity.client_config());
             let stream = connector
-                .connect(identity.placeholder_server_name(), stream)
+                .connect(TlsIdentity::placeholder_server_name(), stream)
                 .await?;
             let certificates = stream.get_ref().1.peer_certificates();
             Ok(OpenedStream {
-                verify_name: TlsIdentity::name_verifier(certificates),
+                verify_name: identity.name_verifier(certificates),
                 stream: Box::new(stream),
             })
         })
@@ -90,7 +90,7 @@ impl Listener for TcpAcceptor {
                     .await?;
                 let certificates = stream.get_ref().1.peer_certificates();
                 Ok(OpenedStream {
-                    verify_name: TlsIdentity::name_verifier(certificates),
+                    verify_name: identity.name_verifier(certificates),
                     stream: Box::new(stream),
                 })
             });

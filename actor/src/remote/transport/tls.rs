@@ -1,16 +1,20 @@
 //! [`TlsIdentity`]: mutual TLS authentication between nodes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use greenroom_machine::NodeName;
 use thiserror::Error;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -21,8 +25,11 @@ use tokio_rustls::rustls::{
     self, ClientConfig, DigitallySignedStruct, PeerIncompatible, RootCertStore, ServerConfig,
     SignatureScheme,
 };
+use x509_cert::Certificate;
+use x509_cert::der::Decode as _;
 
 use super::NameVerifier;
+use super::certificate_name::{CertificateName, validate_spiffe_template};
 use crate::sync::Mutex;
 
 /// A node's credentials for mutual TLS: its certificate and private key, and the certificate
@@ -32,34 +39,38 @@ use crate::sync::Mutex;
 /// CA, has not expired, and lists the peer's node name.
 ///
 /// A node validates its own certificate when it starts. The certificate needs the node's name as a
-/// DNS subject alternative name and, if it restricts extended key usage, both `serverAuth` and
-/// `clientAuth`.
+/// DNS subject alternative name, or the node's [SPIFFE ID](Self::spiffe_id). If it restricts
+/// extended key usage, it must allow both `serverAuth` and `clientAuth`.
 ///
-/// Clones share their credentials, so [`rotate`](Self::rotate) also updates running nodes.
+/// Credentials that come [from files](Self::from_files) are reloaded while the node runs. Clones
+/// share their credentials, so [`rotate`](Self::rotate) also updates running nodes.
 ///
 /// ```no_run
-/// use std::fs::read;
-///
 /// use greenroom::System;
-/// use greenroom::remote::{TlsIdentity, Node};
+/// use greenroom::remote::{Node, TlsIdentity};
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let load = || -> Result<TlsIdentity, Box<dyn std::error::Error>> {
-///     let (certificate, key) = (read("shop-1.pem")?, read("shop-1.key")?);
-///     Ok(TlsIdentity::from_pem(certificate, key, read("cluster.pem")?)?)
-/// };
-/// let identity = load()?;
+/// let identity = TlsIdentity::from_files("shop-1.pem", "shop-1.key", "cluster.pem")?;
 /// let system = System::new("shop");
-/// let node = Node::builder("shop-1", "0.0.0.0:7401").tls(identity.clone());
-/// let node = node.start(&system).await?;
-/// // After the certificate files have been renewed:
-/// identity.rotate(&load()?);
-/// # let _ = node;
+/// let node = Node::builder("shop-1", "0.0.0.0:7401").tls(identity);
+/// node.start(&system).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct TlsIdentity(Arc<Mutex<TlsConfigs>>);
+pub struct TlsIdentity {
+    state: Arc<Mutex<IdentityState>>,
+    spiffe_template: Option<Arc<str>>,
+    /// The paths of the certificate, the key and the CA certificates.
+    pub(super) files: Option<Arc<[PathBuf; 3]>>,
+    pub(super) reload_interval: Duration,
+}
+
+struct IdentityState {
+    configs: TlsConfigs,
+    /// The names of the nodes that were started with this identity. A replacement must have them.
+    names: BTreeSet<CertificateName>,
+}
 
 #[derive(Clone)]
 struct TlsConfigs {
@@ -70,7 +81,7 @@ struct TlsConfigs {
     client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// The error of [`TlsIdentity::from_pem`].
+/// An error from creating or rotating a [`TlsIdentity`].
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum IdentityError {
@@ -92,6 +103,26 @@ pub enum IdentityError {
     /// The CA certificates cannot be used as trust anchors.
     #[error("invalid CA certificate: {0}")]
     InvalidCa(#[from] VerifierBuilderError),
+    /// A file could not be read.
+    #[error("failed to read {}: {error}", path.display())]
+    Read {
+        /// The path of the file.
+        path: PathBuf,
+        /// The underlying I/O error.
+        #[source]
+        error: io::Error,
+    },
+    /// The argument of [`TlsIdentity::spiffe_id`] is invalid.
+    #[error("invalid SPIFFE ID template {template:?}: {reason}")]
+    InvalidSpiffeId {
+        /// The invalid template.
+        template: String,
+        /// The rule that the template violates.
+        reason: &'static str,
+    },
+    /// Peers would refuse the replacement certificate, so the current one stays in use.
+    #[error("the replacement certificate is unusable: {0}")]
+    UnusableReplacement(#[source] io::Error),
 }
 
 impl TlsIdentity {
@@ -139,71 +170,156 @@ impl TlsIdentity {
             .with_custom_certificate_verifier(server_verifier.clone())
             .with_client_auth_cert(chain.clone(), key)?;
         client.enable_sni = false;
-        Ok(Self(Arc::new(Mutex::new(TlsConfigs {
+        let configs = TlsConfigs {
             server: Arc::new(server),
             client: Arc::new(client),
             chain,
             server_verifier,
             client_verifier,
-        }))))
+        };
+        let names = BTreeSet::new();
+        Ok(Self {
+            state: Arc::new(Mutex::new(IdentityState { configs, names })),
+            spiffe_template: None,
+            files: None,
+            reload_interval: Duration::from_secs(10),
+        })
     }
 
-    /// Replaces the certificate, key and trusted CAs with those of `replacement`. Only new
-    /// connections are affected; existing ones stay open.
+    /// Identifies nodes by SPIFFE ID instead of DNS name. The ID of a node is `template` with the
+    /// node's name in place of `{node}`.
+    ///
+    /// The certificates of this node and of its peers must then be [X.509-SVIDs] whose only URI is
+    /// exactly that ID, so other trust domains and other workloads are refused. DNS names are
+    /// ignored. Trust only the CAs of the template's trust domain, without federated bundles,
+    /// because any trusted CA can issue any ID. CAs with URI name constraints are not supported.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`IdentityError::InvalidSpiffeId`] unless `template` is a SPIFFE ID whose path
+    /// contains `{node}` exactly once.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use greenroom::remote::TlsIdentity;
+    ///
+    /// // The node shop-1 is spiffe://example.org/shop/shop-1.
+    /// let identity = TlsIdentity::from_files("svid.pem", "svid_key.pem", "svid_bundle.pem")?
+    ///     .spiffe_id("spiffe://example.org/shop/{node}")?;
+    /// # Ok::<(), greenroom::remote::IdentityError>(())
+    /// ```
+    ///
+    /// [X.509-SVIDs]: https://github.com/spiffe/spiffe/blob/main/standards/X509-SVID.md
+    pub fn spiffe_id(mut self, template: &str) -> Result<Self, IdentityError> {
+        validate_spiffe_template(template).map_err(|reason| IdentityError::InvalidSpiffeId {
+            template: template.to_owned(),
+            reason,
+        })?;
+        self.spiffe_template = Some(template.into());
+        Ok(self)
+    }
+
+    /// Replaces the certificate, key and trusted CAs with those of `replacement`, and returns
+    /// whether they differ from the current ones. Only new connections are affected; existing ones
+    /// stay open.
+    ///
+    /// The [SPIFFE ID template](Self::spiffe_id) and the [files](Self::from_files) of this identity
+    /// are kept. If it has files, their contents are restored by the next reload.
     ///
     /// To replace the CA, rotate all nodes three times: first to trust both CAs, then to use
     /// certificates from the new CA, and finally to trust only the new CA.
-    pub fn rotate(&self, replacement: &Self) {
-        let configs = replacement.0.lock().clone();
-        let previous = std::mem::replace(&mut *self.0.lock(), configs);
-        drop(previous);
+    ///
+    /// # Errors
+    ///
+    /// Returns [`IdentityError::UnusableReplacement`] and changes nothing unless the new
+    /// certificate is valid now, under the new CAs, for every node started with this identity.
+    pub fn rotate(&self, replacement: &Self) -> Result<bool, IdentityError> {
+        let configs = replacement.state.lock().configs.clone();
+        let unusable = IdentityError::UnusableReplacement;
+        configs.verify_chain().map_err(unusable)?;
+        let mut state = self.state.lock();
+        for name in &state.names {
+            name.verify(&configs.chain[0]).map_err(unusable)?;
+        }
+        let has_changed = configs.chain != state.configs.chain
+            || configs.server_verifier.roots.roots != state.configs.server_verifier.roots.roots;
+        if has_changed {
+            state.configs = configs;
+        }
+        Ok(has_changed)
     }
 
-    /// Checks the certificate as the peers of the node `name` will, in both TLS roles.
-    pub(in crate::remote) fn validate(&self, name: &NodeName) -> io::Result<()> {
-        let configs = self.0.lock().clone();
-        let (leaf, intermediates) = (&configs.chain[0], &configs.chain[1..]);
-        let now = UnixTime::now();
-        configs
-            .server_verifier
-            .verify_server_cert(
-                leaf,
-                intermediates,
-                &self.placeholder_server_name(),
-                &[],
-                now,
-            )
-            .map_err(io::Error::other)?;
-        configs
-            .client_verifier
-            .verify_client_cert(leaf, intermediates, now)
-            .map_err(io::Error::other)?;
-        Self::name_verifier(Some(&configs.chain))(name)
+    /// Replaces the credentials without validating them, to play a peer with a bad certificate.
+    #[cfg(all(test, not(greenroom_loom)))]
+    pub(in crate::remote) fn rotate_unchecked(&self, replacement: &Self) {
+        let configs = replacement.state.lock().configs.clone();
+        self.state.lock().configs = configs;
+    }
+
+    /// Returns the period in which the current certificate and all of its intermediates are valid,
+    /// or `None` if one of them does not conform to RFC 5280.
+    #[must_use]
+    pub fn validity(&self) -> Option<RangeInclusive<SystemTime>> {
+        let chain = self.state.lock().configs.chain.clone();
+        let periods = chain.iter().map(|certificate| {
+            let certificate = Certificate::from_der(certificate).ok()?;
+            let validity = certificate.tbs_certificate.validity;
+            let [start, end] = [validity.not_before, validity.not_after];
+            Some((start.to_system_time(), end.to_system_time()))
+        });
+        let (starts, ends): (Vec<_>, Vec<_>) = periods.collect::<Option<_>>()?;
+        Some(starts.into_iter().max()?..=ends.into_iter().min()?)
+    }
+
+    /// Checks the certificate as the peers of `node` will, and requires the same name of every
+    /// replacement.
+    pub(in crate::remote) fn validate_and_register(&self, node: &NodeName) -> io::Result<()> {
+        let name = CertificateName::new(node, self.spiffe_template.as_deref());
+        let mut state = self.state.lock();
+        state.configs.verify_chain()?;
+        name.verify(&state.configs.chain[0])?;
+        state.names.insert(name);
+        Ok(())
     }
 
     pub(super) fn server_config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.0.lock().server)
+        Arc::clone(&self.state.lock().configs.server)
     }
 
     pub(super) fn client_config(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.0.lock().client)
+        Arc::clone(&self.state.lock().configs.client)
     }
 
     /// Returns a dummy server name, because the peer's name is known only after its preamble.
-    pub(super) fn placeholder_server_name(&self) -> ServerName<'static> {
+    pub(super) fn placeholder_server_name() -> ServerName<'static> {
         ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into())
     }
 
-    /// Returns a verifier that accepts only the names in the peer's leaf certificate.
-    pub(super) fn name_verifier(certificates: Option<&[CertificateDer<'_>]>) -> NameVerifier {
-        let leaf = certificates.and_then(|chain| chain.first());
+    /// Returns a verifier that accepts only the nodes that the peer's leaf certificate identifies.
+    pub(super) fn name_verifier(&self, chain: Option<&[CertificateDer<'_>]>) -> NameVerifier {
+        let leaf = chain.and_then(|chain| chain.first());
         let leaf = leaf.map(|certificate| certificate.clone().into_owned());
-        Box::new(move |name| {
+        let spiffe_template = self.spiffe_template.clone();
+        Box::new(move |node| {
             let leaf = leaf.ok_or_else(|| io::Error::other("the peer sent no certificate"))?;
-            let certificate = ParsedCertificate::try_from(&leaf).map_err(io::Error::other)?;
-            let name = ServerName::try_from(name.as_str()).map_err(io::Error::other)?;
-            verify_server_name(&certificate, &name).map_err(io::Error::other)
+            CertificateName::new(node, spiffe_template.as_deref()).verify(&leaf)
         })
+    }
+}
+
+impl TlsConfigs {
+    /// Checks the node's own certificate chain in both TLS roles.
+    fn verify_chain(&self) -> io::Result<()> {
+        let (leaf, intermediates) = (&self.chain[0], &self.chain[1..]);
+        let (name, now) = (TlsIdentity::placeholder_server_name(), UnixTime::now());
+        self.server_verifier
+            .verify_server_cert(leaf, intermediates, &name, &[], now)
+            .map_err(io::Error::other)?;
+        self.client_verifier
+            .verify_client_cert(leaf, intermediates, now)
+            .map_err(io::Error::other)?;
+        Ok(())
     }
 }
 

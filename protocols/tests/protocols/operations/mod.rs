@@ -2,6 +2,8 @@
 
 mod addresses;
 mod backups;
+#[cfg(unix)]
+mod certificates;
 mod deployment;
 mod duplicates;
 mod logs;
