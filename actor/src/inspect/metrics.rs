@@ -4,12 +4,47 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use metrics::{counter, gauge};
+use metrics::{counter, describe_counter, describe_gauge, gauge};
 use tokio::task::coop::consume_budget;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::snapshot::children;
 use crate::system::System;
+
+/// The name and help text of each counter.
+const COUNTERS: [(&str, &str); 5] = [
+    (
+        "greenroom_messages_handled_total",
+        "Messages that actors have handled.",
+    ),
+    ("greenroom_actor_failures_total", "Failures of actors."),
+    ("greenroom_actor_restarts_total", "Restarts of actors."),
+    (
+        "greenroom_actors_spawned_total",
+        "Actors that have been spawned.",
+    ),
+    (
+        "greenroom_dead_letters_total",
+        "Messages that were not handled, by reason.",
+    ),
+];
+
+/// The name and help text of each gauge.
+const GAUGES: [(&str, &str); 4] = [
+    ("greenroom_actors", "Actors that are alive."),
+    (
+        "greenroom_actors_abandoned",
+        "Abandoned actors that are still running.",
+    ),
+    (
+        "greenroom_mailbox_depth",
+        "Messages queued in all mailboxes.",
+    ),
+    (
+        "greenroom_mailbox_max_utilization_ratio",
+        "Utilization of the fullest mailbox, from 0 to 1.",
+    ),
+];
 
 impl System {
     /// Reports this system's metrics to the installed `metrics` recorder every `period`, until the
@@ -107,7 +142,18 @@ impl LiveTotals {
     }
 }
 
+/// Gives the help texts to the recorder. Each report does so, because the recorder may be new.
+fn describe() {
+    for (name, help) in COUNTERS {
+        describe_counter!(name, help);
+    }
+    for (name, help) in GAUGES {
+        describe_gauge!(name, help);
+    }
+}
+
 async fn report(system: &System) {
+    describe();
     let environment = system.environment();
     let system_name = environment.name.clone();
     // Read before walking the tree, so that an actor that terminates during the walk is counted

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use metrics::{counter, gauge};
+use metrics::{counter, describe_counter, describe_gauge, gauge};
 use parking_lot::Mutex;
 
 use crate::breaker::BreakerState;
@@ -19,6 +19,72 @@ use crate::registry::Registry;
 
 /// The values of the `result` label, in the order of [`Counters::calls`].
 const RESULT_LABELS: [&str; 3] = ["succeeded", "failed", "rejected"];
+
+/// The name and help text of each counter.
+const COUNTERS: [(&str, &str); 2] = [
+    ("greenroom_pipeline_calls_total", "Calls, by result."),
+    (
+        "greenroom_pipeline_events_total",
+        "Events, by policy and name.",
+    ),
+];
+
+/// The name and help text of each gauge.
+const GAUGES: [(&str, &str); 14] = [
+    (
+        "greenroom_breaker_state",
+        "1 for the breaker's current state, and 0 for the others.",
+    ),
+    (
+        "greenroom_breaker_buffered_calls",
+        "Calls in the breaker's window.",
+    ),
+    (
+        "greenroom_breaker_failure_rate",
+        "Fraction of failed calls in the window.",
+    ),
+    (
+        "greenroom_breaker_slow_call_rate",
+        "Fraction of slow calls in the window.",
+    ),
+    (
+        "greenroom_bulkhead_max_concurrent_calls",
+        "Total bulkhead permits.",
+    ),
+    ("greenroom_bulkhead_in_use", "Bulkhead permits in use."),
+    (
+        "greenroom_bulkhead_queued",
+        "Calls queued for a bulkhead permit.",
+    ),
+    (
+        "greenroom_rate_limit_permits_available",
+        "Rate limiter permits that are available now.",
+    ),
+    (
+        "greenroom_retry_budget_available",
+        "Retries that the budget allows now.",
+    ),
+    (
+        "greenroom_adaptive_limit",
+        "The adaptive concurrency limit.",
+    ),
+    (
+        "greenroom_adaptive_in_flight",
+        "Calls in flight under the adaptive limit.",
+    ),
+    (
+        "greenroom_load_shed_utilization",
+        "The utilization that drives load shedding.",
+    ),
+    (
+        "greenroom_throttle_rejection_ratio",
+        "Fraction of calls that the throttle rejects.",
+    ),
+    (
+        "greenroom_hedge_delay_seconds",
+        "The delay before a hedged attempt starts.",
+    ),
+];
 
 /// The counts of a pipeline's calls and events since its metrics were first reported.
 #[derive(Debug, Default)]
@@ -80,6 +146,7 @@ impl Pipeline {
     /// # Ok(()) }
     /// ```
     pub fn report_metrics(&self) {
+        describe();
         let event_bus = self.event_bus();
         let counters = event_bus.counters();
         let snapshot = self.snapshot();
@@ -117,6 +184,16 @@ impl Pipeline {
             }
             .set(value);
         }
+    }
+}
+
+/// Gives the help texts to the recorder. Each report does so, because the recorder may be new.
+fn describe() {
+    for (name, help) in COUNTERS {
+        describe_counter!(name, help);
+    }
+    for (name, help) in GAUGES {
+        describe_gauge!(name, help);
     }
 }
 
