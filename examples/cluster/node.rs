@@ -94,6 +94,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         &system.spawn("gateway", move || gateway.clone()).await?,
     );
     let inspector = Inspector::default()
+        .node(&node)
         .membership(&membership)
         .log("shards", &shard_log)
         .log("events", &event_log)
@@ -171,16 +172,24 @@ async fn serve_http(
     pipeline: &Pipeline,
 ) -> Result<String, Box<dyn Error>> {
     let metrics = PrometheusBuilder::new().install_recorder()?;
-    let pipeline = pipeline.clone();
+    let (pipeline, recorder) = (pipeline.clone(), metrics.clone());
     tokio::spawn(async move {
         let mut ticks = interval(Duration::from_secs(1));
         loop {
             ticks.tick().await;
             pipeline.report_metrics();
+            // Without this, histogram samples accumulate until the next scrape.
+            recorder.run_upkeep();
         }
     });
     let task_system = system.clone();
     tokio::spawn(async move { task_system.report_metrics(Duration::from_secs(1)).await });
+    let (task_system, reporter) = (system.clone(), inspector.clone());
+    tokio::spawn(async move {
+        reporter
+            .report_metrics(&task_system, Duration::from_secs(1))
+            .await
+    });
     let routes = system.routes().merge(inspector.routes());
     let routes = routes.route("/metrics", get(async move || metrics.render()));
     let listener = TcpListener::bind((host, 0)).await?;

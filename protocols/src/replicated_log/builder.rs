@@ -32,6 +32,7 @@ use super::replica_io::{DiskWatchdog, ReplicaHost, SnapshotTracker};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
+use super::stats::ReplicaStats;
 use super::transport::{Peers, Resolver, Transport};
 use crate::actor_factory::once;
 use crate::driver::Driver;
@@ -258,6 +259,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             replacement: StaleJournalDetector::default(),
             publisher: None,
             logger,
+            stats: ReplicaStats::default(),
         };
         let driver = once(Driver::with_start_time(started_at, raft, replica));
         let driver = system

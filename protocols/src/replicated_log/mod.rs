@@ -21,6 +21,7 @@ mod rpc;
 mod sessions;
 mod stale_journal;
 mod state_machine;
+pub(crate) mod stats;
 mod transport;
 
 pub use backend::{ConsensusBackend, LeaderInfo, ReadFn};

@@ -20,6 +20,7 @@ use super::error::ProposeError;
 use super::leader_lease::LeaderLease;
 use super::replica_io::{ReplicaHost, ReplicaMsg, validate_command};
 use super::state_machine::StateMachine;
+use super::stats::ReplicaInfo;
 use crate::driver::DriverMsg;
 
 /// A handle to a replica of the built-in Raft, for its status, events and leadership transfer.
@@ -94,6 +95,11 @@ impl<A: StateMachine> RaftHandle<A> {
         });
         let status = self.driver.ask(status).await;
         status.map_err(|_| ProposeError::Stopped)
+    }
+
+    pub(crate) async fn info(&self) -> Result<ReplicaInfo, AskError> {
+        let request = |reply| DriverMsg::Host(ReplicaMsg::Inspect(reply));
+        self.driver.ask(request).await
     }
 
     async fn propose_command(&self, command: Bytes) -> Result<A::Response, ProposeError> {

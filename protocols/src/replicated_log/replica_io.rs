@@ -25,6 +25,7 @@ use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, Rea
 use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
+use super::stats::{ReplicaInfo, ReplicaStats};
 use super::transport::{Peers, Resolution};
 use crate::compact_encoding::Opaque;
 use crate::driver::{Driver, DriverMsg, Host};
@@ -46,6 +47,8 @@ pub(super) enum ReplicaMsg<A: StateMachine> {
         BTreeMap<NodeName, MemberKind>,
         Reply<Result<(), ProposeError>>,
     ),
+    /// A request for the replica's state and statistics.
+    Inspect(Reply<ReplicaInfo>),
     /// The periodic timer that checks the journal, reconnects to peers and requests to join.
     Tick,
     /// The result of looking up the replica on another node.
@@ -86,6 +89,7 @@ pub(super) struct ReplicaHost<A: StateMachine> {
     pub(super) replacement: StaleJournalDetector,
     pub(super) publisher: Option<ActorRef<Event>>,
     pub(super) logger: ReplicaLogger,
+    pub(super) stats: ReplicaStats,
 }
 
 /// Detects a journal that has stopped completing writes.
@@ -183,6 +187,7 @@ impl<A: StateMachine> ReplicaHost<A> {
             .clone()
             .expect("`started` sets the recipient");
         self.disk_watchdog.submitted_seq = write.seq;
+        self.stats.write_submitted(write.seq);
         Ok(self.journal.write(write, notify).await?)
     }
 
@@ -383,6 +388,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
                 self.check_journal()?;
                 self.resolve_initial_members(ctx)?;
             }
+            ReplicaMsg::Inspect(reply) => reply.send(self.stats.info(raft, self.applied_index)),
             ReplicaMsg::SystemFailed => ctx.stop(),
             ReplicaMsg::Tick if self.disk_watchdog.check_stalled(raft.persisted_seq()) => {
                 tracing::error!("the journal has completed no write for 10 s: check its storage");
@@ -408,6 +414,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
 
     fn before_outputs(&mut self, raft: &Raft<Bytes>) {
         self.logger.term = raft.term();
+        self.stats.observe(raft);
     }
 
     // Not an `async fn`: its large future would be moved for every message, although few outputs

@@ -38,6 +38,8 @@ pub(super) enum OrchestratorMsg<I> {
     Control(String, Input<Bytes>, Reply<bool>),
     /// Lists the unfinished sagas.
     InFlight(Reply<Vec<ActiveSaga>>),
+    /// Requests the numbers of completed and of compensated sagas.
+    OutcomeCounts(Reply<(u64, u64)>),
     /// Reads the history of a saga.
     History(String, Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>),
     Finished(String, SagaOutcome),
@@ -75,6 +77,10 @@ pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
     sagas: BTreeMap<String, SagaEntry<I>>,
     /// The IDs of the finished sagas, oldest first.
     finished: VecDeque<String>,
+    /// The number of sagas that have completed since this actor started.
+    completed: u64,
+    /// The number of sagas that have been compensated since this actor started.
+    compensated: u64,
 }
 
 struct SagaEntry<I: Send + Sync + 'static> {
@@ -109,6 +115,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             recovered,
             sagas: BTreeMap::new(),
             finished: VecDeque::new(),
+            completed: 0,
+            compensated: 0,
         }
     }
 
@@ -211,6 +219,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
                 .for_each(|reply| reply.send(Some(outcome)));
             self.executor.finish_saga(entry.number);
             self.finished.push_back(id);
+            match outcome {
+                SagaOutcome::Completed => self.completed += 1,
+                SagaOutcome::Compensated => self.compensated += 1,
+            }
         }
         if self.finished.len() > MAX_FINISHED_SAGAS
             && let Some(oldest) = self.finished.pop_front()
@@ -309,6 +321,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
                     failed_compensations: entry.failed_compensations.iter().cloned().collect(),
                 });
                 reply.send(active.collect());
+                Ok(())
+            }
+            OrchestratorMsg::OutcomeCounts(reply) => {
+                reply.send((self.completed, self.compensated));
                 Ok(())
             }
             OrchestratorMsg::CompensationStuck(id, step) => {

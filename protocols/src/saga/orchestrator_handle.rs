@@ -176,6 +176,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         let sagas = self.actor.ask(OrchestratorMsg::InFlight).await;
         sagas.map_err(|_| SagaError::Stopped)
     }
+
+    /// Returns the numbers of sagas that have completed and been compensated since `open`.
+    pub(crate) async fn outcome_counts(&self) -> Result<(u64, u64), SagaError> {
+        let counts = self.actor.ask(OrchestratorMsg::OutcomeCounts).await;
+        counts.map_err(|_| SagaError::Stopped)
+    }
 }
 
 impl<I: Send + 'static> Orchestrator<I> {

@@ -70,6 +70,12 @@ impl Sharding {
             .is_some()
     }
 
+    pub(crate) fn local_shard_count(&self) -> usize {
+        let shards = 0..self.routing.config.shard_count;
+        let owned = shards.filter_map(|shard| self.routing.owned_epoch(shard));
+        owned.count()
+    }
+
     /// Hands off all of this node's shards, if another node can take them, and stops accepting new
     /// ones. A system shutdown does this automatically before it stops any actor.
     ///

@@ -112,7 +112,9 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         assert_eq!(json["logs"]["shards"]["node"], "ann");
         let owners = &info.shards["shop"];
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
-        let trips = serde_json::json!({ "in_flight": 1, "stuck": ["ann's"] });
+        let trips = serde_json::json!({
+            "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0
+        });
         assert_eq!(json["sagas"]["trips"], trips);
         assert_eq!(json["breakers"], serde_json::json!({ "bank": "closed" }));
         assert_eq!(json["unresponsive"], serde_json::json!([]));

@@ -199,6 +199,17 @@ impl<C> Raft<C> {
         self.commit_index
     }
 
+    /// Returns each other member with the highest index that it is known to have persisted. Empty
+    /// unless this replica is the leader.
+    pub fn match_indices(&self) -> impl Iterator<Item = (&ReplicaId, u64)> {
+        let peers = match &self.role {
+            Role::Leader(leader) => Some(&leader.peers),
+            _ => None,
+        };
+        let peers = peers.into_iter().flatten();
+        peers.map(|(id, progress)| (id, progress.match_index))
+    }
+
     /// Returns the sequence number of the last durable journal write. This is not a log index.
     #[must_use]
     pub const fn persisted_seq(&self) -> u64 {

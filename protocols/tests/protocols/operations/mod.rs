@@ -7,5 +7,6 @@ mod certificates;
 mod deployment;
 mod duplicates;
 mod logs;
+mod metrics;
 mod random_faults;
 mod warnings;

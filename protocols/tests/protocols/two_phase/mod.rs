@@ -1,6 +1,6 @@
 //! Two-phase commit with real participants, including node crashes.
 
-mod bank;
+pub(crate) mod bank;
 mod conformance;
 mod coordinator_failover;
 #[cfg(feature = "redb")]

@@ -1,40 +1,20 @@
-//! A node's view of its cluster, for operators and dashboards.
-//!
-//! Register a node's components with an [`Inspector`], which queries all of them concurrently. The
-//! result is a serializable [`ClusterInfo`]. With the `axum` feature, `Inspector::routes` serves it
-//! as JSON from a router that you can merge into your own. To inspect the node's actors, use
-//! [`System::inspect`](greenroom::System::inspect).
-//!
-//! ```
-//! use greenroom::System;
-//! use greenroom::remote::Node;
-//! use greenroom_protocols::Membership;
-//! use greenroom_protocols::inspect::Inspector;
-//!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let system = System::new("shop");
-//! let node = Node::builder("anna", "127.0.0.1:0").start(&system).await?;
-//! let membership = Membership::builder(&node).start(&system).await?;
-//!
-//! let inspector = Inspector::default().membership(&membership);
-//! assert_eq!(inspector.snapshot().await.members["anna"], "alive");
-//! # system.shutdown().await?; Ok(()) }
-//! ```
+//! [`Inspector`]: collects a [`ClusterInfo`] from the components of a node.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use greenroom::remote::{Node, Peer, PeerState, TlsIdentity};
 use greenroom_resilience::Pipeline;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::membership::{MemberState, Membership};
+use crate::replicated_log::stats::ReplicaInfo;
 use crate::replicated_log::{LeaderInfo, ReplicatedLog, StateMachine};
 use crate::saga::Orchestrator;
 use crate::sharding::Sharding;
@@ -48,24 +28,36 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// If two components of the same kind have the same name, only the last one is reported.
 #[derive(Clone, Default)]
-pub struct Inspector(Vec<Collector>);
+pub struct Inspector(pub(super) Vec<(String, Collector)>);
 
 /// A snapshot of a node's view of the cluster. Components are keyed by the names under which they
 /// were registered with the [`Inspector`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClusterInfo {
+    /// The number of peers in each connection state: `connecting`, `connected`, `disconnected` and
+    /// `lost`.
+    pub peers: BTreeMap<String, usize>,
+    /// The validity period of this node's certificate chain, if it uses TLS.
+    pub certificate: Option<CertificateInfo>,
     /// The state of each member, including this node: `alive` or `suspect`.
     pub members: BTreeMap<String, String>,
     /// The leader of each replicated log, or `None` if no leader is known.
     pub logs: BTreeMap<String, Option<LeaderInfo>>,
+    /// The local replica of each log that runs on the built-in Raft.
+    pub replicas: BTreeMap<String, ReplicaInfo>,
     /// The node that owns each shard, or `None` while the shard is moving between nodes.
     pub shards: BTreeMap<String, Vec<Option<String>>>,
-    /// The unfinished sagas of each orchestrator.
+    /// The number of shards that this node owns in each sharding group.
+    pub local_shards: BTreeMap<String, usize>,
+    /// The sagas of each orchestrator.
     pub sagas: BTreeMap<String, SagasInfo>,
     /// The number of in-doubt transactions (prepared, but awaiting the decision) of each two-phase
     /// commit participant.
     pub in_doubt: BTreeMap<String, usize>,
+    /// How long the oldest transaction of each participant has been in doubt, in milliseconds, or 0
+    /// if none is.
+    pub in_doubt_max_age_millis: BTreeMap<String, u64>,
     /// The circuit breaker state of each pipeline that has a breaker: `closed`, `open`,
     /// `half-open`, or a manual override such as `forced open`.
     pub breakers: BTreeMap<String, String>,
@@ -74,7 +66,17 @@ pub struct ClusterInfo {
     pub unresponsive: Vec<String>,
 }
 
-/// The unfinished sagas of one orchestrator.
+/// The validity period of a certificate chain, in seconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CertificateInfo {
+    /// The start of the period.
+    pub not_before: u64,
+    /// The end of the period.
+    pub not_after: u64,
+}
+
+/// The sagas of one orchestrator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SagasInfo {
@@ -82,13 +84,50 @@ pub struct SagasInfo {
     pub in_flight: usize,
     /// The IDs of the sagas that need an operator because a compensation has failed.
     pub stuck: Vec<String>,
+    /// The number of sagas that have completed since the orchestrator was opened.
+    pub completed: u64,
+    /// The number of sagas that have been compensated since the orchestrator was opened.
+    pub compensated: u64,
 }
 
-/// Queries one component, and returns a closure that adds the result to a [`ClusterInfo`].
-type Collector = Arc<dyn Fn() -> BoxFuture<'static, InfoUpdate> + Send + Sync>;
+/// Queries one component. If it responds, returns a closure that adds the result to a
+/// [`ClusterInfo`].
+pub(super) type Collector = Arc<dyn Fn() -> BoxFuture<'static, Option<InfoUpdate>> + Send + Sync>;
 type InfoUpdate = Box<dyn FnOnce(&mut ClusterInfo) + Send>;
 
 impl Inspector {
+    /// Reports the connections of `node` in [`ClusterInfo::peers`], and its certificate in
+    /// [`ClusterInfo::certificate`].
+    #[must_use]
+    pub fn node(self, node: &Node) -> Self {
+        let query = |node: Node| async move {
+            let states: Vec<_> = node.peers().iter().map(Peer::state).collect();
+            let peers = [
+                ("connecting", PeerState::Connecting),
+                ("connected", PeerState::Connected),
+                ("disconnected", PeerState::Disconnected),
+                ("lost", PeerState::Lost),
+            ];
+            let peers = peers.map(|(name, state)| {
+                let count = states.iter().filter(|other| **other == state).count();
+                (name.to_owned(), count)
+            });
+            let seconds = |time: &SystemTime| {
+                let since_epoch = time.duration_since(UNIX_EPOCH);
+                since_epoch.unwrap_or_default().as_secs()
+            };
+            let validity = node.tls_identity().and_then(TlsIdentity::validity);
+            let certificate = validity.map(|validity| CertificateInfo {
+                not_before: seconds(validity.start()),
+                not_after: seconds(validity.end()),
+            });
+            Some((BTreeMap::from(peers), certificate))
+        };
+        self.with_collector("peers", "", node, query, |info, _, result| {
+            (info.peers, info.certificate) = result;
+        })
+    }
+
     /// Reports the members of the cluster in [`ClusterInfo::members`].
     #[must_use]
     pub fn membership(self, membership: &Membership) -> Self {
@@ -108,28 +147,41 @@ impl Inspector {
         })
     }
 
-    /// Reports the leader of `log` under `name` in [`ClusterInfo::logs`].
+    /// Reports the leader of `log` under `name` in [`ClusterInfo::logs`], and its local replica in
+    /// [`ClusterInfo::replicas`].
     #[must_use]
     pub fn log<A: StateMachine>(self, name: &str, log: &ReplicatedLog<A>) -> Self {
-        let query = |log: ReplicatedLog<A>| async move { log.leader().await.ok() };
-        self.with_collector("logs", name, log, query, |info, name, leader| {
+        let query = |log: ReplicatedLog<A>| async move {
+            let replica = match log.raft_handle() {
+                Some(raft) => Some(raft.info().await.ok()?),
+                None => None,
+            };
+            Some((log.leader().await.ok()?, replica))
+        };
+        self.with_collector("logs", name, log, query, |info, name, (leader, replica)| {
+            let replica = replica.map(|replica| (name.clone(), replica));
+            info.replicas.extend(replica);
             info.logs.extend([(name, leader)]);
         })
     }
 
-    /// Reports the owner of each shard under `name` in [`ClusterInfo::shards`].
+    /// Reports the owner of each shard under `name` in [`ClusterInfo::shards`], and the number of
+    /// local shards in [`ClusterInfo::local_shards`].
     #[must_use]
     pub fn sharding(self, name: &str, sharding: &Sharding) -> Self {
         let query = |sharding: Sharding| async move {
             let owners = sharding.owners().into_iter();
-            Some(owners.map(|owner| Some(owner?.name().to_owned())).collect())
+            let owners = owners.map(|owner| Some(owner?.name().to_owned()));
+            Some((owners.collect(), sharding.local_shard_count()))
         };
-        self.with_collector("shards", name, sharding, query, |info, name, owners| {
+        self.with_collector("shards", name, sharding, query, |info, name, result| {
+            let (owners, local) = result;
+            info.local_shards.extend([(name.clone(), local)]);
             info.shards.extend([(name, owners)]);
         })
     }
 
-    /// Reports the unfinished sagas of `orchestrator` under `name` in [`ClusterInfo::sagas`].
+    /// Reports the sagas of `orchestrator` under `name` in [`ClusterInfo::sagas`].
     #[must_use]
     pub fn sagas<I>(self, name: &str, orchestrator: &Orchestrator<I>) -> Self
     where
@@ -137,12 +189,15 @@ impl Inspector {
     {
         let query = |orchestrator: Orchestrator<I>| async move {
             let active = orchestrator.in_flight().await.ok()?;
+            let (completed, compensated) = orchestrator.outcome_counts().await.ok()?;
             let stuck = active
                 .iter()
                 .filter(|saga| !saga.failed_compensations.is_empty());
             Some(SagasInfo {
                 in_flight: active.len(),
                 stuck: stuck.map(|saga| saga.id.clone()).collect(),
+                completed,
+                compensated,
             })
         };
         self.with_collector("sagas", name, orchestrator, query, |info, name, sagas| {
@@ -150,15 +205,16 @@ impl Inspector {
         })
     }
 
-    /// Reports the number of in-doubt transactions of `participant` under `name` in
-    /// [`ClusterInfo::in_doubt`].
+    /// Reports the in-doubt transactions of `participant` under `name` in
+    /// [`ClusterInfo::in_doubt`] and [`ClusterInfo::in_doubt_max_age_millis`].
     #[must_use]
     pub fn participant<P: ResourceManager>(self, name: &str, participant: &Participant<P>) -> Self {
-        let query = |participant: Participant<P>| async move {
-            Some(participant.in_doubt().await.ok()?.len())
-        };
-        self.with_collector("in_doubt", name, participant, query, |info, name, count| {
-            info.in_doubt.extend([(name, count)]);
+        let query = |participant: Participant<P>| async move { participant.in_doubt().await.ok() };
+        self.with_collector("in_doubt", name, participant, query, |info, name, all| {
+            let age = all.first().map_or(0, |oldest| oldest.age.as_millis());
+            let age = u64::try_from(age).unwrap_or(u64::MAX);
+            info.in_doubt_max_age_millis.extend([(name.clone(), age)]);
+            info.in_doubt.extend([(name, all.len())]);
         })
     }
 
@@ -187,18 +243,23 @@ impl Inspector {
         T: Send + 'static,
         F: Future<Output = Option<T>> + Send + 'static,
     {
+        let component = match name {
+            "" => field.to_owned(),
+            name => format!("{field}.{name}"),
+        };
         let (name, source) = (name.to_owned(), source.clone());
-        self.0.push(Arc::new(move || {
+        let collector: Collector = Arc::new(move || {
             let (name, result) = (name.clone(), timeout(QUERY_TIMEOUT, query(source.clone())));
             let result = result.map(move |result| {
-                Box::new(move |info: &mut ClusterInfo| match result.ok().flatten() {
-                    Some(result) => update(info, name, result),
-                    None if name.is_empty() => info.unresponsive.push(field.to_owned()),
-                    None => info.unresponsive.push(format!("{field}.{name}")),
-                }) as InfoUpdate
+                let result = result.ok().flatten()?;
+                Some(
+                    Box::new(move |info: &mut ClusterInfo| update(info, name, result))
+                        as InfoUpdate,
+                )
             });
             result.boxed()
-        }));
+        });
+        self.0.push((component, collector));
         self
     }
 
@@ -209,8 +270,12 @@ impl Inspector {
     /// Cancel safe: it has no side effects.
     pub async fn snapshot(&self) -> ClusterInfo {
         let mut info = ClusterInfo::default();
-        for update in join_all(self.0.iter().map(|collector| collector())).await {
-            update(&mut info);
+        let updates = join_all(self.0.iter().map(|(_, collector)| collector())).await;
+        for ((component, _), update) in self.0.iter().zip(updates) {
+            match update {
+                Some(update) => update(&mut info),
+                None => info.unresponsive.push(component.clone()),
+            }
         }
         info
     }

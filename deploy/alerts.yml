@@ -1,0 +1,127 @@
+# Prometheus alert rules for a Greenroom cluster. Add this file to `rule_files`.
+# docs/operations.md describes the metrics. The thresholds are starting points.
+groups:
+  - name: greenroom
+    rules:
+      - alert: GreenroomComponentDown
+        expr: greenroom_component_up == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.component }} on {{ $labels.instance }} has stopped or does not respond."
+          description: Check the node's log and disk. The component's other metrics are out of date.
+
+      - alert: GreenroomRaftNoLeader
+        expr: greenroom_raft_has_leader == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Log {{ $labels.group }} has no leader on {{ $labels.instance }}."
+          description: The node cannot write to the log. Check that it reaches a majority of the replicas.
+
+      - alert: GreenroomRaftFrequentElections
+        expr: increase(greenroom_raft_elections_total[15m]) > 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "Log {{ $labels.group }} keeps electing leaders."
+          description: Look for overloaded hosts and packet loss, or raise the election timeouts.
+
+      - alert: GreenroomRaftFollowerLagging
+        expr: greenroom_raft_max_follower_lag_entries > 1000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A replica of log {{ $labels.group }} is {{ $value }} entries behind."
+          description: "GET /cluster on {{ $labels.instance }} shows which replica is down or slow."
+
+      # The mean works whether the histogram is exported with buckets or as a summary.
+      - alert: GreenroomRaftSlowFsync
+        expr: >
+          rate(greenroom_raft_fsync_duration_seconds_sum[5m])
+          / rate(greenroom_raft_fsync_duration_seconds_count[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes to log {{ $labels.group }} on {{ $labels.instance }} take over 100 ms."
+          description: Every command waits for these writes. Move the journal to a faster disk.
+
+      - alert: GreenroomMembersSuspected
+        expr: greenroom_members{state="suspect"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps suspecting other members."
+          description: Look for overloaded hosts and packet loss.
+
+      # Assumes that each cluster is scraped by its own job.
+      - alert: GreenroomMembershipDiffers
+        expr: >
+          min by (job) (sum without (state) (greenroom_members))
+          < count by (job) (greenroom_members{state="alive"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node of {{ $labels.job }} sees fewer members than there are nodes running."
+          description: The network is partitioned, or the nodes have formed separate clusters.
+
+      - alert: GreenroomPeersDisconnected
+        expr: greenroom_peers{state="disconnected"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reconnect to a peer."
+          description: The "connection failed" warnings in its log give the cause.
+
+      - alert: GreenroomShardsUnassigned
+        expr: greenroom_shards_unassigned > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} knows no owner for shards of {{ $labels.group }}."
+          description: Their entities are unavailable. Check the log of the shard coordinator.
+
+      - alert: GreenroomSagasStuck
+        expr: greenroom_sagas_stuck > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Sagas of {{ $labels.orchestrator }} on {{ $labels.instance }} cannot be compensated."
+          description: GET /cluster lists them. Fix the cause, then call Orchestrator::resume.
+
+      - alert: GreenroomTransactionInDoubt
+        expr: greenroom_transactions_in_doubt_max_age_seconds > 60
+        labels:
+          severity: critical
+        annotations:
+          summary: "A transaction of {{ $labels.participant }} has been in doubt for over a minute."
+          description: It holds its locks until it is decided. Restart or reconnect its coordinator.
+
+      # Relative to the lifetime, which may be an hour or a year. By default, SPIRE renews a
+      # certificate when half of it is left, and cert-manager when a third is left.
+      - alert: GreenroomCertificateExpiring
+        expr: >
+          greenroom_certificate_expiry_timestamp_seconds - time()
+          < 0.2 * (greenroom_certificate_expiry_timestamp_seconds
+          - greenroom_certificate_not_before_timestamp_seconds)
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has less than 20% of its lifetime left."
+          description: Renew it, or look for "failed to reload TLS credentials" in the node's log.
+
+      - alert: GreenroomCertificateExpired
+        expr: greenroom_certificate_expiry_timestamp_seconds < time()
+        labels:
+          severity: critical
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has expired."
+          description: Open connections still work, but the node cannot make new ones or restart.

@@ -1,0 +1,58 @@
+# Unit tests of alerts.yml, for `promtool test rules`.
+rule_files: [alerts.yml]
+tests:
+  - name: no alert fires for a healthy node
+    interval: 1m
+    input_series:
+      - { series: 'greenroom_component_up{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_raft_has_leader{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_raft_elections_total{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_raft_max_follower_lag_entries{job="shop"}', values: 3x30 }
+      - { series: 'greenroom_raft_fsync_duration_seconds_sum{job="shop"}', values: 0+1x30 }
+      - { series: 'greenroom_raft_fsync_duration_seconds_count{job="shop"}', values: 0+100x30 }
+      - { series: 'greenroom_members{job="shop",state="alive"}', values: 1x30 }
+      - { series: 'greenroom_members{job="shop",state="suspect"}', values: 0x30 }
+      - { series: 'greenroom_peers{job="shop",state="disconnected"}', values: 0x30 }
+      - { series: 'greenroom_shards_unassigned{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_sagas_stuck{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_certificate_not_before_timestamp_seconds{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_certificate_expiry_timestamp_seconds{job="shop"}', values: 3600x30 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 30m, exp_samples: [] }
+
+  - name: every alert fires for a node that has every problem
+    interval: 1m
+    input_series:
+      - { series: 'greenroom_component_up{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_raft_has_leader{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_raft_elections_total{job="shop"}', values: 0+1x30 }
+      - { series: 'greenroom_raft_max_follower_lag_entries{job="shop"}', values: 5000x30 }
+      - { series: 'greenroom_raft_fsync_duration_seconds_sum{job="shop"}', values: 0+50x30 }
+      - { series: 'greenroom_raft_fsync_duration_seconds_count{job="shop"}', values: 0+100x30 }
+      - { series: 'greenroom_members{job="shop",state="alive"}', values: 1x30 }
+      - { series: 'greenroom_members{job="shop",state="suspect"}', values: 1x30 }
+      - { series: 'greenroom_peers{job="shop",state="disconnected"}', values: 1x30 }
+      - { series: 'greenroom_shards_unassigned{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_sagas_stuck{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
+      - { series: 'greenroom_certificate_not_before_timestamp_seconds{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_certificate_expiry_timestamp_seconds{job="shop"}', values: 900x30 }
+      - { series: 'greenroom_members{job="shop",instance="alone",state="alive"}', values: 1x30 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="GreenroomComponentDown"}', value: 1 }
+          - { labels: '{alertname="GreenroomRaftNoLeader"}', value: 1 }
+          - { labels: '{alertname="GreenroomRaftFrequentElections"}', value: 1 }
+          - { labels: '{alertname="GreenroomRaftFollowerLagging"}', value: 1 }
+          - { labels: '{alertname="GreenroomRaftSlowFsync"}', value: 1 }
+          - { labels: '{alertname="GreenroomMembersSuspected"}', value: 1 }
+          - { labels: '{alertname="GreenroomMembershipDiffers"}', value: 1 }
+          - { labels: '{alertname="GreenroomPeersDisconnected"}', value: 1 }
+          - { labels: '{alertname="GreenroomShardsUnassigned"}', value: 1 }
+          - { labels: '{alertname="GreenroomSagasStuck"}', value: 1 }
+          - { labels: '{alertname="GreenroomTransactionInDoubt"}', value: 1 }
+          - { labels: '{alertname="GreenroomCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="GreenroomCertificateExpired"}', value: 1 }

@@ -1,0 +1,316 @@
+//! Protocol metrics as Prometheus scrapes them, and the alert rules and docs that name them.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::future::ready;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::System;
+use greenroom::remote::Node;
+use greenroom::testkit::{TestCa, run_cluster};
+use greenroom_protocols::Membership;
+use greenroom_protocols::inspect::Inspector;
+use greenroom_protocols::journal::{JournalStore, MemoryStorage, RedbStorage};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::saga::{Orchestrator, SagaConfig, SagaDefinition, StepContext, StepError};
+use greenroom_protocols::sharding::Sharding;
+use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline};
+use metrics::set_default_local_recorder;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+use tokio::time::{sleep, timeout};
+
+use super::deployment::{Deployment, SECOND};
+use crate::replicated_log::support::NODES;
+use crate::two_phase::bank::{Bank, NORTH, SOUTH, open_accounts};
+
+fn new_recorder() -> Arc<PrometheusRecorder> {
+    Arc::new(PrometheusBuilder::new().build_recorder())
+}
+
+/// Returns the value of the only series of `greenroom_{name}` that has all of `labels`.
+#[track_caller]
+fn value(recorder: &PrometheusRecorder, name: &str, labels: &[(&str, &str)]) -> f64 {
+    let (text, prefix) = (recorder.handle().render(), format!("greenroom_{name}{{"));
+    let has_labels = |line: &&str| {
+        let has = |(key, value): &(&str, &str)| line.contains(&format!("{key}=\"{value}\""));
+        line.starts_with(&prefix) && labels.iter().all(has)
+    };
+    let [line] = text.lines().filter(has_labels).collect::<Vec<_>>()[..] else {
+        panic!("expected one series of {name} with {labels:?} in:\n{text}");
+    };
+    let value = line.rsplit(' ').next().and_then(|text| text.parse().ok());
+    value.expect("the line ends with a number")
+}
+
+fn spawn_reporter(inspector: Inspector, system: &System) -> tokio::task::JoinHandle<()> {
+    let system = system.clone();
+    tokio::spawn(async move { inspector.report_metrics(&system, SECOND / 10).await })
+}
+
+#[test]
+fn metrics_follow_a_leader_failure() {
+    let recorder = new_recorder();
+    let _guard = set_default_local_recorder(&recorder);
+    run_cluster(1, async |cluster| {
+        let nodes = Deployment::start(cluster, &NODES).await;
+        for name in NODES {
+            let (membership, log, shards) = nodes.host(name).services.unwrap();
+            let inspector = Inspector::default().membership(&membership);
+            let inspector = inspector.log("counter", &log).sharding("shop", &shards);
+            spawn_reporter(inspector, &nodes.host(name).system.unwrap());
+        }
+        sleep(30 * SECOND).await;
+        let read = |host: &str, name: &str| value(&recorder, name, &[("system", host)]);
+        let alive = |host| {
+            value(
+                &recorder,
+                "members",
+                &[("system", host), ("state", "alive")],
+            )
+        };
+        let [old, a, b] = nodes.by_role();
+        let leaders = [old, a, b].map(|host| read(host, "raft_is_leader"));
+        assert_eq!(leaders, [1.0, 0.0, 0.0]);
+        assert_eq!(read(old, "raft_max_follower_lag_entries"), 0.0);
+        assert_eq!(alive(a), 3.0);
+        let local = NODES.map(|host| read(host, "shards_local"));
+        assert_eq!(local.iter().sum::<f64>(), read(a, "shards"));
+        assert!(local.iter().all(|count| *count > 0.0), "{local:?}");
+        let (term, elections) = (read(a, "raft_term"), read(a, "raft_elections_total"));
+
+        cluster.kill(old);
+        sleep(30 * SECOND).await;
+        let [leader, follower] = match nodes.log(a).leadership() {
+            Some(_) => [a, b],
+            None => [b, a],
+        };
+        assert_eq!(read(leader, "raft_is_leader"), 1.0);
+        assert_eq!(read(follower, "raft_has_leader"), 1.0);
+        assert!(read(a, "raft_term") > term);
+        assert_eq!(read(a, "raft_elections_total"), elections + 1.0);
+        assert_eq!(alive(a), 2.0);
+        assert_eq!(read(a, "shards_unassigned"), 0.0);
+
+        let per_command = [
+            (leader, "raft_max_follower_lag_entries"),
+            (follower, "raft_commit_index"),
+            (follower, "raft_applied_index"),
+            (follower, "raft_fsync_duration_seconds_count"),
+        ];
+        let expected = per_command.map(|(host, name)| read(host, name) + 7.0);
+        for _ in 0..7 {
+            nodes.increment(leader).await.unwrap();
+        }
+        sleep(SECOND).await;
+        assert_eq!(per_command.map(|(host, name)| read(host, name)), expected);
+
+        cluster.kill(follower);
+        sleep(30 * SECOND).await;
+        for name in ["raft_has_leader", "raft_is_leader", "shards_local"] {
+            assert_eq!(read(leader, name), 0.0, "{name}");
+        }
+        assert_eq!(read(leader, "raft_max_follower_lag_entries"), 0.0);
+    });
+}
+
+#[test]
+fn age_of_an_in_doubt_transaction_is_reported() {
+    // Kill the coordinator later each time, until that happens between the vote and the decision.
+    let is_reported = (0..20).any(|millis| {
+        let recorder = new_recorder();
+        let _guard = set_default_local_recorder(&recorder);
+        run_cluster(1, async |cluster| {
+            let bank = Bank::start(cluster).await;
+            bank.deposit(&NORTH, "ann", 100).await;
+            bank.deposit(&SOUTH, "bob", 100).await;
+            let transfer = bank.transfer("ann", "bob", 30);
+            let _ = timeout(Duration::from_millis(millis), transfer).await;
+            cluster.kill("bank");
+            let inspector = Inspector::default().participant("north", &bank.participant("north"));
+            spawn_reporter(inspector, &System::new("north"));
+            sleep(20 * SECOND).await;
+            let count = value(&recorder, "transactions_in_doubt", &[]);
+            let age = value(&recorder, "transactions_in_doubt_max_age_seconds", &[]);
+            assert_eq!(age.round(), count * 20.0);
+            count == 1.0
+        })
+    });
+    assert!(is_reported, "no run left a transaction in doubt");
+}
+
+/// Opens an orchestrator whose sagas complete with input 0, are compensated with 1, and get stuck
+/// with 2.
+async fn open_sagas(system: &System, store: &JournalStore) -> Orchestrator<u8> {
+    let book = |step: StepContext<u8>| match *step.input() {
+        0 => ready(Ok(())),
+        _ => ready(Err(StepError::Refused("full".to_owned()))),
+    };
+    let cancel = |step: StepContext<u8>| match *step.input() {
+        2 => ready(Err(StepError::Unknown("closed".to_owned()))),
+        _ => ready(Ok(())),
+    };
+    let definition = SagaDefinition::builder("trips")
+        .config(SagaConfig {
+            max_compensation_attempts: 1,
+            ..SagaConfig::default()
+        })
+        .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), cancel)
+        .compensatable("flight", ["hotel"], book, cancel);
+    let definition = definition.build().expect("the definition is valid");
+    let orchestrator = Orchestrator::open(system, definition, store.journal("trips")).await;
+    orchestrator.expect("the orchestrator opens")
+}
+
+#[tokio::test(start_paused = true)]
+async fn sagas_are_counted_until_the_system_stops() {
+    let recorder = new_recorder();
+    let _guard = set_default_local_recorder(&recorder);
+    let system = System::new("shop");
+    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+    let sagas = open_sagas(&system, &store.unwrap()).await;
+    let reporter = spawn_reporter(Inspector::default().sagas("trips", &sagas), &system);
+    for (id, input) in [0, 0, 0, 1, 1, 2].into_iter().enumerate() {
+        let _ = timeout(30 * SECOND, sagas.run(id.to_string(), input)).await;
+    }
+    let finished = |outcome| value(&recorder, "sagas_finished_total", &[("outcome", outcome)]);
+    assert_eq!(["completed", "compensated"].map(finished), [3.0, 2.0]);
+    for name in ["sagas_in_flight", "sagas_stuck"] {
+        assert_eq!(value(&recorder, name, &[("orchestrator", "trips")]), 1.0);
+    }
+    let is_up = || value(&recorder, "component_up", &[("component", "sagas.trips")]);
+    assert_eq!(is_up(), 1.0);
+    system.shutdown().await.unwrap();
+    timeout(SECOND, reporter).await.unwrap().unwrap();
+    assert_eq!(is_up(), 0.0);
+}
+
+/// Runs every kind of component on a node with TLS, a peer and a disk, and reports all metrics.
+async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std::error::Error>> {
+    let _guard = set_default_local_recorder(recorder);
+    let (ca, system) = (TestCa::new()?, System::new("shop"));
+    let mut nodes = Vec::new();
+    for name in ["ann", "bob"] {
+        let node = Node::builder(name, "127.0.0.1:0").tls(ca.issue(name)?.identity());
+        nodes.push(node.start(&system).await?);
+    }
+    let node = &nodes[0];
+    node.connect(nodes[1].address()).await?;
+    let dir = tempfile::tempdir()?;
+    let storage = RedbStorage::open(dir.path().join("journals.redb"))?;
+    let store = JournalStore::open(&system, "journals", storage).await?;
+    let log = ReplicatedLog::builder(node, "shards");
+    let log = log.initial_member("ann".parse()?, MemberKind::Voter, "ann");
+    let log = log.start(&system, store.journal("shards")).await?;
+    let sharding = Sharding::builder(node, "shop").coordinator_log(&log);
+    let (_, participant) = open_accounts(&system, &NORTH, store.journal("north")).await?;
+    let inspector = Inspector::default()
+        .node(node)
+        .membership(&Membership::builder(node).start(&system).await?)
+        .log("shards", &log)
+        .sharding("shop", &sharding.start(&system).await?)
+        .sagas("trips", &open_sagas(&system, &store).await)
+        .participant("north", &participant);
+    Pipeline::builder("bank")
+        .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+        .bulkhead(BulkheadConfig::max_concurrent_calls(8))
+        .build()?
+        .report_metrics();
+    let reporter = system.clone();
+    tokio::spawn(async move { reporter.report_metrics(SECOND / 10).await });
+    let reporter = spawn_reporter(inspector, &system);
+    let is_complete = |text: String| {
+        let is_down =
+            |line: &str| line.starts_with("greenroom_component_up") && line.ends_with('0');
+        text.contains("greenroom_raft_has_leader{system=\"shop\",group=\"shards\"} 1")
+            && !text.lines().any(is_down)
+            && value(recorder, "raft_fsync_duration_seconds_count", &[]) > 0.0
+    };
+    let reported = async {
+        while !is_complete(recorder.handle().render()) {
+            sleep(SECOND / 10).await;
+        }
+    };
+    timeout(60 * SECOND, reported).await?;
+    reporter.abort();
+    Ok(system.shutdown().await?)
+}
+
+fn repository_file(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+fn metric_names(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let names = words.filter(|word| word.starts_with("greenroom_"));
+    names.collect()
+}
+
+#[tokio::test]
+async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
+    let recorder = new_recorder();
+    run_full_node(&recorder).await.unwrap();
+    assert_eq!(value(&recorder, "peers", &[("state", "connected")]), 1.0);
+    assert_eq!(value(&recorder, "peers", &[("state", "lost")]), 0.0);
+    // `TestCa` issues certificates for the years from 1975 to 4000.
+    let time = |name| {
+        value(
+            &recorder,
+            &format!("certificate_{name}_timestamp_seconds"),
+            &[],
+        )
+    };
+    assert_eq!(
+        ["not_before", "expiry"].map(time),
+        [157_766_400.0, 64_060_588_800.0]
+    );
+    assert!(value(&recorder, "raft_fsync_duration_seconds_sum", &[]) > 0.0);
+
+    let text = recorder.handle().render();
+    let reported = metric_names(&text);
+    let rules = fs::read_to_string(repository_file("deploy/alerts.yml")).unwrap();
+    let docs = fs::read_to_string(repository_file("docs/operations.md")).unwrap();
+    let rows = docs
+        .lines()
+        .filter(|line| line.starts_with("| `greenroom_"));
+    let table: String = rows.collect();
+    let (alerted, documented) = (metric_names(&rules), metric_names(&table));
+    assert!(!alerted.is_empty());
+    for name in alerted.union(&documented) {
+        assert!(reported.contains(name), "{name} is not reported");
+    }
+    // The metrics of actors and pipelines have their own pages.
+    let other_pages = [
+        "actor", "mailbox", "messages", "dead", "pipeline", "breaker", "bulkhead",
+    ];
+    for name in reported {
+        let has_prefix = |prefix: &&str| name["greenroom_".len()..].starts_with(prefix);
+        let name = name.trim_end_matches("_sum").trim_end_matches("_count");
+        let is_documented = documented.contains(name) || other_pages.iter().any(has_prefix);
+        assert!(is_documented, "{name} is not in docs/operations.md");
+    }
+}
+
+#[tokio::test]
+#[ignore = "requires promtool"]
+async fn promtool_accepts_the_metrics_and_the_alert_rules() {
+    let recorder = new_recorder();
+    run_full_node(&recorder).await.unwrap();
+    let scrape = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&scrape, recorder.handle().render()).unwrap();
+    for arguments in [
+        "check metrics",
+        "check rules alerts.yml",
+        "test rules alerts_test.yml",
+    ] {
+        let output = Command::new("promtool")
+            .args(arguments.split(' '))
+            .current_dir(repository_file("deploy"))
+            .stdin(File::open(&scrape).unwrap())
+            .output()
+            .expect("promtool is installed");
+        assert!(output.status.success(), "{arguments}: {output:?}");
+    }
+}
