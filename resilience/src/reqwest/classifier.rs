@@ -16,7 +16,7 @@ use ::reqwest::Response;
 use parking_lot::Mutex;
 use reqwest_middleware::{Error, Result};
 
-use super::error::ErrorExt;
+use super::error_ext::ErrorExt;
 use crate::classification::Classification;
 use crate::http::{classify_status, retry_after};
 use crate::outcome::Outcome;

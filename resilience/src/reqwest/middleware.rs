@@ -10,7 +10,7 @@ use reqwest_middleware::{Error, Middleware, Next, Result};
 
 use super::attempt::AttemptFactory;
 use super::classifier::{Override, ResponseClassifier};
-use super::error::rejection_error;
+use super::error_ext::rejection_error;
 use crate::classification::Classification;
 use crate::http::is_idempotent;
 use crate::pipeline::{Call, CallError, CallOptions, KeyedPipeline, Pipeline};

@@ -5,8 +5,8 @@
 mod attempt;
 mod body_deadline;
 mod classifier;
-mod error;
+mod error_ext;
 mod middleware;
 
-pub use error::ErrorExt;
+pub use error_ext::ErrorExt;
 pub use middleware::PipelineMiddleware;
