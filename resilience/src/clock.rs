@@ -33,8 +33,8 @@ impl Clock {
     }
 }
 
-/// The current time, read lazily and at most once per step, because reading the clock costs more
-/// than most policies do.
+/// The current time, read on first use and then cached, because reading the clock costs more than
+/// most policies do. It never advances, so create a new one after any wait.
 #[derive(Debug, Default)]
 pub(crate) struct CachedNow(Option<Instant>);
 

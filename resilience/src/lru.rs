@@ -73,8 +73,8 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
 
     /// Returns the best slot to evict and its `cost`, or `None` if the map is empty.
     ///
-    /// Scans the least recently used slots and picks the oldest one with the lowest cost. The scan
-    /// stops early at a cost of zero (`L::default()`).
+    /// Scans up to `MAX_EVICTION_SCAN` least recently used slots and picks the oldest one with the
+    /// lowest cost. The scan stops early at a cost of zero (`L::default()`).
     pub(crate) fn eviction_candidate<L: Ord + Default>(
         &self,
         cost: impl Fn(&V) -> L,

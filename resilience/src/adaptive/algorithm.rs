@@ -60,7 +60,8 @@ impl LimitEstimator {
         self.config = config;
     }
 
-    /// Returns whether the algorithm needs periodic probes of the no-load latency.
+    /// Returns whether the algorithm needs the concurrency limit to be lowered periodically to
+    /// measure the no-load latency. Vegas and Gradient2 do.
     pub(super) fn needs_probing(&self) -> bool {
         self.config.algorithm != Algorithm::Aimd
     }

@@ -61,6 +61,9 @@ impl AdaptiveLimiterConfig {
     /// latency, and keeps it between about `3 × log10(limit)` and `6 × log10(limit)`, or between 3
     /// and 6 for a limit below 10.
     ///
+    /// The limit grows only while at least half of it is in use. In one sampling window out of 50,
+    /// it is halved to measure the no-load latency.
+    ///
     /// Based on Brakmo and Peterson, "TCP Vegas: End to End Congestion Avoidance on a Global
     /// Internet" (1995), with the thresholds of Netflix's concurrency-limits.
     #[must_use]
@@ -73,6 +76,9 @@ impl AdaptiveLimiterConfig {
     /// Gradient2 compares the current latency with the long-term average. The limit moves toward a
     /// target: the current limit, scaled down by at most half if latency exceeds 1.5 times that
     /// average, plus a queue of 4 calls.
+    ///
+    /// The limit grows only while at least half of it is in use. In one sampling window out of 50,
+    /// it is halved to measure the no-load latency.
     ///
     /// Based on Netflix's concurrency-limits, "Performance Under Load" (2018).
     #[must_use]
@@ -170,7 +176,7 @@ pub enum AdaptiveLimiterConfigError {
     /// times the latency of a call.
     #[error("adaptive limiter `window` must be greater than zero")]
     EmptyWindow,
-    /// The failure rate is not greater than 0 and at most 1.
+    /// The `failure_rate` threshold is not in `(0, 1]`.
     #[error("adaptive limiter `failure_rate` must be greater than 0 and at most 1, got {rate}")]
     InvalidFailureRate {
         /// The invalid `failure_rate` that was configured.

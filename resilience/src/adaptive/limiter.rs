@@ -48,9 +48,10 @@ impl AdaptiveLimiter {
 
     /// Applies a new configuration.
     ///
-    /// The current limit is kept, clamped to the new range. During a probe, the limit from before
-    /// the probe is restored and clamped instead. Calls in flight keep their permits but are no
-    /// longer measured. The no-load latency estimate is kept unless the algorithm changes.
+    /// The current limit is kept, clamped to the new range. If Vegas or Gradient2 has temporarily
+    /// halved the limit to measure the no-load latency, the halving is undone first. Calls in
+    /// flight keep their permits, but their results no longer affect the limit. The no-load latency
+    /// estimate is kept unless the algorithm changes.
     ///
     /// # Errors
     ///
@@ -90,9 +91,9 @@ impl AdaptiveLimiter {
         lock_with_backoff(&self.core).force_acquire(now)
     }
 
-    /// Releases `permit`, and records the latency and `classification` of its call. The call is not
-    /// measured if it is `Ignored` or a `Conflict`, or if the limit has decreased or been
-    /// reconfigured since it started.
+    /// Releases `permit` and records the latency of its call and whether it failed. Nothing is
+    /// recorded if `classification` is `Ignored` or `Conflict`, or if the call started before the
+    /// limit was last lowered or reconfigured.
     #[inline(never)]
     pub fn record(&self, permit: Permit, classification: Classification) {
         let now = self.clock.now();

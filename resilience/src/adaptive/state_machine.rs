@@ -58,7 +58,7 @@ pub(super) struct AdaptiveLimiterCore {
     /// The concurrency limit to restore after a probe, which lowers it to measure the no-load
     /// latency. `None` if not probing.
     limit_before_probe: Option<f64>,
-    /// Earliest time at which a full downstream queue may lower the concurrency limit again.
+    /// Earliest time at which `observe_queue_utilization` may lower the concurrency limit again.
     next_decrease_at: Duration,
     last_now: Duration,
 }
@@ -128,8 +128,9 @@ impl AdaptiveLimiterCore {
         }
     }
 
-    /// Releases `permit` and records the latency of its call, unless the call is `Ignored`, a
-    /// `Conflict` or from an older generation.
+    /// Releases `permit` and records the latency of its call and whether it failed. Nothing is
+    /// recorded if `classification` is `Ignored` or `Conflict`, or if the call started before the
+    /// limit was last lowered or reconfigured.
     pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         let now = self.advance_clock(now);
         if permit.generation == self.generation && classification.is_counted() {
@@ -225,8 +226,8 @@ impl AdaptiveLimiterCore {
         self.maybe_start_probe();
     }
 
-    /// Halves the concurrency limit for the next window if it is time to measure the no-load
-    /// latency again.
+    /// Counts a completed window and, every `PROBE_INTERVAL_WINDOWS` windows, halves the
+    /// concurrency limit for the next one to measure the no-load latency. AIMD never does this.
     fn maybe_start_probe(&mut self) {
         self.windows_since_probe += 1;
         if self.windows_since_probe >= PROBE_INTERVAL_WINDOWS && self.estimator.needs_probing() {

@@ -112,8 +112,8 @@ impl CircuitBreaker {
 
     /// Registers `listener` to receive state transitions in order, after the lock is released.
     /// Transitions that occur while the listener is running are merged into one, from the first
-    /// source state to the last target state. The listener consumes the transitions, so
-    /// [`take_transition`](Self::take_transition) does not return them.
+    /// state to the last, and dropped if those are the same. The listener consumes the transitions,
+    /// so [`take_transition`](Self::take_transition) does not return them.
     pub(crate) fn on_transition(
         mut self,
         listener: impl Fn(StateTransition) + Send + Sync + 'static,
@@ -126,8 +126,8 @@ impl CircuitBreaker {
     ///
     /// # Errors
     ///
-    /// Returns [`CallNotPermitted`] if the breaker is open, or if it is half-open and does not
-    /// admit the call as a trial call.
+    /// Returns [`CallNotPermitted`] if the breaker is open or forced open, or if it is half-open
+    /// and does not admit the call as a trial call.
     pub fn try_acquire(&self) -> Result<CallPermit, CallNotPermitted> {
         let now = &mut CachedNow::default();
         self.try_acquire_fast(now)
@@ -168,7 +168,8 @@ impl CircuitBreaker {
         Ok(CallPermit { permit, started_at })
     }
 
-    /// Records the result of the call that `call_permit` was acquired for.
+    /// Records the result of the call that `call_permit` was acquired for. The result is ignored if
+    /// the breaker has changed state since the permit was acquired.
     ///
     /// `retry_after` is the delay that the service requested, if any. If this call opens the
     /// breaker, the breaker stays open at least that long, capped at
@@ -212,8 +213,8 @@ impl CircuitBreaker {
         }
     }
 
-    /// Records the result of a call in the fast-path counter if possible, and otherwise in the
-    /// state machine.
+    /// Records the result of a call, or a cancellation if `classification` is `None`. Takes the
+    /// lock unless the call is a success that `FastPathCounter` can count.
     #[inline(never)]
     fn complete_slow(
         &self,
@@ -308,8 +309,10 @@ impl CircuitBreaker {
         self.with_core(|core, _| core.has_failures(now))
     }
 
-    /// Removes and returns the pending state transition, if any. Several transitions since the last
-    /// call are merged into one.
+    /// Returns the breaker's state transition since this method was last called, if any.
+    ///
+    /// Several transitions are merged into one, from the first state to the last. Returns `None` if
+    /// those two states are the same.
     pub fn take_transition(&self) -> Option<StateTransition> {
         self.inner.lock().core.take_transition()
     }
@@ -349,12 +352,12 @@ impl CircuitBreaker {
         result
     }
 
-    /// Passes the pending transition to the listener.
+    /// Passes the state transition that has not been reported yet, if any, to the listener.
     ///
     /// If another thread is already notifying, that thread also delivers this transition. The
     /// latest transition is therefore delivered last, and no thread blocks. A panic in the listener
-    /// is caught, because the call that caused the transition must still release its permits from
-    /// other policies.
+    /// is caught, so that the call that caused the transition still releases its other permits,
+    /// such as a bulkhead's.
     #[cold]
     fn notify_listener(&self) {
         let Some(listener) = &self.listener else {
@@ -382,7 +385,8 @@ impl fmt::Debug for CircuitBreaker {
     }
 }
 
-/// Flag: the state does not permit every call, so acquiring must take the slow path.
+/// Flag: the breaker is open, half-open or forced open, so a permit must be acquired with
+/// `try_acquire_slow`.
 const NEEDS_LOCK: u64 = 1;
 /// Flag: the state machine needs timestamps for calls.
 const NEEDS_CLOCK: u64 = 2;

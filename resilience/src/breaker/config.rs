@@ -53,14 +53,15 @@ pub(super) struct SlowCallConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HalfOpen {
     /// Permits the given number of trial calls. The breaker closes when all have completed, or
-    /// reopens as soon as a threshold is reached. Permits are reserved before each call starts, so
-    /// concurrent callers cannot exceed the number. An ignored call frees its permit for another
-    /// trial call.
+    /// reopens as soon as a threshold is reached, with rates computed over the given number and
+    /// regardless of `min_calls`. Permits are reserved before each call starts, so concurrent
+    /// callers cannot exceed the number. An ignored call frees its permit for another trial call.
     Calls(u32),
-    /// Permits a random, growing fraction of calls: 0.1%, 1%, 5%, 10%, 25% and 50%. Each step lasts
-    /// for the given duration and at least one call. The breaker reopens as soon as a threshold is
-    /// reached, with rates computed over the current step and regardless of `min_calls`. Use this
-    /// for services that would fail again if their full load returned at once.
+    /// Permits a random, growing fraction of calls: 0.1%, 1%, 5%, 10%, 25% and 50%, and then closes
+    /// the breaker. Each step lasts for the given duration and until a call has completed, so its
+    /// first call is always permitted. The breaker reopens as soon as a threshold is reached, with
+    /// rates computed over the current step and regardless of `min_calls`. Use this for services
+    /// that would fail again if their full load returned at once.
     Ramp(Duration),
 }
 
@@ -171,8 +172,8 @@ impl CircuitBreakerConfig {
         self.open_backoff(Backoff::constant(duration).jitter(Jitter::None))
     }
 
-    /// Sets the backoff that determines the open duration each time the breaker opens without
-    /// having closed in between.
+    /// Sets the backoff that determines how long the breaker stays open. The backoff advances each
+    /// time the breaker reopens from half-open, and starts over when it closes.
     ///
     /// Default: 5 s, doubling up to 60 s, with [`Jitter::Equal`], so that clients do not all resume
     /// at once and a service that stays down is probed less often.

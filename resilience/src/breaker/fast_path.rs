@@ -20,9 +20,10 @@ const ENABLED: u64 = MAX_COUNT + 1;
 
 /// A counter of successes that have not yet been added to the time-based window.
 ///
-/// A thread that takes the breaker's lock first disables and drains the counter, and enables it
-/// again after updating the state machine. The state machine therefore sees calls in order and
-/// never sees a call from an earlier generation.
+/// A thread that updates the state machine first disables and drains the counter under the
+/// breaker's lock, and enables it again afterward if a success cannot open the breaker. The state
+/// machine therefore sees calls in order, and a success is never counted after a state transition
+/// that followed the start of its call.
 #[derive(Debug)]
 pub(super) struct FastPathCounter {
     /// The breaker's generation (a counter of state transitions, bits 21 and above), the `ENABLED`
@@ -37,7 +38,8 @@ pub(super) struct FastPathCounter {
 /// The conditions under which a success cannot open the breaker and may be counted without locking.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FastPathBounds {
-    /// The time before which a successful call must complete to be counted without locking.
+    /// The end of the window's current bucket. A success is counted without locking only if it
+    /// completes before this time.
     pub(super) valid_until: Duration,
     /// The longest that a successful call may take to be counted without locking.
     pub(super) max_elapsed: Duration,
@@ -52,8 +54,11 @@ impl FastPathCounter {
         }
     }
 
-    /// Counts a call that succeeded at `now`. Returns `false` if the call must be recorded in the
-    /// state machine instead.
+    /// Counts, without locking, a call that succeeded at `now`.
+    ///
+    /// Returns `false` if the call must be recorded under the lock instead: the counter is disabled
+    /// or full, the call was slow, the window's current bucket has ended, or the breaker has
+    /// changed state since `permit` was issued.
     #[inline]
     pub(super) fn try_increment(&self, permit: &Permit, elapsed: Duration, now: Duration) -> bool {
         let tag = enabled_tag(permit.generation());
@@ -91,8 +96,9 @@ impl FastPathCounter {
         (self.packed.swap(0, Ordering::AcqRel) & MAX_COUNT) as u32
     }
 
-    /// Enables lock-free counting of successful calls that are within `bounds` and were admitted in
-    /// the breaker state numbered `generation`. The caller must hold the breaker's lock.
+    /// Enables lock-free counting of successful calls that are within `bounds` and were admitted
+    /// since the last state transition. `generation` is the breaker's current count of transitions.
+    /// The caller must hold the breaker's lock.
     #[inline]
     pub(super) fn enable(&self, generation: u64, bounds: FastPathBounds) {
         self.valid_until
@@ -104,8 +110,8 @@ impl FastPathCounter {
     }
 }
 
-/// Returns the value of `FastPathCounter::packed` for `generation`, with counting enabled and no
-/// successes counted yet.
+/// Returns the value of `FastPathCounter::packed` with counting enabled and no successes counted
+/// yet. `generation` is the breaker's count of state transitions.
 #[inline]
 const fn enabled_tag(generation: u64) -> u64 {
     generation << 21 | ENABLED

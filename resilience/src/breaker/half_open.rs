@@ -16,8 +16,9 @@ const DEFAULT_FAILURE_RATE: f64 = 0.5;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct HalfOpenTrial {
-    /// The time at which the latest trial call was admitted or, for a ramp, the current step
-    /// started or a stalled probe was replaced.
+    /// The time at which the latest trial call was admitted. For a ramp, the time at which the
+    /// current step started. A step restarts if it passes without a completed call and another call
+    /// is admitted in place of those that hang.
     started_at: Duration,
     /// The number of admitted calls that have not completed.
     in_flight: u32,
@@ -123,8 +124,8 @@ impl HalfOpenTrial {
         }
     }
 
-    /// Returns whether all trial calls have been admitted and `half_open_timeout` has elapsed. A
-    /// ramp never times out, because it keeps admitting calls.
+    /// Returns whether all trial calls have been admitted and `half_open_timeout` has elapsed since
+    /// the last one was. A ramp never times out, because it keeps admitting calls.
     pub(super) fn is_timed_out(&self, config: &CircuitBreakerConfig, now: Duration) -> bool {
         matches!(
             self.kind,
@@ -132,8 +133,9 @@ impl HalfOpenTrial {
         ) && now.saturating_sub(self.started_at) >= config.half_open_timeout
     }
 
-    /// Evaluates the failure and slow-call rates over all `max_calls` trial calls. Fails the trial
-    /// early if the outstanding calls cannot change the result.
+    /// Returns `Some(false)` to reopen the breaker as soon as a threshold is reached, `Some(true)`
+    /// to close it once all `max_calls` trial calls have completed, and `None` until then. Rates
+    /// are fractions of `max_calls`, not of the calls completed so far.
     fn evaluate_calls(&self, max_calls: u32, config: &CircuitBreakerConfig) -> Option<bool> {
         if self.exceeds_thresholds(max_calls, config) {
             return Some(false);
@@ -161,8 +163,8 @@ impl HalfOpenTrial {
         None
     }
 
-    /// Advances to the next ramp step. The last step continues until a call completes after its
-    /// duration.
+    /// Starts the ramp step after `step`, which admits a larger fraction of calls. Does nothing if
+    /// `step` is the last one, which ends only when a call completes after `step_duration`.
     fn next_step(&mut self, step_duration: Duration, step: usize, now: Duration) {
         if step + 1 < RAMP_FRACTIONS.len() {
             let step = step + 1;

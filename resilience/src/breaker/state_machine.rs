@@ -61,8 +61,8 @@ impl BreakerCore {
     ///
     /// # Errors
     ///
-    /// Returns [`CallNotPermitted`] if the breaker is open, or if it is half-open and does not
-    /// admit the call as a trial call.
+    /// Returns [`CallNotPermitted`] if the breaker is open or forced open, or if it is half-open
+    /// and does not admit the call as a trial call.
     pub(super) fn try_acquire(
         &mut self,
         now: Duration,
@@ -89,7 +89,8 @@ impl BreakerCore {
         Ok(self.permit())
     }
 
-    /// Records the result of a permitted call.
+    /// Records the result of a call, which may open or close the breaker. Does nothing if the
+    /// breaker is disabled or has changed state since `permit` was issued.
     #[expect(
         clippy::needless_pass_by_value,
         reason = "consuming the permit prevents recording a call twice"
@@ -196,13 +197,14 @@ impl BreakerCore {
         }
     }
 
-    /// Removes and returns the pending state transition, if any.
+    /// Returns the state transition since this method was last called, if any. Several transitions
+    /// are merged into one, or into none if they end in the state where they began.
     pub(super) fn take_transition(&mut self) -> Option<StateTransition> {
         self.pending_transition.take()
     }
 
-    /// Returns the breaker's generation, which increases with every state transition. Permits from
-    /// other generations are ignored.
+    /// Returns the breaker's generation, a counter of state transitions. A call's result is ignored
+    /// if the generation has changed since its permit was issued.
     pub(super) fn generation(&self) -> u64 {
         self.generation
     }
@@ -262,7 +264,8 @@ impl BreakerCore {
         !is_healthy && (!has_min_calls || self.should_trip(counts))
     }
 
-    /// Adds `calls` successes that were counted on the fast path.
+    /// Adds `calls` successes that were counted without locking to the window. Resets the count of
+    /// consecutive failures, unless `calls` is zero.
     pub(super) fn add_successes(&mut self, calls: u32) {
         if calls > 0 {
             self.consecutive_failures = 0;
@@ -321,7 +324,8 @@ impl BreakerCore {
         too_many_consecutive || rate_exceeded
     }
 
-    /// Reopens the breaker if its trial calls have not completed within `half_open_timeout`.
+    /// Reopens a half-open breaker if its trial calls have not all completed within
+    /// `half_open_timeout` of the start of the last one.
     fn reopen_if_trial_timed_out(&mut self, now: Duration, rng: &mut (impl Rng + ?Sized)) {
         if let State::HalfOpen(trial) = &self.state
             && trial.is_timed_out(&self.config, now)
@@ -369,8 +373,9 @@ impl BreakerCore {
         self.record_transition(from, open_duration);
     }
 
-    /// Stores the transition from `from` to the current state. If one is already pending, the two
-    /// are merged and the earlier source state is kept.
+    /// Stores the transition from `from` to the current state for `take_transition`. If an earlier
+    /// transition has not been taken yet, its `from` state is used instead. Nothing is stored if
+    /// the two states are the same.
     fn record_transition(&mut self, from: BreakerState, open_duration: Option<Duration>) {
         let from = self
             .pending_transition

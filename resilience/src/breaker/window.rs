@@ -192,8 +192,8 @@ impl SlidingWindow {
         self.counts
     }
 
-    /// Returns a new `window` that contains the calls that fit into it. The result is empty if
-    /// `window` is of a different kind.
+    /// Returns a copy of this window with the size of `window`, keeping the newest calls that fit.
+    /// The copy is empty if one is count-based and the other is time-based.
     pub(super) fn resized(&mut self, window: Window, now: Duration) -> Self {
         self.advance(now);
         let mut resized = Self::new(window);

@@ -84,7 +84,7 @@ pub(super) struct State {
     wakers: Vec<Option<Waker>>,
 }
 
-/// The successful result of [`Bulkhead::acquire_or_enqueue`].
+/// The successful result of [`Bulkhead::acquire_or_enqueue`]: a permit or a place in the queue.
 #[derive(Debug)]
 pub(crate) enum Admission {
     /// A permit was acquired. It must be returned with [`Bulkhead::release`].
@@ -138,8 +138,9 @@ impl Bulkhead {
     ///
     /// # Errors
     ///
-    /// Returns an [`AcquireError`] if the queue is full, the wait times out or a higher-priority
-    /// caller displaces this one.
+    /// Returns an [`AcquireError`] if the caller cannot be queued, the wait times out or a
+    /// higher-priority caller displaces this one. A caller cannot be queued if there is no queue,
+    /// or if the queue is full and has no lower-priority caller to displace.
     ///
     /// # Panics
     ///
@@ -207,7 +208,8 @@ impl Bulkhead {
         self.lock().core.force_acquire()
     }
 
-    /// Acquires a permit, or queues the caller if none is free.
+    /// Acquires a permit, or queues the caller if none is free. If the queue is full, the caller
+    /// displaces a waiter with a lower priority, or is rejected if there is none.
     ///
     /// A queued caller must poll its `Waiter` immediately to register a waker.
     pub(crate) fn acquire_or_enqueue(&self, priority: u8) -> Result<Admission, AcquireError> {
@@ -311,7 +313,8 @@ impl State {
         self.wakers[index].replace(waker)
     }
 
-    /// Removes and returns the waker for `slot`. Returns `None` if the waiter has not been polled.
+    /// Removes and returns the waker for `slot`. Returns `None` if the waiter has not been polled
+    /// or its waker has already been taken.
     pub(super) fn take_waker(&mut self, slot: Slot) -> Option<Waker> {
         self.wakers.get_mut(slot.0).and_then(Option::take)
     }

@@ -212,7 +212,8 @@ impl BulkheadCore {
     }
 
     /// Replaces the configuration, keeping all permits and waiters. Waiters keep their original
-    /// deadlines, even if the queue is shortened.
+    /// deadlines, even if the queue is shortened. Returns the slots of the waiters that were
+    /// granted permits, which must be woken.
     pub(super) fn reconfigure(&mut self, config: &BulkheadConfig) -> Vec<Slot> {
         self.max_queued = config.max_queued;
         self.max_wait = config.max_wait.unwrap_or_default();

@@ -234,8 +234,8 @@ where
         entry.filter(|entry| !entry.token.is_invalidated())
     }
 
-    /// Caches `result` and returns it. For an uncacheable error, returns a stale value instead if
-    /// there is one.
+    /// Returns `result`, and caches it unless `token` is missing or invalidated. An uncacheable
+    /// error is never cached, and a stale value is returned instead if one may be served.
     fn store_or_stale<Q>(
         &self,
         key: &Q,
@@ -268,7 +268,8 @@ where
         result
     }
 
-    /// Returns the value for `key` if it is within the `stale_if_error` period.
+    /// Returns the cached `Ok` value for `key` if it is younger than `ttl` plus `stale_if_error`,
+    /// and counts it as served stale.
     fn get_stale<Q>(&self, key: &Q) -> Option<T>
     where
         K: Borrow<Q>,

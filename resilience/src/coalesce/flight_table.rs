@@ -36,7 +36,8 @@ pub(super) struct Flight<V> {
     pub(super) token: ValidityToken,
 }
 
-/// A flag that shows whether the result of a shared call is still valid for later callers.
+/// A flag that shows whether the result of a shared call may be cached for later callers. It is
+/// invalidated if the call is removed by `forget`, or replaced by a newer one before it completes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ValidityToken {
     invalidated: Arc<AtomicBool>,
@@ -86,7 +87,8 @@ where
     K: Borrow<Q> + Hash + Eq,
     Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
 {
-    /// Joins the flight for `key`, or starts one. Returns `None` if the table is at capacity.
+    /// Joins the shared call for `key`, or starts a new one if there is none, or if it has
+    /// completed or reached `max_join_age`. Returns `None` if a new one would exceed the capacity.
     ///
     /// A replaced entry and an unused owned key are dropped after the lock is released.
     pub(super) fn join(

@@ -129,8 +129,9 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         self.call_with_token(key, |_| make_call()).await
     }
 
-    /// Works like [`call`](Self::call), but passes `make_call` a token that shows whether the
-    /// result is still valid for later callers, or `None` if the call bypasses coalescing.
+    /// Works like [`call`](Self::call), but passes `make_call` a token that is invalidated if the
+    /// call is forgotten, or replaced by a newer one before it completes. The token is `None` if
+    /// the call bypasses coalescing because the capacity was reached.
     pub(crate) async fn call_with_token<Q, F, Fut>(&self, key: &Q, make_call: F) -> V
     where
         K: Borrow<Q>,

@@ -125,8 +125,8 @@ impl Deadline {
         }
     }
 
-    /// Runs the closure `f` with this deadline. This is the synchronous form of
-    /// [`scope`](Self::scope).
+    /// Runs the closure `f` with this deadline, or with the enclosing deadline if that is earlier.
+    /// This is the synchronous form of [`scope`](Self::scope).
     ///
     /// A future that `f` returns does not inherit the deadline, because it is polled after the
     /// scope has ended.
@@ -152,14 +152,16 @@ impl Deadline {
         f()
     }
 
-    /// Enters a scope on this thread for a caller that cancels the work when the deadline expires.
+    /// Makes this the thread's current deadline, unless the current one is at least as early. The
+    /// caller must cancel the work when it expires, because nested pipelines set no timer for it.
     /// The guard must be dropped within the same poll.
     #[inline]
     pub(crate) fn enter_enforced(self) -> ScopeGuard {
         ScopeGuard::tighten(self, true)
     }
 
-    /// Enters a scope with the current deadline, for blocking work that no enclosing pipeline can
+    /// Marks the current deadline as not enforced until the guard is dropped, so that nested
+    /// pipelines enforce it themselves. This is for blocking work, which no enclosing pipeline can
     /// cancel.
     pub(crate) fn enter_unenforced() -> ScopeGuard {
         let unenforced = Self::current().map(|deadline| ScopeDeadline {

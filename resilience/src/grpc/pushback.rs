@@ -7,7 +7,8 @@ use ::http::{HeaderMap, HeaderName};
 /// The trailer in which a server delays or forbids a retry (gRFC A6).
 pub const RETRY_PUSHBACK: HeaderName = HeaderName::from_static("grpc-retry-pushback-ms");
 
-/// The trailer that carries the retry delay if that would outlast the request's deadline.
+/// The trailer that carries a retry delay that would outlast the request's deadline.
+/// `grpc-retry-pushback-ms` is then -1, so that standard clients do not wait for the delay.
 pub(super) const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("retry-after-ms");
 
 /// A server's instruction on whether and when to retry a failed call (gRFC A6).
@@ -46,8 +47,8 @@ impl Pushback {
         }
     }
 
-    /// Removes a delay from `trailers`, so that they no longer state that the call was refused. An
-    /// instruction not to retry is kept.
+    /// Removes a pushback delay from `trailers`, because clients can take one as proof that the
+    /// call had no effect. An instruction not to retry is kept.
     pub(super) fn remove_delay(trailers: &mut HeaderMap) {
         if let Some(Self::After(_)) = Self::from_headers(trailers) {
             trailers.remove(RETRY_PUSHBACK);

@@ -100,8 +100,9 @@ impl From<Rejected> for Status {
     }
 }
 
-/// Converts the error of a call to the status of its last attempt. If there is none, or if the call
-/// timed out, the rejection is converted instead.
+/// Converts the error of a call to the `Status` of its last attempt. If a policy rejected the call
+/// before any attempt returned a status, or if the call timed out, the status is created from that
+/// rejection instead.
 ///
 /// A pushback delay is removed if any attempt may have taken effect.
 impl From<CallError<Self>> for Status {

@@ -85,7 +85,9 @@ impl Hedger {
         Ok(hedger)
     }
 
-    /// Registers the first attempt of a call and returns the call's schedule.
+    /// Counts a new call toward the hedge's own budget, and returns the call's schedule. The
+    /// schedule has no hedged attempts unless the call is `idempotent` and the hedge delay is
+    /// known.
     #[inline(never)]
     pub(crate) fn start_call(&self, idempotent: bool, now: &mut CachedNow) -> HedgeSchedule {
         if let Some(budget) = &self.budget {
@@ -109,7 +111,8 @@ impl Hedger {
     }
 
     /// Records the latency of a finished call for a quantile-based hedge delay, if the call
-    /// succeeded or lasted at least that delay. `classification` is `None` if the call was dropped.
+    /// succeeded, or was eligible for hedging and lasted at least that delay. `classification` is
+    /// `None` if the call was dropped.
     #[inline(never)]
     pub(crate) fn finish_call(
         &self,
@@ -130,7 +133,8 @@ impl Hedger {
         }
     }
 
-    /// Returns whether the hedger has learned a delay, or has recent hedges in its own budget.
+    /// Returns whether dropping the hedger would lose state: a hedge delay computed from latencies,
+    /// or recent hedged attempts counted in its own budget.
     pub(crate) fn has_history(&self, now: &mut CachedNow) -> bool {
         let has_hedged = |budget: &Mutex<RetryBudget>| {
             lock_with_backoff(budget).has_retries(now.since_origin(&self.clock))

@@ -16,7 +16,7 @@ use crate::pipeline::{RejectReason, Rejected};
 ///   bulkhead.
 /// - 413 if the call's cost exceeds the capacity of the rate limit, so a retry cannot succeed.
 /// - 504 if the caller's deadline expired, or if the outcome of the call is unknown, for example
-///   after a timeout.
+///   after a timeout. This takes precedence over the other cases.
 ///
 /// The response exposes no details of the pipeline, not even its name.
 #[must_use]

@@ -25,9 +25,9 @@ impl<'a, E> Attempt<'a, E> {
 
     /// Returns the error of the previous attempt, or the rejection that prevented it from starting.
     ///
-    /// Returns `None` for the first attempt, for hedged attempts, and after an `Ok` that was
-    /// classified as a failure. The error is dropped when the closure returns, before the attempt's
-    /// future is polled.
+    /// Returns `None` for the first attempt unless it follows a rejection, for hedged attempts, and
+    /// after an `Ok` that was classified as a failure. The error is dropped when the closure
+    /// returns, before the attempt's future is polled.
     #[must_use]
     pub const fn last_error(&self) -> Option<&'a CallError<E>> {
         self.last_error

@@ -65,7 +65,7 @@ impl PolicySpec {
         }
     }
 
-    /// Returns whether the policy needs to know how long a call waited in outer policies.
+    /// Returns whether this is a load shedder that measures how long calls wait in outer policies.
     pub(super) const fn needs_queue_delay(&self) -> bool {
         matches!(self, Self::LoadShed(LoadShedderConfig::QueueDelay(_)))
     }
@@ -112,7 +112,9 @@ pub struct PipelineBuilder {
 /// The declared idempotency of a pipeline's calls, which determines what may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Idempotency {
-    /// The pipeline does not declare whether its calls are safe to execute more than once.
+    /// The pipeline does not declare whether its calls are safe to execute more than once. They are
+    /// treated as non-idempotent, but a hedge, or a retry with an attempt timeout, fails
+    /// validation.
     Unspecified,
     NonIdempotent,
     Idempotent,
@@ -217,8 +219,8 @@ impl PipelineBuilder {
         self.with_policy(PolicySpec::Chaos(config))
     }
 
-    /// Sets the RNG seed for jitter, half-open ramps and injected faults, to make tests
-    /// reproducible.
+    /// Sets the RNG seed for jitter, half-open ramps, load shedding, throttling and injected
+    /// faults, to make tests reproducible.
     ///
     /// Default: a random seed per pipeline, so that the clients of a failed service do not all
     /// retry at the same time.
@@ -297,8 +299,9 @@ impl PipelineBuilder {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns the validation errors, or an empty list if the builder is valid. For each policy,
-    /// only the first error in its position and the first in its own configuration are included.
+    /// Returns the validation errors, or an empty list if the builder is valid. Each policy
+    /// contributes at most one error about its place in the order of policies, and one about its
+    /// own configuration.
     #[must_use]
     pub fn validation_errors(&self) -> Vec<PipelineError> {
         let mut errors = super::validate::validate_composition(&self.specs, self.idempotency);

@@ -70,6 +70,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut, E> Call<P, K, M, Fut, E> {
     }
 
     /// Runs the call without waiting. Returns `None` if a policy or the attempt would have to wait.
+    /// The call is then still in progress: await it to continue, or drop it to cancel it.
     ///
     /// Does not need a runtime and starts no timer.
     #[must_use = "`None` means that the call has not completed"]

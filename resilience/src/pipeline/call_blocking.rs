@@ -142,13 +142,17 @@ impl<K> CallBuilder<'_, K> {
 /// flags.
 struct BlockingCall {
     shared: Arc<Shared>,
-    /// The lock held by the attempt that runs under the call's own bulkhead permit.
+    /// Locked by the attempt that uses the call's own bulkhead permit, so that concurrent hedged
+    /// attempts cannot share that permit.
     call_permit: AsyncMutex<()>,
-    /// Whether the call's bulkhead permit is needed to cover a thread that outlived its attempt.
+    /// Whether the bulkhead was full when an attempt was dropped, so that its task got a permit
+    /// beyond the limit. A retry must then not reuse the call's permit.
     is_over_limit: AtomicBool,
-    /// Whether an attempt was canceled after its thread had started.
+    /// Whether an attempt was canceled after its operation had started, so that the operation may
+    /// still take effect.
     has_abandoned_thread: AtomicBool,
-    /// Whether the runtime discarded an attempt.
+    /// Whether the runtime has shut down, detected when it drops a blocking task without running
+    /// it.
     is_shut_down: AtomicBool,
 }
 
@@ -178,8 +182,11 @@ impl BlockingCall {
             .any(|policy| matches!(policy, Policy::Retry(_)))
     }
 
-    /// Waits until a bulkhead permit covers `task`. A hedged attempt takes a free permit if there
-    /// is one, and otherwise waits for the attempt that uses the call's permit to fail.
+    /// Waits until `task` can run without exceeding the bulkhead, if there is one.
+    ///
+    /// Uses the call's own permit if no other attempt does, and returns a guard that reserves it.
+    /// Otherwise stores a free bulkhead permit in `task` and returns `None`. If none is free, waits
+    /// for the attempt that uses the call's permit to end.
     async fn reserve_thread(&self, task: &BlockingTask) -> Option<AsyncMutexGuard<'_, ()>> {
         let bulkhead = self.bulkhead()?;
         if let Ok(guard) = self.call_permit.try_lock() {
@@ -192,7 +199,8 @@ impl BlockingCall {
         Some(self.call_permit.lock().await)
     }
 
-    /// Runs `operation` on the blocking pool. Never completes if the runtime discards it.
+    /// Runs `operation` on the blocking pool. If the runtime has shut down, sets `is_shut_down` and
+    /// never completes; `call_blocking` sees the flag and rejects the call.
     async fn run<R: Send + 'static>(
         &self,
         task: Arc<BlockingTask>,
@@ -215,8 +223,11 @@ impl BlockingCall {
         }
     }
 
-    /// Gives `task` its own permit from each policy that limits concurrency. This includes a task
-    /// that will never run, so that the limits also bound the blocking pool's queue.
+    /// Handles a `task` whose attempt was dropped: prevents it from starting if possible, and gives
+    /// it its own permit from each policy that limits concurrency, even beyond the limit.
+    ///
+    /// A task that is still queued gets permits too, although its operation will never run, so that
+    /// the limits also bound the blocking pool's queue.
     fn abandon(&self, task: &BlockingTask) {
         if !task.cancel() {
             self.has_abandoned_thread.store(true, Ordering::Relaxed);
@@ -241,10 +252,11 @@ impl BlockingCall {
     }
 }
 
-/// A guard that abandons a spawned task if its attempt is dropped first.
+/// A guard that calls `BlockingCall::abandon` if an attempt is dropped before its spawned task has
+/// finished.
 struct AbandonOnDrop<'a> {
     call: &'a BlockingCall,
-    /// The spawned task to abandon on drop, or `None` once it has finished.
+    /// The task to pass to `BlockingCall::abandon` on drop, or `None` once it has finished.
     task: Option<Arc<BlockingTask>>,
 }
 
@@ -262,13 +274,14 @@ struct BlockingTask {
     /// The policies that issued the permits. Holding them also keeps a `KeyedPipeline` from
     /// treating the pipeline as idle.
     shared: Arc<Shared>,
-    /// Whether the operation started, as decided by the thread or a cancellation, whichever is
-    /// first.
+    /// Set once, by whichever comes first: to `true` when the thread starts the operation, or to
+    /// `false` when the attempt is canceled.
     started: OnceLock<bool>,
     permits: Mutex<ThreadPermits>,
 }
 
-/// The permits that a thread holds in addition to those of its call.
+/// The permits that a blocking task holds separately from its call: a hedged attempt's bulkhead
+/// permit, and those that keep the task counted after its attempt is dropped.
 #[derive(Default)]
 struct ThreadPermits {
     bulkhead: Option<RawPermit>,

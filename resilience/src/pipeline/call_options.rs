@@ -129,8 +129,9 @@ impl CallOptions {
         self
     }
 
-    /// Shortens the timeout of a call through `pipeline` to the task's deadline. A pipeline does
-    /// not otherwise cancel a running attempt when that deadline expires.
+    /// Shortens the timeout of a call through `pipeline` to the time left until
+    /// `Deadline::current`, unless an enclosing pipeline enforces that deadline. Without this,
+    /// `pipeline` would not cancel a running attempt when the deadline expires.
     pub(crate) fn enforce_deadline(self, pipeline: &super::Pipeline) -> Self {
         use super::policy_state::Policy;
         use super::reloadable::PolicyGuard;

@@ -23,7 +23,8 @@ use crate::retry::{Decision, FailedAttempt, Retrier};
 #[derive(Debug)]
 pub(super) struct CallState {
     permits: Permits,
-    /// The number of policies that the call has entered, counted from the outermost.
+    /// The number of policies, counted from the outermost, that have admitted the call or are
+    /// making it wait, and have not been released yet.
     depth: usize,
     options: CallOptions,
     /// The number of attempts started so far.
@@ -210,8 +211,8 @@ impl CallState {
         }
     }
 
-    /// Makes the earliest timeout the current deadline until the returned guard is dropped, so that
-    /// nested calls inherit it.
+    /// Shortens `Deadline::current` to the call's earliest timeout until the returned guard is
+    /// dropped, so that nested calls inherit it. Returns `None` if the call has no timeout.
     #[inline]
     pub(super) fn enter_deadline(&self) -> Option<ScopeGuard> {
         self.permits
@@ -255,7 +256,8 @@ impl CallState {
         self.finish_attempt(shared, &completion, summary.can_retry)
     }
 
-    /// Reports a rejection or timeout to the entered policies, and decides whether to retry.
+    /// Emits the event for a rejection or timeout, reports it to the policies that have admitted
+    /// the call, and decides whether to retry.
     pub(super) fn on_rejection(
         &mut self,
         shared: &Shared,
@@ -288,7 +290,7 @@ impl CallState {
         self.finish_attempt(shared, &completion, summary.can_retry)
     }
 
-    /// Releases permits or schedules a retry, and records the call in the metrics if it finished.
+    /// Runs `release_or_retry`, and counts the call in the metrics unless a retry was scheduled.
     #[inline]
     fn finish_attempt(
         &mut self,
@@ -304,8 +306,8 @@ impl CallState {
         next
     }
 
-    /// Releases policies from the innermost outward, stopping at the retry policy if it schedules a
-    /// retry.
+    /// Reports `completion` to the policies and releases their permits, innermost first. If the
+    /// retry policy schedules a retry, stops there, so the outer policies keep their permits.
     fn release_or_retry(
         &mut self,
         shared: &Shared,
@@ -402,7 +404,8 @@ impl CallState {
         }
     }
 
-    /// Returns the outcome of the whole call, given the outcome of its `last` attempt.
+    /// Returns the outcome of the whole call: `last`, the outcome of its last attempt, except that
+    /// `Refused` becomes `Unknown` if any attempt had an unknown outcome.
     pub(super) fn combined_outcome(&self, last: Outcome) -> Outcome {
         match last {
             Outcome::Refused if self.any_outcome_unknown => Outcome::Unknown,
@@ -419,15 +422,18 @@ impl CallState {
         Poll::Ready(acquired)
     }
 
-    /// Returns the earliest of `wake_at`, the call's timeouts and the task's deadline.
+    /// Returns when to stop waiting: the earliest of `wake_at`, the call's timeouts and the
+    /// caller's deadline. That deadline is ignored if an enclosing pipeline enforces it.
     pub(super) fn wait_deadline(&self, wake_at: Instant) -> Instant {
         let deadline = Deadline::current_unenforced().map(Deadline::instant);
         let deadlines = self.permits.deadline().into_iter().chain(deadline);
         deadlines.fold(wake_at, Instant::min)
     }
 
-    /// Resumes admission after a wait, or rejects the call if a timeout or the task's deadline
-    /// expired before `wake_at`.
+    /// Ends a wait that was due to last until `wake_at`, so that admission can continue.
+    ///
+    /// Rejects the call if a timeout or the caller's deadline expired before `wake_at`, or if the
+    /// call is still in the bulkhead queue without a permit.
     pub(super) fn finish_wait(
         &mut self,
         shared: &Shared,

@@ -104,7 +104,8 @@ impl<K> CallBuilder<'_, K> {
     }
 }
 
-/// Blocks until a bulkhead permit is granted, the wait ends or a timeout expires.
+/// Blocks until a bulkhead permit is granted, the instant in `Stage::Waiting` is reached, or a
+/// timeout or the caller's deadline expires.
 fn block_on_wait(state: &mut CallState, shared: &Shared) -> Result<(), PolicyRejection> {
     let Stage::Waiting(wake_at) = state.stage else {
         unreachable!("a call whose attempts are always ready is pending only while it waits");

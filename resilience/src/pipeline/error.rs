@@ -202,8 +202,9 @@ pub enum CallError<E> {
     /// A policy rejected the call, or a timeout expired.
     ///
     /// If that happened between attempts, the second field holds the last attempt's error, which is
-    /// also the source. It is `None` if a timeout canceled a running attempt, because an error is
-    /// dropped when the next attempt starts, to release any connection that it holds.
+    /// also the source. It is `None` if no attempt had returned an error. It is also `None` if a
+    /// timeout canceled a running attempt, because an error is dropped when the next attempt
+    /// starts, to release any connection that it holds.
     Rejected(Rejected, Option<E>),
 }
 
@@ -272,8 +273,8 @@ impl<E> CallError<E> {
     }
 }
 
-/// Boxes `error`. The usual conversion of an `anyhow::Error` hides the type of the error inside it
-/// from downcasts.
+/// Boxes `error`. An `anyhow::Error` is unwrapped first, because its `Into` conversion would hide
+/// the error inside it from downcasts.
 fn box_error(
     error: impl Into<Box<dyn Error + Send + Sync>> + 'static,
 ) -> Box<dyn Error + Send + Sync> {

@@ -121,8 +121,8 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
         this.attempts.cancel_all(|_| true);
     }
 
-    /// Continues a pending call after `step`, which can end its wait or reject it. Returns
-    /// `Pending`, without registering a waker, if the call has to wait again.
+    /// Runs `step`, which ends the call's wait or returns a rejection, and then drives the call.
+    /// Returns `Pending`, without registering a waker, if the call has to wait again.
     pub(super) fn resume<T>(
         self: Pin<&mut Self>,
         shared: &Shared,
@@ -143,7 +143,8 @@ impl<K, M, Fut, E> Execution<K, M, Fut, E> {
         Poll::Ready(ready!(this.poll_slow(shared, cx, false, None)).result)
     }
 
-    /// Drives the call. If `may_wait` is `false`, returns `Pending` instead of starting a timer.
+    /// Drives the call. If `may_wait` is `false`, starts no timer and does not poll the bulkhead
+    /// queue, so after `Pending` only a running attempt wakes `cx`.
     #[inline]
     pub(super) fn poll<T>(
         mut self: Pin<&mut Self>,
@@ -348,7 +349,8 @@ where
         })
     }
 
-    /// Waits for a bulkhead permit, `wake_at` or a timeout, whichever comes first.
+    /// Waits for a bulkhead permit, `wake_at`, a timeout or the caller's deadline, whichever comes
+    /// first.
     fn poll_wait(
         &mut self,
         shared: &Shared,
@@ -363,8 +365,8 @@ where
         Poll::Ready(self.state.finish_wait(shared, wake_at))
     }
 
-    /// Reports an attempt's result to the policies. Returns the call's result, or `None` if a retry
-    /// was scheduled.
+    /// Cancels any other attempts in flight, and reports this attempt's result to the policies.
+    /// Returns the call's result, or `None` if a retry was scheduled.
     fn handle_result(
         &mut self,
         shared: &Shared,
@@ -400,8 +402,8 @@ where
         }
     }
 
-    /// Reports a rejection to the policies. Returns the call's error, or `None` if a retry was
-    /// scheduled.
+    /// Cancels any attempts in flight, and reports a rejection or timeout to the policies. Returns
+    /// the call's error, or `None` if a retry was scheduled.
     #[inline(never)]
     fn handle_rejection(
         &mut self,

@@ -54,8 +54,8 @@ impl<Fut> HedgedAttempts<Fut> {
         hedges.push(Box::pin(attempt));
     }
 
-    /// Passes each attempt in flight to `reclaim` and drops it. Returns whether `reclaim` reported
-    /// that any of them reached the service.
+    /// Drops all attempts in flight, first passing each to `reclaim`, which returns whether it
+    /// reached the service. Returns `true` if any did.
     pub(super) fn cancel_all(
         self: Pin<&mut Self>,
         mut reclaim: impl FnMut(Pin<&mut Fut>) -> bool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 const INLINE_CAPACITY: usize = 16;
 
-/// The name of a pipeline, as a rejection holds it. Dereferences to `str`.
+/// The name of the pipeline that rejected a call. Cheap to clone. Dereferences to `str`.
 // Updating a reference count took a fifth of a rejection's time, and more with several threads.
 // smol_str avoids that too, but copying its unaligned payload cost as much as it saved.
 #[derive(Clone, PartialEq, Eq)]

@@ -107,8 +107,8 @@ impl Permits {
         Ok(())
     }
 
-    /// Returns the instant at which the rate limit reservation becomes valid. If a timeout or the
-    /// deadline would expire first, refunds the reservation for other calls and rejects this call.
+    /// Returns the instant at which the call's rate limit `delay` ends. If a timeout or the task's
+    /// deadline would expire by then, refunds the reservation and rejects the call instead.
     #[inline(never)]
     pub(super) fn reservation_ready_at(
         &mut self,
@@ -154,7 +154,8 @@ impl Permits {
         }
     }
 
-    /// Polls for a bulkhead permit. Returns `Pending` if the call is not in the bulkhead queue.
+    /// Polls for a bulkhead permit. If the call is not in the bulkhead queue, returns `Pending`
+    /// without registering the waker.
     pub(super) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), PolicyRejection>> {
         let Some(waiter) = self
             .cold
@@ -169,8 +170,8 @@ impl Permits {
         Poll::Ready(Ok(()))
     }
 
-    /// Ends an expired wait. A call in the bulkhead queue is rejected unless it has just been
-    /// granted a permit.
+    /// Removes the call from the bulkhead queue when its wait expires, and rejects it unless it has
+    /// just been granted a permit. Does nothing if the call is not in that queue.
     pub(super) fn finish_wait(&mut self) -> Result<(), PolicyRejection> {
         if let Some(mut waiter) = self.take_bulkhead_waiter() {
             self.bulkhead = Some(waiter.expire()?);

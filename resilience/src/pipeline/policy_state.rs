@@ -51,9 +51,10 @@ pub(super) struct Completion {
     pub(super) classification: Option<Classification>,
     /// The retry delay requested by the service, or by the policy that rejected the call.
     pub(super) retry_after: Option<Duration>,
-    /// Whether the attempt started. If not, a policy rejected the call or it was dropped.
+    /// Whether the attempt started. If not, the call was rejected or dropped before it could start.
     pub(super) attempted: bool,
-    /// Whether the attempt reached the service.
+    /// Whether the attempt may have reached the service. An attempt can start and still end before
+    /// its request is sent.
     pub(super) reached_service: bool,
 }
 
@@ -70,15 +71,15 @@ impl Completion {
     }
 }
 
-/// The amount of state lost by replacing a policy with a new instance, in ascending order.
+/// How much policy state a keyed pipeline loses by evicting a key, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum EvictionCost {
-    /// Eviction loses nothing: a new instance of the policy would behave identically.
+    /// Evicting the key loses nothing: new policies would behave identically.
     #[default]
     Free,
-    /// Eviction loses recorded statistics, such as failure counts or used rate limit permits.
+    /// Evicting the key loses statistics, such as failure counts or used rate limit permits.
     Statistics,
-    /// Eviction loses state that is in use: a breaker is not closed, or calls may be in flight.
+    /// Evicting the key loses state in use: a breaker is not closed, or calls may be in flight.
     ActiveState,
 }
 
@@ -122,7 +123,7 @@ impl Policy {
 
     /// Returns this policy with the configuration in `spec`. The state is preserved, so calls in
     /// flight release their permits to it. Returns a new policy instead if `spec` is of another
-    /// kind, or changes a throttle's window or per-criticality counting.
+    /// kind, is a timeout or chaos, or changes a throttle's window or per-criticality counting.
     pub(super) fn reconfigured(
         &self,
         spec: &PolicySpec,

@@ -36,7 +36,8 @@ pub(super) struct Reloadable {
 pub(super) struct PolicyGuard(Option<Guard<Arc<Shared>>>);
 
 impl PolicyGuard {
-    /// Returns the policies that `pipeline` had when this method was first called on this guard.
+    /// Returns the policies of `pipeline`. Later calls on this guard return the same policies, even
+    /// if the pipeline has been reconfigured since.
     #[inline]
     pub(super) fn load<'h>(&'h mut self, pipeline: &'h Pipeline) -> &'h Shared {
         match &pipeline.source {

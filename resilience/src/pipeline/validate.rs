@@ -142,7 +142,7 @@ pub enum PipelineError {
     Breaker(#[from] CircuitBreakerConfigError),
 }
 
-/// Returns the errors in the combination and order of `specs`, with at most one position error per
+/// Returns the errors in the combination and order of `specs`, such as a duplicate or misplaced
 /// policy. Each policy's own configuration is validated separately.
 pub(super) fn validate_composition(
     specs: &[PolicySpec],
@@ -168,7 +168,8 @@ pub(super) fn validate_composition(
     errors
 }
 
-/// Returns the first error in the position of `specs[index]` relative to the other policies.
+/// Returns the first error for `specs[index]`: it is a duplicate, a zero timeout, misplaced, or
+/// incompatible with the other policies or with `idempotency`.
 fn validate_position(
     specs: &[PolicySpec],
     index: usize,

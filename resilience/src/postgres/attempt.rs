@@ -32,7 +32,8 @@ pub(super) enum Phase {
     Unusable(Classification),
 }
 
-/// The phase of the latest attempt, shared by the attempt, its connection guard and the pipeline.
+/// The `Phase` of a transaction's latest attempt. The attempt updates it. The pipeline reads it to
+/// classify the attempt, and the connection's guard to decide whether to close the connection.
 #[derive(Debug, Default)]
 pub(super) struct Progress(Mutex<Phase>);
 
@@ -66,7 +67,8 @@ pub(super) trait OpenTransaction<'a, D>: Send {
     fn rollback(self) -> BoxFuture<'a, Result<(), D>>;
 }
 
-/// Commits `transaction` if `result`, the result of its body, is `Ok`, and otherwise rolls it back.
+/// Commits `transaction` if `result`, the result of its body, is `Ok` and `CHECK_BEFORE_COMMIT`
+/// succeeds. Otherwise rolls it back. Records how it ended in `progress`.
 pub(super) fn finish<'a, D, T, E, M>(
     mut transaction: impl OpenTransaction<'a, D> + 'a,
     result: Result<T, E>,
@@ -107,7 +109,8 @@ where
     })
 }
 
-/// Returns the phase after a server error, or `None` if `error` has no SQLSTATE.
+/// Returns the final phase of an attempt that failed with `error`: `Unusable` if its SQLSTATE means
+/// read-only or an unknown outcome, and otherwise `Ended`. Returns `None` without a SQLSTATE.
 fn phase_after(error: &(dyn Error + 'static)) -> Option<Phase> {
     let code = find_sqlstate(error)?;
     let classification = sqlstate::classify(code);

@@ -13,11 +13,12 @@ use tokio_postgres::{CancelToken, Client, Error, Socket};
 use super::attempt::BoxFuture;
 use super::transaction::TransactionBuilder;
 
-/// The time after which a connection that has not answered is assumed to be running a statement. It
-/// exceeds the round-trip time to a database in the same region.
+/// How long to wait for the answer to an empty query before assuming that the connection is busy
+/// with a statement. It exceeds the round-trip time to a database in the same region.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The time allowed for a cancellation, so that tasks do not accumulate during an outage.
+/// How long to wait for a cancel request to be sent and the statement to stop, so that the
+/// background tasks that do this do not accumulate during an outage.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 type SendCancel = dyn Fn(CancelToken) -> BoxFuture<'static, Result<(), Error>> + Send + Sync;

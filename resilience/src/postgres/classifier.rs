@@ -42,7 +42,8 @@ pub fn classify<T, E: AsError<M>, M>(result: &Result<T, E>) -> Classification {
     }
 }
 
-/// Classifies an error that did not come from the server, or returns `None` if its source decides.
+/// Classifies an error that did not come from the server, or returns `None` if it is not
+/// recognized, so that the next error in the `source()` chain is tried.
 ///
 /// Most errors are recognized by their message. tokio-postgres keeps the kind of an error private,
 /// and `#[error(transparent)]` leaves only the message and the source of any driver's error.

@@ -24,6 +24,9 @@ impl TransactionBuilder<'_> {
     /// policy's rejection. If its [outcome](CallError::outcome) is unknown, the transaction may
     /// have committed.
     ///
+    /// If `body` ignores an error that aborted the transaction and returns `Ok`, the transaction is
+    /// rolled back and the call fails.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future closes the connection. Unless `COMMIT` has been sent, the server rolls
@@ -86,10 +89,13 @@ impl TransactionBuilder<'_> {
     }
 }
 
-/// A guard that returns a connection to the pool only if its transaction ended normally.
+/// A guard that returns a connection to the pool if its attempt reached `Phase::Ended`, and
+/// otherwise closes it. Between `BEGIN` and `COMMIT`, it first tries to cancel the running
+/// statement.
 struct ObjectGuard<'a> {
     object: Option<Object>,
-    /// Whether `BEGIN` was answered. Until then, a running statement is the previous user's.
+    /// Whether `BEGIN` succeeded. Until then, a running statement belongs to the connection's
+    /// previous user, and must not be canceled.
     has_begun: bool,
     progress: &'a Progress,
     canceler: &'a Canceler,

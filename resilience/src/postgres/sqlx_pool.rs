@@ -26,6 +26,9 @@ impl TransactionBuilder<'_> {
     /// policy's rejection. If its [outcome](CallError::outcome) is unknown, the transaction may
     /// have committed.
     ///
+    /// If `body` ignores an error that aborted the transaction and returns `Ok`, the transaction is
+    /// rolled back and the call fails.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future closes the connection, so the server rolls back unless `COMMIT` has been
@@ -86,8 +89,9 @@ impl TransactionBuilder<'_> {
     }
 }
 
-/// A guard that returns a connection to the pool only if its transaction ended normally. Otherwise
-/// the connection would occupy its slot until the statement ends, or forever if the server is gone.
+/// A guard that returns a connection to the pool if its attempt reached `Phase::Ended`, and
+/// otherwise closes it. If returned, such a connection could occupy its pool slot until its
+/// statement ends, or forever if the server is gone.
 struct ConnectionGuard<'a> {
     connection: PoolConnection<Postgres>,
     progress: &'a Progress,

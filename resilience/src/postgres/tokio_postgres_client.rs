@@ -23,6 +23,9 @@ impl TransactionBuilder<'_> {
     /// rejection. If its [outcome](CallError::outcome) is unknown, the transaction may have
     /// committed.
     ///
+    /// If `body` ignores an error that aborted the transaction and returns `Ok`, the transaction is
+    /// rolled back and the call fails.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future rolls back, unless `COMMIT` has been sent. The running statement is not

@@ -77,7 +77,8 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`with_capacity`](Self::with_capacity).
+    /// Returns the same errors as [`with_capacity`](Self::with_capacity). At this capacity, a
+    /// sliding window may have at most 100 permits per period, or fewer with a `max_wait`.
     pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
         Self::with_capacity(config, DEFAULT_CAPACITY)
     }

@@ -206,7 +206,9 @@ impl RateLimiter {
     /// Refunds the `reservation` of a call that was canceled before it started.
     ///
     /// A sliding window always refunds in full. A token bucket recovers the permits only after all
-    /// later reservations have been refunded too, because those keep their start times.
+    /// later reservations have been refunded too, because those keep their start times. The refund
+    /// is ignored if `reconfigure` has since changed the algorithm, or a token bucket's rate or
+    /// burst.
     ///
     /// The reservation must come from this limiter. Do not refund a call that has started.
     #[inline(never)]

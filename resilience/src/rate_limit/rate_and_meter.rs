@@ -90,7 +90,8 @@ impl Rate {
     }
 }
 
-/// The usage of a rate limit, independent of its rate and algorithm.
+/// How much of a rate limit is in use. Reconfiguration carries this over to a new rate or
+/// algorithm.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
     /// The fraction of the rate limit's capacity that is used, from 0 to 1.

@@ -17,8 +17,8 @@ pub struct Reservation {
     /// The value that identifies this reservation for a refund: the time at which it leaves a token
     /// bucket full again, or its start time in a sliding window log.
     pub(super) position: u128,
-    /// The number of times that reconfiguration had converted the limiter's state when the
-    /// reservation was made. `position` is invalid after another conversion.
+    /// The limiter's `generation` when the reservation was made. If reconfiguration has rebuilt the
+    /// bucket or window since, the two differ and a refund is ignored.
     pub(super) generation: u32,
 }
 

@@ -28,7 +28,8 @@ pub(super) struct SlidingWindow {
 }
 
 impl SlidingWindow {
-    /// Returns the window's usage at `now`, in a form that is independent of the rate.
+    /// Returns the used fraction of the window's capacity at `now`, and the time until the last
+    /// waiting call starts.
     pub(super) fn usage(&self, rate: &Rate, now: Duration) -> Usage {
         let remaining = self.available(rate, now);
         let last = self.log.back().map_or(0, |last| last.start_at);

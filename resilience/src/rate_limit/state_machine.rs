@@ -22,8 +22,8 @@ pub(super) struct RateLimiterCore {
     rate: Rate,
     last_now: Duration,
     state: State,
-    /// The number of times that reconfiguration has converted the limiter's state. Reservations
-    /// made before the latest conversion cannot be refunded.
+    /// The number of times that reconfiguration has rebuilt `state`, for a new algorithm or a token
+    /// bucket's new rate or burst. Reservations made before the latest rebuild cannot be refunded.
     generation: u32,
 }
 
@@ -111,8 +111,9 @@ impl RateLimiterCore {
     /// contiguous range of such pending refunds. A sliding window always refunds in full.
     ///
     /// A refund never returns more than was reserved, or permits that have already been
-    /// replenished. The reservation must come from this limiter. Do not refund a call that has
-    /// started, because the server has seen it regardless of its result.
+    /// replenished. It is ignored if reconfiguration has rebuilt `state` since the reservation. The
+    /// reservation must come from this limiter. Do not refund a call that has started, because the
+    /// server has seen it regardless of its result.
     #[expect(
         clippy::needless_pass_by_value,
         reason = "consuming the reservation prevents refunding it twice"

@@ -72,8 +72,8 @@ impl Meter for TokenBucket {
     }
 }
 
-/// Returns the span of time, in ticks of `rate`, by which `reservation` postponed the moment at
-/// which its token bucket is full again.
+/// Returns the range of ticks during which the permits of `reservation` are replenished. Making the
+/// reservation moved the bucket's `full_at` from the start of this range to its end.
 fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
     reservation.position
         - rate
@@ -95,7 +95,8 @@ pub(super) struct RefundableBucket {
 }
 
 impl RefundableBucket {
-    /// Returns the bucket's usage at `now`, in a form that is independent of the rate.
+    /// Returns the used fraction of the bucket's capacity at `now`, and the time until the last
+    /// waiting call starts.
     pub(super) fn usage(&self, rate: &Rate, now: Duration) -> Usage {
         let now = rate.to_ticks(now);
         let deficit = self.bucket.full_at.max(now) - now;

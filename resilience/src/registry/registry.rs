@@ -100,9 +100,10 @@ impl Registry {
 
     /// Replaces the policies of the pipeline that has the builder's name.
     ///
-    /// Policies that the pipeline already has keep their state. Added policies start with empty
-    /// state, and the state of removed policies is discarded. Calls in flight finish with the
-    /// policies that they started with.
+    /// Policies that the pipeline already has keep their state, unless the new settings cannot use
+    /// it, as when a throttle's window length changes. Added policies start with empty state, and
+    /// the state of removed policies is discarded. Calls in flight finish with the set of policies
+    /// that they started with, but may see those policies' new settings.
     ///
     /// # Errors
     ///

@@ -53,8 +53,8 @@ impl<'a> MakeAttempt<Response, Error> for AttemptFactory<'a, '_> {
         self.request.is_some()
     }
 
-    /// Keeps reqwest's error in case the next attempt times out. Unlike the errors of other
-    /// middleware, it cannot hold a connection.
+    /// Saves a reqwest error in `last_failure`, to report it if the next attempt times out. Errors
+    /// from inner middleware are dropped, because they might keep a connection in use.
     fn on_retry(&mut self, error: CallError<Error>) {
         if let CallError::Inner(Error::Reqwest(error), _)
         | CallError::Rejected(_, Some(Error::Reqwest(error))) = error

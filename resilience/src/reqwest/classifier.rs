@@ -28,8 +28,9 @@ pub(super) type Override = dyn Fn(&Result<Response>) -> Option<Classification> +
 /// The classifier that decides which responses and errors of one HTTP request count as failures.
 pub(super) struct ResponseClassifier<'a> {
     pub(super) custom: Option<&'a Override>,
-    /// Receives the error status of each result. The pipeline drops a failed response before the
-    /// next attempt, but a later rejection has to report its status.
+    /// Set on each classification: to the status error of a 4xx or 5xx response, otherwise `None`.
+    /// The pipeline drops a failed response before the next attempt, but a later rejection has to
+    /// report its status.
     pub(super) last_failure: &'a Mutex<Option<::reqwest::Error>>,
 }
 

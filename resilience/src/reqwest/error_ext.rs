@@ -8,8 +8,9 @@ use crate::pipeline::Rejected;
 /// [`PipelineMiddleware`](super::PipelineMiddleware).
 ///
 /// A rejection is an [`Error::Middleware`] that downcasts to [`Rejected`]. If an earlier attempt
-/// failed, it also downcasts to that attempt's error, which is its `source()`. An error of inner
-/// middleware is kept only until the next attempt starts.
+/// failed, the same error also downcasts to that attempt's error, which is its `source()`. If the
+/// attempt's error came from inner middleware rather than reqwest, it is included only if no later
+/// attempt started.
 ///
 /// # Examples
 ///
@@ -50,7 +51,8 @@ impl ErrorExt for Error {
     }
 }
 
-/// Returns an error that downcasts to both `rejected` and the error inside `last_error`.
+/// Returns an `Error::Middleware` that downcasts to `Rejected`, and also to the reqwest or
+/// middleware error that `last_error` wraps, if any.
 pub(super) fn rejection_error(rejected: Rejected, last_error: Option<Error>) -> Error {
     Error::Middleware(match last_error {
         Some(Error::Middleware(error)) => error.context(rejected),

@@ -39,8 +39,9 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 /// `max_attempts` bounds the load from one call, but only a budget bounds the load from all calls
 /// together during an outage.
 ///
-/// Above 10,000 calls per second, a pipeline counts calls in batches. When such a burst ends, up to
-/// 128 later calls may be dated at its end, and so leave the window early.
+/// Above 10,000 calls per second, a pipeline records calls in batches of up to 128, all with the
+/// time at which the batch began. These calls may leave the 10 s window early, which can only
+/// reduce the number of retries allowed.
 ///
 /// Default: a ratio of 20% and a minimum of 3 per second. Envoy and failsafe-go use the same
 /// numbers, but for concurrent retries. This type is stateless; [`RetryBudget`] does the counting.

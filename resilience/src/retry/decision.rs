@@ -104,9 +104,10 @@ pub enum GiveUpReason {
     /// The call was executed, or it may have been and is not idempotent, so a retry could duplicate
     /// its effect.
     NotRetryable,
-    /// The call's own pipeline rejected the attempt and would reject a retry. The rejection has no
-    /// retry-after time, that time is past the deadline or exceeds
-    /// [`max_retry_after`](RetryConfig::max_retry_after), or the call has no deadline.
+    /// The call's own pipeline rejected the attempt, for example because a circuit breaker is open.
+    /// Such a rejection is retried only if the call has a deadline, and the rejection has a
+    /// retry-after time that ends before it and does not exceed
+    /// [`max_retry_after`](RetryConfig::max_retry_after).
     RejectedByPipeline,
     /// The call has used all of its [`max_attempts`](RetryConfig::max_attempts).
     AttemptsExhausted,
@@ -219,8 +220,11 @@ impl RetryConfig {
             && !self.max_retry_after.is_zero()
     }
 
-    /// Returns the minimum delay imposed by `retry_after`, or `None` for a pipeline rejection that
-    /// must not be retried.
+    /// Returns the delay that `retry_after` requires before a retry. A server's value is capped at
+    /// `max_retry_after`, and is zero if absent.
+    ///
+    /// For a rejection by the call's own pipeline, returns `None` (do not retry) unless the call
+    /// has a deadline and `retry_after` is set, ends before it and is within `max_retry_after`.
     fn min_delay(&self, failed: &FailedAttempt) -> Option<Duration> {
         if !failed.rejected_by_pipeline {
             let requested = failed.retry_after.unwrap_or_default();

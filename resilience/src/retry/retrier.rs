@@ -20,10 +20,12 @@ use super::decision::{Decision, FailedAttempt};
 use crate::clock::{CachedNow, Clock};
 use crate::lock_backoff::lock_with_backoff;
 
-/// The number of calls in the budget's current 100 ms bucket above which deposits are batched.
+/// The number of calls in the retry budget's current 100 ms bucket from which further calls are
+/// counted in an atomic, without locking, and added to the budget later as a batch.
 const BATCHING_THRESHOLD: u32 = 1_024;
 
-/// The most deposits in one batch, and so the most calls that can leave the window early.
+/// The most calls that are counted without locking before they are added to the retry budget as a
+/// batch. They are all recorded at the batch's start time, so they may expire early.
 const BATCH_SIZE: u32 = 128;
 
 /// The configuration, budget and random number generator shared by the calls through one retry
@@ -31,7 +33,8 @@ const BATCH_SIZE: u32 = 128;
 #[derive(Debug)]
 pub(crate) struct Retrier {
     clock: Clock,
-    /// The number of deposits that the open batch can still take. Not positive if none is open.
+    /// The number of further calls that can be counted in the current batch, without locking the
+    /// budget. Zero or negative if there is no batch or it is full.
     batch_remaining: AtomicI64,
     shared: Mutex<Shared>,
 }
@@ -45,7 +48,7 @@ struct Shared {
 }
 
 impl Retrier {
-    /// Creates a retrier. `seed` seeds the jitter of the backoff delays.
+    /// Creates the shared state of a retry policy. `seed` seeds the jitter of the backoff delays.
     pub(crate) fn new(config: RetryConfig, seed: u64) -> Self {
         let shared = Shared {
             budget: config.new_budget(),
@@ -98,7 +101,8 @@ impl Retrier {
             .store(BATCH_SIZE.into(), Ordering::Relaxed);
     }
 
-    /// Takes the lock and closes the open batch, so that the budget includes every call so far.
+    /// Takes the lock and adds the calls counted in `batch_remaining` to the budget, so that it
+    /// includes every call so far. This ends the current batch.
     fn lock(&self) -> MutexGuard<'_, Shared> {
         let mut shared = lock_with_backoff(&self.shared);
         if std::mem::take(&mut shared.is_batch_open) {
@@ -149,7 +153,8 @@ impl Retrier {
         budget.is_some_and(|budget| budget.has_retries(now.since_origin(&self.clock)))
     }
 
-    /// Withdraws one hedged attempt from the budget. Returns `false` if the budget is exhausted.
+    /// Charges one hedged attempt to the retry budget, if there is one. Returns `false` if the
+    /// budget is exhausted.
     pub(crate) fn try_withdraw(&self, now: &mut CachedNow) -> bool {
         let mut shared = self.lock();
         let budget = shared.budget.as_mut();

@@ -14,8 +14,9 @@ use super::criticality::Criticality;
 /// The configuration of a [`Codel`]: a target queue delay and an interval.
 ///
 /// A queue is overloaded when its delay has stayed above the target for a whole interval. Such a
-/// standing queue does not drain, and only adds latency to every call. While it is overloaded,
-/// calls are shed if their delay exceeds a multiple of the target:
+/// standing queue does not drain, and only adds latency to every call. The overload lasts until the
+/// queue empties or its delay falls to half the target. Until then, calls are shed if their delay
+/// exceeds a multiple of the target:
 ///
 /// | criticality | maximum delay |
 /// | --- | --- |
@@ -147,8 +148,8 @@ impl Codel {
         }
     }
 
-    /// Returns a copy of this overload detector with `config` applied. An ongoing overload ends
-    /// according to the new target.
+    /// Returns a copy of this overload detector with `config` applied. An ongoing overload
+    /// continues until the queue empties or its delay falls to half the new target.
     pub(super) fn reconfigured(&self, config: CodelConfig) -> Self {
         Self {
             config,

@@ -46,7 +46,8 @@ impl LoadShedderConfig {
     /// Creates a configuration that sheds by the number of calls in flight relative to `limit`,
     /// with the default [`Watermarks`].
     ///
-    /// The limit is never exceeded, and the last permits are reserved for critical calls.
+    /// The limit is never exceeded, and less critical calls are shed well below it: `Sheddable`
+    /// ones from 50% of `limit`, and `Critical` ones (the default) from 80%.
     #[must_use]
     pub fn in_flight(limit: usize) -> Self {
         Self::InFlight(limit, Watermarks::default())

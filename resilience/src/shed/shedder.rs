@@ -39,8 +39,9 @@ pub enum ShedReason {
     },
 }
 
-/// A load shedder that can be shared by any number of callers. It does not allocate after
-/// construction.
+/// A load shedder, which rejects calls under overload, starting with the least critical.
+///
+/// It can be shared by any number of callers and does not allocate after construction.
 ///
 /// # Examples
 ///
@@ -111,8 +112,9 @@ impl LoadShedder {
         }))
     }
 
-    /// Returns a shedder for `config` that inherits the overload state or the in-flight count. If
-    /// the strategy changes, it starts from a fresh state.
+    /// Returns a new shedder for `config` that copies this one's queue overload state or shares its
+    /// in-flight count. Nothing carries over if `config` is a different `LoadShedderConfig`
+    /// variant.
     pub(crate) fn reconfigured(
         &self,
         config: &LoadShedderConfig,
@@ -143,6 +145,7 @@ impl LoadShedder {
     }
 
     /// Decides whether to admit a call with the given `criticality` and a queue delay of `waited`.
+    /// `waited` is used only when shedding by queue delay.
     ///
     /// Call [`release`](Self::release) when an admitted call completes or is dropped.
     ///
@@ -196,8 +199,8 @@ impl LoadShedder {
         }
     }
 
-    /// Admits work that is already running, regardless of the limit. It must be released like any
-    /// other call.
+    /// Counts work that is already running as a call in flight, even above the limit. Call
+    /// `release` when it ends. Does nothing unless shedding by calls in flight.
     pub(crate) fn force_acquire(&self) {
         if let Strategy::InFlight { in_flight, .. } = &self.0 {
             in_flight.fetch_add(1, Ordering::Relaxed);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// The configuration of client-side adaptive throttling.
+/// The configuration of a client-side throttle, which rejects a growing share of calls without
+/// sending them as more calls to the service fail.
 ///
 /// # Examples
 ///
@@ -24,8 +25,9 @@ pub struct ThrottleConfig {
     pub(super) per_criticality: bool,
 }
 
-/// Sends up to 2 calls for each call that the service accepted in the last two minutes, with each
-/// criticality counted separately. Throttling starts once the window holds at least 10 calls.
+/// By default, a throttle sends about 2 calls for each call that the service accepted in the last
+/// two minutes, with each criticality counted separately. Throttling starts once the window holds
+/// at least 10 calls.
 impl Default for ThrottleConfig {
     fn default() -> Self {
         Self {
@@ -38,8 +40,8 @@ impl Default for ThrottleConfig {
 }
 
 impl ThrottleConfig {
-    /// Sets the number of calls sent for each call that the service accepts: `K` in Google's SRE
-    /// book. Default: 2.
+    /// Sets the number of calls sent for each call that the service accepts, that is, handles
+    /// without a failure. This is `K` in Google's SRE book. Default: 2.
     ///
     /// A lower `factor` protects the service more, but detects its recovery later. At 1.1, an
     /// overloaded service rejects one call for every 10 that it accepts. At 2, it rejects one for

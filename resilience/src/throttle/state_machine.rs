@@ -19,8 +19,8 @@ use crate::bucketed_window::BucketedWindow;
 use crate::classification::Classification;
 use crate::shed::Criticality;
 
-/// A permit for one call through a throttle. The call is counted for as long as the bucket in which
-/// it started remains in the sliding window.
+/// A permit for one call through a throttle. Pass it to the throttle's `record` or `cancel` method,
+/// or the call counts as failed until it leaves the sliding window.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit that is not passed to `record` or `cancel` counts as a failed call"]
 pub struct Permit {
@@ -28,8 +28,8 @@ pub struct Permit {
     bucket_index: u64,
 }
 
-/// The error returned when the client rejects a call locally because too many recent calls were
-/// rejected or failed. Its outcome is [`Refused`](crate::Outcome::Refused).
+/// The error returned when a throttle rejects a call without sending it, because too few recent
+/// calls succeeded. Its outcome is [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("client-side throttling is rejecting {percent}% of {criticality} calls")]
 #[non_exhaustive]
@@ -84,8 +84,9 @@ impl ThrottleCore {
         }
     }
 
-    /// Applies `config` and returns `true`, unless it changes the window length or whether
-    /// criticalities are counted separately.
+    /// Applies `config`, keeping the counts, and returns `true`. Returns `false` and changes
+    /// nothing if `config` changes the window length or whether criticalities are counted
+    /// separately.
     pub(super) fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let ThrottleConfig {
@@ -104,8 +105,9 @@ impl ThrottleCore {
     ///
     /// # Errors
     ///
-    /// Returns [`Throttled`] with probability `(requests − K × accepts) / (requests + 1)`, once the
-    /// window holds `min_calls` requests. The call still counts as a request.
+    /// Returns [`Throttled`] with probability `(requests − factor × accepts) / (requests + 1)`,
+    /// once the window for `criticality` holds `min_calls` requests. `accepts` counts the calls
+    /// that succeeded. A throttled call still counts as a request.
     pub(super) fn try_acquire(
         &mut self,
         criticality: Criticality,
@@ -134,8 +136,8 @@ impl ThrottleCore {
         })
     }
 
-    /// Records a completed call as accepted unless it failed. An `Ignored` call or a `Conflict` is
-    /// removed from the counts.
+    /// Records a completed call. A failure (`Refused` or `Unknown`) counts only as a request, and
+    /// `Ignored` and `Conflict` do not count at all. Any other call also counts as accepted.
     pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         if !classification.is_counted() {
             return self.cancel(permit, now);

@@ -11,8 +11,10 @@ use crate::clock::{CachedNow, Clock};
 use crate::lock_backoff::lock_with_backoff;
 use crate::shed::Criticality;
 
-/// A client-side throttle that can be shared by any number of callers. It does not allocate after
-/// construction.
+/// A client-side throttle, which rejects a growing share of calls without sending them as more
+/// calls to the service fail.
+///
+/// It can be shared by any number of callers and does not allocate after construction.
 ///
 /// # Examples
 ///
@@ -92,7 +94,8 @@ impl Throttle {
         core.try_acquire(criticality, now, rng)
     }
 
-    /// Records the `classification` of a completed call.
+    /// Records the `classification` of a completed call. `Ignored` and `Conflict` remove the call
+    /// from the counts, as if it had never been made.
     #[inline(never)]
     pub fn record(&self, permit: Permit, classification: Classification) {
         let now = self.clock.now();

@@ -33,7 +33,7 @@ pub(super) enum AttemptFuture<S: Service<Req>, Req> {
     NotReady {
         /// A clone of the inner service that only this attempt uses.
         service: S,
-        /// The request. `None` once it has been sent or reclaimed.
+        /// The request to send. `None` once it has been sent, or taken back unsent for a retry.
         request: Option<Req>,
     },
     /// The request was passed to the inner service, and its response is pending.
@@ -95,7 +95,8 @@ where
     }
 
     /// Saves an unsent request for the next attempt. That attempt gets a fresh clone of the
-    /// service, so capacity reserved by this clone is released before the backoff.
+    /// service, so capacity reserved by this clone is released before the backoff. Returns `true`
+    /// if the request was already sent.
     fn reclaim(&mut self, attempt: Pin<&mut AttemptFuture<S, Req>>) -> bool {
         let AttemptFutureProjection::NotReady { service, request } = attempt.project() else {
             return true;

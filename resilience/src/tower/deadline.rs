@@ -18,7 +18,7 @@ pub struct DeadlineLayer<F> {
 impl Deadline {
     /// Returns a [layer](crate::tower) that handles each request with the deadline that
     /// `deadline_fn` returns for it. Typically this is the deadline sent by the client, capped by
-    /// the server.
+    /// the server. If an enclosing scope has an earlier deadline, that one applies.
     ///
     /// The layer only propagates the deadline and cancels nothing itself. Inner pipelines start no
     /// attempt after the deadline, and actor `ask` calls stop waiting when it expires.

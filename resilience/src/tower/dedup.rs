@@ -17,7 +17,8 @@ use crate::coalesce::SingleFlight;
 /// A source of shared responses by key. Implemented by [`SingleFlight`] and by `Cache` (feature
 /// `cache`).
 pub trait ResponseSource<K, T, E>: Send + Sync + 'static {
-    /// Returns the shared response for `key`, running `call` if there is none.
+    /// Returns the cached result for `key` or that of an in-flight call with the same key. Runs
+    /// `call` if there is neither.
     fn get_or_call<F, Fut>(&self, key: &K, call: F) -> impl Future<Output = Result<T, E>> + Send
     where
         F: FnOnce() -> Fut + Send,

@@ -81,7 +81,7 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     }
 
     /// Sets the function that clones a request for a retry. `clone_fn` returns `None` for a request
-    /// that must not be retried, such as a POST or one with a streaming body.
+    /// that must not be sent twice, such as a POST or one with a streaming body.
     ///
     /// The function is called before each attempt that another attempt may follow, and never before
     /// the last attempt.

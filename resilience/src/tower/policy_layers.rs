@@ -16,8 +16,8 @@ use crate::throttle::ThrottleConfig;
 
 impl RetryConfig {
     /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this policy.
-    /// It retries only refused requests, unless [`PipelineLayer::options`] marks a request as
-    /// idempotent.
+    /// Unless [`PipelineLayer::options`] marks a request as idempotent, it is retried only if it is
+    /// known to have had no effect. Without a classifier, that means it was never sent.
     ///
     /// # Errors
     ///

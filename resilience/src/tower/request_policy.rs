@@ -16,7 +16,8 @@ use crate::pipeline::CallOptions;
             `.clone_request(..)` to specify how requests are cloned"
 )]
 pub trait RequestPolicy<Req> {
-    /// Returns a copy of `request` for a retry, or `None` if the request must not be retried.
+    /// Returns a copy of `request` for a retry, or `None` if it must not be sent twice. A request
+    /// that never reached the inner service can still be retried.
     ///
     /// Called before each attempt that another attempt may follow, and never before the last one.
     fn clone_request(&self, request: &Req) -> Option<Req>;

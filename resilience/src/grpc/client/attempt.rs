@@ -29,11 +29,14 @@ use crate::pipeline::{CallError, MakeAttempt};
 /// The request header that counts the attempts sent before this one (gRFC A6).
 const PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
 
-/// A server's `DEADLINE_EXCEEDED` in the last 1/20 of an attempt's time is attributed to the
-/// attempt's own deadline. Each server layer on the path of a call subtracts 1%.
+/// A server's `DEADLINE_EXCEEDED` in the last 1/20 of an attempt's timeout counts as that timeout
+/// expiring. It can come early because each server layer on the call's path shortens the timeout by
+/// 1%.
 const MARGIN_DIVISOR: u32 = 20;
 
-/// The response of a successful attempt, or `None` if it was passed on as [`Committed`].
+/// The result of an attempt. `Ok(Some(_))` is a response with an `OK` status in its headers.
+/// `Ok(None)` means that the response had a body and was already sent to the caller as
+/// [`Committed`].
 type AttemptResult = Result<Option<Response<Body>>, Failure>;
 
 /// A factory that creates the first attempt, the retries and the hedges of one gRPC call.
@@ -55,11 +58,12 @@ struct SharedCall {
 struct Progress {
     /// The number of attempts passed to the channel.
     sent: u32,
-    /// The value of `sent` when the latest retry started.
+    /// The number of attempts that had been passed to the channel when the latest retry started.
     sent_before_retry: u32,
     /// Whether the server has forbidden further attempts.
     stopped: bool,
-    /// The end of the delay that the server requested since the latest retry.
+    /// When the server's latest pushback delay ends. No hedged attempt starts before then. Each
+    /// retry clears it.
     pushback_until: Option<Deadline>,
 }
 
@@ -132,13 +136,15 @@ where
     }
 }
 
-/// One attempt, from the wait for the channel to the status.
+/// One attempt of a gRPC call. It lasts from waiting for the channel to be ready until the final
+/// status arrives.
 struct Attempt {
     call: Arc<SharedCall>,
     reader: Reader,
-    /// The earliest of the caller's deadline and the pipeline's timeouts, which it enforces.
+    /// When the pipeline cancels this attempt: the earliest of the caller's deadline and the
+    /// pipeline's timeouts.
     deadline: Option<Deadline>,
-    /// How long before `deadline` a server may report its expiry.
+    /// How long before `deadline` a server's `DEADLINE_EXCEEDED` counts as `deadline` expiring.
     margin: Duration,
 }
 
@@ -161,7 +167,7 @@ impl Attempt {
         Request::from_parts(head, self.reader.body())
     }
 
-    /// Runs the attempt until it ends or the call is committed to another attempt.
+    /// Runs the attempt until it ends. Fails early if another attempt is chosen to finish the call.
     async fn run(
         &self,
         send: impl Future<Output = Result<Response<Body>, BoxError>>,
@@ -206,7 +212,15 @@ impl Attempt {
         result.map(|()| None)
     }
 
-    /// Records the pushback of `failure`, and replaces a failure that the client caused.
+    /// Closes this attempt's request body, and returns the failure to report to the pipeline.
+    ///
+    /// A failure that is not retryable is returned unchanged. Otherwise, the first match applies:
+    ///
+    /// 1. If the caller's request stream failed, returns that error, classified as `Ignored`.
+    /// 2. If the attempt's deadline has expired (or is within `margin`, for `DEADLINE_EXCEEDED`),
+    ///    never returns, so that the pipeline reports its own timeout.
+    /// 3. Records the server's pushback for later attempts, and returns `failure`. If it has no
+    ///    pushback, it gets the rest of any delay that another attempt received.
     async fn on_failure(&self, mut failure: Failure) -> Failure {
         self.reader.close();
         self.end_superseded_attempts().await;
@@ -241,8 +255,9 @@ impl Attempt {
         failure
     }
 
-    /// If the call is committed to this attempt, lets the pipeline poll the others, which ends
-    /// them. The pipeline returns the failure of the attempt that ends last.
+    /// If this attempt was chosen to finish the call, yields until the pipeline has polled the
+    /// other attempts, which makes them fail. This attempt must end last, because the pipeline
+    /// returns the last failure.
     async fn end_superseded_attempts(&self) {
         while self.reader.supersedes_others() {
             yield_now().await;
@@ -250,7 +265,8 @@ impl Attempt {
     }
 }
 
-/// Returns the failure of an attempt whose result the caller will not see.
+/// Returns a placeholder failure for an attempt that is no longer needed, such as one that lost to
+/// another attempt. The caller never sees it.
 fn superseded() -> Failure {
     let status = Status::cancelled("attempt is no longer needed");
     Failure::new(status, Classification::Refused)

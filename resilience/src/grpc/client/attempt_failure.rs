@@ -171,7 +171,8 @@ fn is_unprocessed(cause: &(dyn Error + 'static)) -> bool {
         })
 }
 
-/// Changes the code of `status`, and keeps its message and its causes.
+/// Returns a status with `code` and the message of `status`. If the code differs, the result has
+/// `status` as its source, and no metadata or details.
 fn with_code(status: Status, code: Code) -> Status {
     if status.code() == code {
         return status;

@@ -35,12 +35,14 @@ struct SharedBuffer(Mutex<Buffer>);
 #[derive(Default)]
 struct Buffer {
     chunks: VecDeque<Bytes>,
-    /// The number of bytes read from the caller's request stream, and how many may be kept.
+    /// The total number of bytes read from the caller's request stream. Once it exceeds
+    /// `max_bytes`, only the attempt that is furthest ahead continues.
     total_bytes: usize,
     max_bytes: usize,
     /// How the caller's request stream ended, or `None` if it is still open.
     end: Option<Result<(), Status>>,
-    /// The attempt that the call is committed to.
+    /// The attempt chosen to finish the call: the first to receive response headers without a
+    /// status, or to read past `max_bytes`. All other attempts then fail, and no new ones start.
     committed: Option<u32>,
     /// The read positions in the replay buffer of the attempts in flight.
     cursors: Vec<Cursor>,
@@ -116,7 +118,8 @@ impl Reader {
         })
     }
 
-    /// Commits the call to this attempt. Returns `false` if it is committed to another one.
+    /// Chooses this attempt to finish the call, which rules out all other attempts. Returns `false`
+    /// if another one was already chosen.
     pub(super) fn commit(&self) -> bool {
         let mut buffer = self.replay.buffer.0.lock();
         let committed = *buffer.committed.get_or_insert(self.attempt);
@@ -124,19 +127,20 @@ impl Reader {
         committed == self.attempt
     }
 
-    /// Returns whether the call is committed to this attempt and others are still in flight.
+    /// Returns whether this attempt was chosen to finish the call and others are still in flight.
     pub(super) fn supersedes_others(&self) -> bool {
         let buffer = self.replay.buffer.0.lock();
         let mut cursors = buffer.cursors.iter();
         buffer.committed == Some(self.attempt) && cursors.any(|at| at.attempt != self.attempt)
     }
 
-    /// Returns whether the call is committed to another attempt.
+    /// Returns whether another attempt was chosen to finish the call.
     pub(super) fn is_superseded(&self) -> bool {
         self.replay.buffer.0.lock().is_superseded(self.attempt)
     }
 
-    /// Fails the attempt's request body, so that it can no longer overflow the buffer.
+    /// Makes further reads of this attempt's request body fail. Otherwise, the transport could keep
+    /// reading for an ended attempt until the buffer limit is exceeded, which prevents retries.
     pub(super) fn close(&self) {
         let mut buffer = self.replay.buffer.0.lock();
         let is_own = |cursor: &mut Cursor| cursor.attempt == self.attempt;
@@ -159,7 +163,9 @@ impl Buffer {
         self.committed.is_some_and(|committed| committed != attempt)
     }
 
-    /// Returns the next chunk for `attempt`, or `Pending` if it has to come from the source.
+    /// Returns the next buffered chunk for `attempt`, or `Pending` if the caller's request stream
+    /// must be polled for more. Fails if `attempt` was closed or another was chosen to finish the
+    /// call. Reading the newest chunk while the buffer limit is exceeded chooses `attempt`.
     fn poll_read(&mut self, attempt: u32, waker: &Waker) -> Poll<Option<Result<Bytes, Status>>> {
         let is_superseded = self.is_superseded(attempt);
         let cursor = self.cursors.iter_mut().find(|at| at.attempt == attempt);
@@ -185,7 +191,7 @@ impl Buffer {
         Poll::Ready(Some(Ok(chunk)))
     }
 
-    /// Drops the chunks that the committed attempt has read.
+    /// If an attempt was chosen to finish the call, drops the chunks that it has read.
     fn discard_read_chunks(&mut self) {
         let mut cursors = self.cursors.iter_mut();
         if let Some(cursor) = cursors.find(|cursor| Some(cursor.attempt) == self.committed) {

@@ -23,10 +23,12 @@ use super::attempt_failure::{ClassifyCode, Failure};
 use crate::grpc::Pushback;
 use crate::grpc::status_mapping::status_code;
 
-/// The future of a gRPC call through the pipeline. It returns a response only if that has no body.
+/// The future of a gRPC call through the pipeline. It returns `Some` response only if the status
+/// was in the headers. A response with a body is delivered earlier, through a channel.
 type PipelineCall = Pin<Box<dyn Future<Output = Result<Option<Response<Body>>, Status>> + Send>>;
 
-/// The response of the attempt that a call is committed to.
+/// The response of the attempt that was chosen to finish the call, with its body still unread. The
+/// call is no longer retried or hedged.
 pub(super) struct Committed {
     pub(super) response: Response<Body>,
     pub(super) classify: Arc<ClassifyCode>,
@@ -71,12 +73,14 @@ struct ResponseBody {
     call: Option<PipelineCall>,
     /// The sender that reports the end of `body` to the attempt, or `None` once it has done so.
     finish: Option<oneshot::Sender<Result<(), Failure>>>,
-    /// The server's trailers, held back until the policies have recorded them.
+    /// The server's trailers, withheld from the caller until the pipeline has recorded the result.
     trailers: Option<HeaderMap>,
 }
 
 impl ResponseBody {
-    /// Returns the last frame for the caller. `error` is the error of the call, if any.
+    /// Returns the last item of this body, given the `error` of the pipeline call, if any. This is
+    /// the server's trailers, without any pushback delay, if their code matches the call's result.
+    /// Otherwise it is `error`.
     fn last_frame(&mut self, error: Option<Status>) -> Option<Result<Frame<Bytes>, Status>> {
         let code = error.as_ref().map_or(Code::Ok, Status::code);
         match self.trailers.take() {

@@ -30,8 +30,9 @@ impl ClientDeadline {
         self.deadline.remaining()
     }
 
-    /// Returns whether a timeout in the handler was probably caused by this deadline. Such a
-    /// timeout can come early, because each further server subtracts its own margin.
+    /// Returns whether at most 10% of the client's timeout remains, so that a timeout in the
+    /// handler was probably caused by this deadline. Such a timeout can come early, because each
+    /// downstream server shortens the timeout that it receives.
     pub(super) fn is_nearly_expired(self) -> bool {
         self.remaining() <= self.timeout / 10
     }

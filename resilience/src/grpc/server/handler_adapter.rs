@@ -20,7 +20,8 @@ pub(super) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// An incoming gRPC request, and the sender that passes its response on to the client.
 pub(super) type Exchange = (Request<Body>, ResponseSender);
 
-/// The inner service, adapted so that a call lasts until its response ends.
+/// A wrapper for the inner gRPC service whose future also forwards the response body to the client,
+/// so that the pipeline's permits and timeouts apply until the response ends.
 #[derive(Debug, Clone)]
 pub(super) struct Handler<S>(pub(super) S);
 
@@ -48,7 +49,10 @@ where
     }
 }
 
-/// Removes a pushback delay that would tell the client that a call which ran had no effect.
+/// Removes the pushback delay from a status that follows the response headers, or that the handler
+/// forwarded from another server. The handler has run, but the client could take the delay as proof
+/// that the call had no effect. A delay in a trailers-only status that the handler created itself
+/// is kept.
 fn remove_false_refusal(ending: &mut Ending) {
     match ending {
         Ending::TrailersOnly(response) if is_forwarded(response) => {

@@ -32,7 +32,8 @@ use crate::grpc::status_mapping::status_code;
 /// The way a gRPC response ended: with only headers, at the end of its body, or with a body error.
 #[derive(Debug)]
 pub(super) enum Ending {
-    /// A response that has no body or has its status in the headers. Nothing was passed on.
+    /// A response that has no body or has its status in the headers. No part of it has been sent to
+    /// the client yet.
     TrailersOnly(Response<Body>),
     /// The response body ended, with these trailers if it had any.
     Trailers(Option<HeaderMap>),
@@ -63,8 +64,8 @@ impl Ending {
     }
 }
 
-/// Converts a status to an `Ending` with a trailers-only response, which becomes the trailers if
-/// the headers were already sent.
+/// Converts a status to a trailers-only response. If the client has already received response
+/// headers, the status is sent as the trailers instead.
 impl From<Status> for Ending {
     fn from(status: Status) -> Self {
         Self::TrailersOnly(status.into_http())
@@ -79,8 +80,9 @@ pub(super) struct ResponseSender {
 }
 
 impl ResponseSender {
-    /// Passes on the headers and data of `response`, and returns its end. Reads at most two frames
-    /// ahead of the receiver.
+    /// Forwards the headers and data of `response` to the client, and returns how it ended. Reads
+    /// at most two frames ahead of the receiver. A response with no body, or with its status in the
+    /// headers, is returned without being forwarded.
     pub(super) async fn send(self, response: Response<Body>) -> Ending {
         if status_code(response.headers()).is_some() || response.body().is_end_stream() {
             return Ending::TrailersOnly(response);
@@ -105,8 +107,9 @@ impl ResponseSender {
     }
 }
 
-/// Runs the call that `start` creates, and returns its response as soon as the headers are sent.
-/// The call continues until it completes or the response body is dropped.
+/// Runs the future that `start` creates, and returns a response as soon as the future sends headers
+/// through its `ResponseSender`, or completes. An unfinished future continues in a spawned task,
+/// which is aborted if the response body is dropped.
 pub(super) async fn respond<F, E>(
     start: impl FnOnce(ResponseSender) -> F,
 ) -> Result<Response<Body>, E>
@@ -150,8 +153,9 @@ enum CallProgress {
     Delivered,
 }
 
-/// A body that yields the relayed data, and then the call's end. By then the call has released its
-/// permits, so a peer that has seen the status can immediately start another call.
+/// A response body that yields the handler's data, and then the call's trailers or error. By then
+/// the call has released its permits, so a client that has seen the status can immediately start
+/// another call.
 struct RelayedBody {
     received: mpsc::Receiver<Bytes>,
     call: CallProgress,

@@ -75,7 +75,7 @@ pub enum EventKind {
         /// The backoff delay before the next attempt.
         delay: Duration,
     },
-    /// An attempt failed or was rejected, and will not be retried.
+    /// An attempt failed or was rejected, and the retry policy decided not to retry it.
     GaveUp {
         /// The reason for not retrying.
         reason: GiveUpReason,
@@ -85,7 +85,8 @@ pub enum EventKind {
         /// The number of attempts that the call has started, including the new hedged attempt.
         attempts: u32,
     },
-    /// A hedged attempt was due, but was not started because the budget was exhausted.
+    /// A hedged attempt was due, but was not started because the retry budget (or the hedge's own
+    /// budget, if there is no retry) was exhausted.
     HedgeDenied,
     /// A call failed and its [fallback](crate::fallback) was invoked.
     FallbackInvoked,

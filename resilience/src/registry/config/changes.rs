@@ -26,10 +26,11 @@ pub enum ConfigChange {
         /// The path of the changed setting, such as `retry.max_attempts`.
         path: &'static str,
         /// The setting's previous value as written in the configuration file, possibly in inherited
-        /// defaults. It is `on` for a table, and `None` if the setting was unset.
+        /// defaults. It is `on` if the value was a table, such as `retry`, and `None` if the
+        /// setting was unset.
         old: Option<String>,
-        /// The setting's new value as written in the configuration file. It is `on` for a table,
-        /// and `None` if the setting is now unset.
+        /// The setting's new value as written in the configuration file. It is `on` if the value is
+        /// a table, such as `retry`, and `None` if the setting is now unset.
         new: Option<String>,
     },
 }

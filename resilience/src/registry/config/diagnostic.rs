@@ -203,7 +203,8 @@ pub(super) fn error_path(error: &PipelineError) -> &'static str {
     }
 }
 
-/// Returns the message for `error` without the policy prefix, which the path already shows.
+/// Returns the diagnostic message for `error`. Omits a prefix such as `retry: `, because the
+/// diagnostic's `path` already names the policy.
 pub(super) fn error_message(error: &PipelineError) -> String {
     match error {
         PipelineError::Retry(error) => error.to_string(),

@@ -91,7 +91,8 @@ impl Registry {
         ConfigWatcher::new(self.clone(), path.into())
     }
 
-    /// Applies `instances` to the registry, unless there are diagnostics or name conflicts.
+    /// Adds, updates and removes the pipelines of `file` to match `instances`. Fails and changes
+    /// nothing if `diagnostics` has errors, or a name is already defined in code or another file.
     fn apply(
         &self,
         file: &Arc<str>,

@@ -10,13 +10,14 @@ use super::syntax_tree::{Entry, Node, NodeKind};
 use super::{json, settings_to_builder, toml};
 use crate::pipeline::PipelineBuilder;
 
-/// The name of the `defaults.<name>` table whose settings every pipeline in the file inherits.
+/// The name of the `defaults.<name>` table whose settings every pipeline in the file inherits, even
+/// one that `extends` another table.
 const DEFAULT_SET: &str = "default";
 
 /// A pipeline defined in a configuration file.
 #[derive(Debug)]
 pub(super) struct Instance {
-    /// The pipeline's effective settings, including those inherited from sets of defaults.
+    /// The pipeline's effective settings, including those inherited from `defaults.<name>` tables.
     pub(super) settings: SettingsMap,
     pub(super) builder: PipelineBuilder,
     /// The byte offset of the pipeline's name in the configuration file.
@@ -26,8 +27,8 @@ pub(super) struct Instance {
 /// The pipelines defined in a configuration file, by name.
 pub(super) type Instances = BTreeMap<String, Instance>;
 
-/// Parses `text` in the format given by the extension of `file`, and reports errors to
-/// `diagnostics`.
+/// Parses `text` in the format given by the extension of `file`, and reports errors in the text to
+/// `diagnostics`. Returns `Err` only if the extension is unknown.
 pub(super) fn parse(
     file: &Arc<str>,
     text: &str,
@@ -146,7 +147,8 @@ fn read_instances(
     instances
 }
 
-/// Returns the set of defaults that an `extends` entry names, or reports an error if there is none.
+/// Returns the settings of the `defaults.<name>` table that an `extends` entry names, or reports an
+/// error if there is no such table.
 fn resolve_extends<'s>(
     entry: &Entry,
     section: &str,

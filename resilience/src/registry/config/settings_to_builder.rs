@@ -89,7 +89,9 @@ const REQUIRED_BREAKER_KEYS: &[&str] = &[
     "circuit_breaker.slow_calls.rate_threshold",
 ];
 
-/// Returns whether the breaker's nested tables are complete, and reports those that are not.
+/// Returns whether the circuit breaker's `slow_calls` table has both thresholds and its `half_open`
+/// table has exactly one of `calls` and `ramp`, and reports an error if not. Absent or disabled
+/// tables pass.
 fn require_breaker_keys(settings: &SettingsMap, diagnostics: &mut DiagnosticCollector<'_>) -> bool {
     let half_open = "circuit_breaker.half_open";
     let has_required_keys = require_all(settings, REQUIRED_BREAKER_KEYS, diagnostics);
@@ -138,8 +140,9 @@ fn require_exactly_one(
     false
 }
 
-/// Reports `error` at the setting that caused it, which is in a set of defaults if it was
-/// inherited.
+/// Reports `error` at the file position of the setting that caused it, which may be in a
+/// `defaults.<name>` table. If the setting is absent, uses its enclosing table or the pipeline's
+/// name.
 fn report_error(
     name: &str,
     offset: usize,
