@@ -63,7 +63,7 @@ pub enum RejectReason {
     },
     /// The load shedder rejected the call because of overload.
     LoadShed(ShedReason),
-    /// The throttle rejected the call because the service has recently refused too many calls.
+    /// The throttle rejected the call because too few recent calls succeeded.
     Throttle(Throttled),
     /// The adaptive concurrency limit was reached.
     Adaptive(LimitExceeded),

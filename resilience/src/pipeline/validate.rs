@@ -143,7 +143,8 @@ pub enum PipelineError {
 }
 
 /// Returns the errors in the combination and order of `specs`, such as a duplicate or misplaced
-/// policy. Each policy's own configuration is validated separately.
+/// policy, and in their timeouts and `idempotency`. The configurations of the other policies are
+/// validated separately.
 pub(super) fn validate_composition(
     specs: &[PolicySpec],
     idempotency: Idempotency,

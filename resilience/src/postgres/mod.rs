@@ -8,13 +8,13 @@ mod attempt;
 mod cancel;
 mod classifier;
 #[cfg(feature = "deadpool-postgres")]
-mod deadpool;
+mod deadpool_transaction;
 mod error_chain;
 mod sqlstate;
 #[cfg(feature = "sqlx")]
-mod sqlx_pool;
+mod sqlx_transaction;
 #[cfg(feature = "tokio-postgres")]
-mod tokio_postgres_client;
+mod tokio_postgres_transaction;
 mod transaction;
 mod transaction_body;
 

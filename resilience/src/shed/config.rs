@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::codel::CodelConfig;
 use super::config_error::LoadShedderConfigError;
-use super::watermarks::Watermarks;
+use super::shed_probability::Watermarks;
 
 /// The configuration of a [`LoadShedder`](super::LoadShedder): the overload signal and its
 /// thresholds.

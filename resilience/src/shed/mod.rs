@@ -6,15 +6,15 @@ mod codel;
 mod config;
 mod config_error;
 mod criticality;
+mod shed_probability;
 mod shedder;
-mod watermarks;
 
 pub use codel::{Codel, CodelConfig};
 pub use config::{LoadShedderConfig, UtilizationSignal};
 pub use config_error::LoadShedderConfigError;
 pub use criticality::Criticality;
+pub use shed_probability::Watermarks;
 pub use shedder::{LoadShedder, ShedReason};
-pub use watermarks::Watermarks;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

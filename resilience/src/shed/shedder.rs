@@ -12,7 +12,7 @@ use super::codel::Codel;
 use super::config::{LoadShedderConfig, UtilizationSignal};
 use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
-use super::watermarks::Watermarks;
+use super::shed_probability::Watermarks;
 use crate::clock::{CachedNow, Clock};
 use crate::sync_primitives::{AtomicUsize, Mutex, lock_with_backoff};
 

@@ -61,7 +61,7 @@ impl EventBus {
         }
     }
 
-    /// Emits an event and also logs it, for events that matter to operators.
+    /// Emits an event that matters to operators, and logs it unless the log rate limit is reached.
     #[cold]
     pub(in crate::pipeline) fn emit_and_log(&self, policy: &'static str, kind: EventKind) {
         self.log.write(&self.pipeline_name, policy, kind);
