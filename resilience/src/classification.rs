@@ -1,6 +1,6 @@
 //! [`Classification`]: how policies interpret the result of a call.
 
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 
 /// The classification of a call's result, which determines how policies count it and whether they
 /// retry it.

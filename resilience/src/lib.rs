@@ -106,6 +106,7 @@ pub mod coalesce;
 #[doc = include_str!("../docs/coming_from.md")]
 pub mod coming_from {}
 mod bucketed_window;
+mod call_effect;
 mod classification;
 pub mod deadline;
 pub mod fallback;
@@ -116,7 +117,6 @@ pub mod hedge;
 pub mod http;
 mod lock_backoff;
 mod lru;
-mod outcome;
 pub mod pipeline;
 #[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
 pub mod postgres;
@@ -140,13 +140,13 @@ pub use breaker::CircuitBreakerConfig;
 pub use bulkhead::BulkheadConfig;
 #[cfg(feature = "cache")]
 pub use cache::CacheConfig;
+pub use call_effect::Outcome;
 #[cfg(feature = "chaos")]
 pub use chaos::ChaosConfig;
 pub use classification::Classification;
 pub use coalesce::SingleFlightConfig;
 pub use deadline::Deadline;
 pub use hedge::HedgeConfig;
-pub use outcome::Outcome;
 pub use pipeline::Pipeline;
 pub use rate_limit::RateLimiterConfig;
 pub use registry::Registry;

@@ -6,7 +6,7 @@ use rand_core::Rng;
 
 use super::config::ChaosConfig;
 use crate::backoff::random_fraction;
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 
 /// The latency and failure to inject into one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

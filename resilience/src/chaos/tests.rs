@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::{ChaosConfig, ChaosConfigError, InjectedFault};
 use crate::backoff::Jitter;
 use crate::breaker::{BreakerState, CircuitBreakerConfig};
+use crate::call_effect::Outcome;
 use crate::hedge::HedgeConfig;
-use crate::outcome::Outcome;
 use crate::pipeline::{
     CallError, Pipeline, PipelineBuilder, PipelineError, RejectReason, Rejected,
 };

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use pin_project::pin_project;
 
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 use crate::pipeline::{Call, CallError, Classify, MakeAttempt, Pipeline};
 
 /// The future of a call with a fallback, returned by

@@ -7,8 +7,8 @@ use futures::poll;
 use tokio::time::{Instant, sleep};
 
 use crate::bulkhead::BulkheadConfig;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
-use crate::outcome::Outcome;
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 use crate::test_support::ms;
 

@@ -7,8 +7,8 @@ use ::http::HeaderMap;
 use tonic::{Code, Status};
 
 use super::pushback::Pushback;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
-use crate::outcome::Outcome;
 use crate::pipeline::{CallError, Classify, RejectReason, Rejected};
 
 /// Returns the classification of a call that ended with `code` and `pushback`.

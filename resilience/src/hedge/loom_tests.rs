@@ -4,8 +4,8 @@ use loom::sync::Arc;
 use loom::thread;
 
 use super::HedgeConfig;
-use super::hedger::Hedger;
 use super::latency_window::MIN_SAMPLES;
+use super::state::Hedger;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
 

@@ -3,11 +3,11 @@
 #![doc = include_str!("../../docs/hedge.md")]
 
 mod config;
-mod hedger;
 mod latency_window;
+mod state;
 
 pub use config::{HedgeConfig, HedgeConfigError};
-pub(crate) use hedger::{HedgeSchedule, Hedger};
+pub(crate) use state::{HedgeSchedule, Hedger};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

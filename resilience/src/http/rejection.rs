@@ -5,7 +5,7 @@ use std::time::Duration;
 use ::http::header::RETRY_AFTER;
 use ::http::{HeaderValue, Response, StatusCode};
 
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 use crate::pipeline::{RejectReason, Rejected};
 
 /// Converts `rejected` to an HTTP response with an empty body.

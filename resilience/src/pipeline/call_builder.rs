@@ -4,9 +4,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use super::attempt::{Attempt, WithAttempt};
-use super::call::Call;
+use super::call_future::Call;
 use super::call_options::CallOptions;
-use super::classify::{Classify, RetryAfter, Unclassified};
+use super::classifier::{Classify, RetryAfter, Unclassified};
 use super::pipeline::Pipeline;
 use crate::shed::Criticality;
 

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::attempt::MakeAttempt;
-use super::call::Call;
 use super::call_builder::CallBuilder;
-use super::classify::{Classify, Unclassified};
+use super::call_future::Call;
+use super::classifier::{Classify, Unclassified};
 use super::pipeline::Pipeline;
 
 /// One attempt's exclusive access to the value passed to [`Pipeline::call_mut`]. The next attempt

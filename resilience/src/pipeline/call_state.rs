@@ -12,10 +12,10 @@ use super::permits::{Deadlines, Permits};
 use super::pipeline::Shared;
 use super::policy_rejection::PolicyRejection;
 use super::policy_state::{Completion, Policy};
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
 use crate::deadline::{Deadline, ScopeGuard};
-use crate::outcome::Outcome;
 use crate::retry::{Decision, FailedAttempt, Retrier};
 
 /// A call's progress through a pipeline: its permits, options, attempt count and stage. It does not

@@ -10,7 +10,7 @@ use super::name::PipelineName;
 use crate::adaptive::LimitExceeded;
 use crate::breaker::BreakerState;
 use crate::bulkhead;
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 use crate::shed::ShedReason;
 use crate::throttle::Throttled;
 

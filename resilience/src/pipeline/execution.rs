@@ -25,7 +25,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::attempt::MakeAttempt;
 use super::call_options::CallOptions;
 use super::call_state::{AttemptSummary, CallState, NextStep, Stage, TimerAction};
-use super::classify::Classify;
+use super::classifier::Classify;
 use super::error::CallError;
 use super::hedged_attempts::HedgedAttempts;
 use super::pipeline::Shared;

@@ -4,14 +4,14 @@
 
 mod attempt;
 mod builder;
-mod call;
-mod call_blocking;
 mod call_builder;
+mod call_future;
 mod call_mut;
+mod call_on_blocking_pool;
+mod call_on_current_thread;
 mod call_options;
 mod call_state;
-mod call_sync;
-mod classify;
+mod classifier;
 mod error;
 pub mod events;
 mod execution;
@@ -30,11 +30,11 @@ mod validate;
 
 pub use attempt::{Attempt, MakeAttempt, WithAttempt};
 pub use builder::PipelineBuilder;
-pub use call::Call;
 pub use call_builder::CallBuilder;
+pub use call_future::Call;
 pub use call_mut::{MutGuard, WithMut};
 pub use call_options::CallOptions;
-pub use classify::{Classify, RetryAfter, Unclassified};
+pub use classifier::{Classify, RetryAfter, Unclassified};
 pub use error::{CallError, RejectReason, Rejected};
 pub use events::{Event, EventKind, Events};
 pub use keyed::KeyedPipeline;

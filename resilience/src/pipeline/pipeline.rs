@@ -5,9 +5,9 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::builder::PipelineBuilder;
-use super::call::Call;
+use super::call_future::Call;
 use super::call_options::CallOptions;
-use super::classify::Unclassified;
+use super::classifier::Unclassified;
 use super::events::{EventBus, EventKind, Events};
 use super::lint::Lint;
 use super::name::PipelineName;

@@ -6,9 +6,9 @@ use super::error::RejectReason;
 use crate::adaptive::LimitExceeded;
 use crate::breaker::CallNotPermitted;
 use crate::bulkhead;
-use crate::classification::Classification;
 #[cfg(feature = "chaos")]
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
+use crate::classification::Classification;
 use crate::rate_limit::RateLimited;
 use crate::shed::ShedReason;
 use crate::throttle::Throttled;

@@ -15,12 +15,12 @@ use super::validate::PipelineError;
 use crate::adaptive::AdaptiveLimiter;
 use crate::breaker::{BreakerState, CircuitBreaker};
 use crate::bulkhead::Bulkhead;
+use crate::call_effect::Outcome;
 #[cfg(feature = "chaos")]
 use crate::chaos::FaultInjector;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
 use crate::hedge::Hedger;
-use crate::outcome::Outcome;
 use crate::rate_limit::RateLimiter;
 use crate::retry::Retrier;
 use crate::shed::LoadShedder;

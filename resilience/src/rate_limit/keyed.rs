@@ -5,8 +5,8 @@ use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
+use super::algorithm_interface::{Meter, Rate};
 use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
-use super::rate_and_meter::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
 use super::sliding_window::SlidingWindow;
 use super::token_bucket::TokenBucket;

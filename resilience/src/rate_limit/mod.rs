@@ -3,10 +3,10 @@
 //!
 #![doc = include_str!("../../docs/rate_limit.md")]
 
+mod algorithm_interface;
 mod config;
 mod keyed;
 mod limiter;
-mod rate_and_meter;
 mod reservation;
 mod sliding_window;
 mod state_machine;

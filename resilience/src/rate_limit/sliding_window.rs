@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::rate_and_meter::{Meter, Rate, Usage, saturating_duration};
+use super::algorithm_interface::{Meter, Rate, Usage, saturating_duration};
 use super::reservation::{RateLimited, Reservation};
 
 /// The calls that start at one instant, with their combined cost.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::algorithm_interface::{Meter, Rate};
 use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
-use super::rate_and_meter::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
 use super::sliding_window::SlidingWindow;
 use super::token_bucket::RefundableBucket;

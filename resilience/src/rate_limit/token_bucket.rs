@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::rate_and_meter::{Meter, Rate, Usage};
+use super::algorithm_interface::{Meter, Rate, Usage};
 use super::reservation::{RateLimited, Reservation};
 
 /// A token bucket that uses the virtual scheduling algorithm of GCRA (ITU-T I.371, annex A).

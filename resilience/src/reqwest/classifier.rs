@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use reqwest_middleware::{Error, Result};
 
 use super::error_ext::ErrorExt;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::http::{classify_status, retry_after};
-use crate::outcome::Outcome;
 use crate::pipeline::Classify;
 
 /// A closure that replaces the default classification of the results for which it returns `Some`.

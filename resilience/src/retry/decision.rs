@@ -7,7 +7,7 @@ use rand_core::Rng;
 
 use super::budget::RetryBudget;
 use super::config::RetryConfig;
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 
 /// A description of a failed attempt and its call, which is the input to [`RetryConfig::decide`].
 ///

@@ -5,12 +5,12 @@
 mod budget;
 mod config;
 mod decision;
-mod retrier;
+mod shared_state;
 
 pub use budget::{RetryBudget, RetryBudgetConfig};
 pub use config::{RetryConfig, RetryConfigError};
 pub use decision::{Decision, FailedAttempt, GiveUpReason};
-pub(crate) use retrier::Retrier;
+pub(crate) use shared_state::Retrier;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

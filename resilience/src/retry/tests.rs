@@ -8,7 +8,7 @@ use rand_core::SeedableRng;
 
 use super::{Decision, FailedAttempt, RetryBudget, RetryBudgetConfig, RetryConfig};
 use crate::backoff::{Backoff, Jitter};
-use crate::outcome::Outcome;
+use crate::call_effect::Outcome;
 
 const JITTERS: [Jitter; 4] = [
     Jitter::None,

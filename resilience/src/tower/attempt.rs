@@ -16,7 +16,7 @@ use std::task::{Context, Poll, ready};
 use pin_project::pin_project;
 use tower_service::Service;
 
-use super::request_policy::RequestPolicy;
+use super::request_cloning::RequestPolicy;
 use crate::pipeline::MakeAttempt;
 
 /// The future of one attempt. It waits until its clone of the inner service is ready, then calls

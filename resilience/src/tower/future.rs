@@ -10,7 +10,7 @@ use tower_service::Service;
 
 use super::attempt::{AttemptFactory, AttemptFuture};
 use super::rejection_handler::RejectionHandler;
-use super::request_policy::RequestPolicy;
+use super::request_cloning::RequestPolicy;
 use crate::pipeline::{Call, Classify, Pipeline};
 
 type ServiceCall<S, Req, K, Q> =

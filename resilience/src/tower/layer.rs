@@ -3,7 +3,7 @@
 use tower_layer::Layer;
 
 use super::rejection_handler::{AsBoxedErrors, AsErrors, AsResponse};
-use super::request_policy::{CloneWith, Cloned, Once, OptionsFor};
+use super::request_cloning::{CloneWith, Cloned, Once, OptionsFor};
 use super::service::PipelineService;
 use crate::pipeline::{CallOptions, Pipeline, Rejected, RetryAfter, Unclassified};
 

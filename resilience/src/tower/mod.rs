@@ -9,7 +9,7 @@ mod future;
 mod layer;
 mod policy_layers;
 mod rejection_handler;
-mod request_policy;
+mod request_cloning;
 mod service;
 
 pub use deadline::{DeadlineLayer, DeadlineService};
@@ -17,7 +17,7 @@ pub use dedup::{DedupLayer, DedupService, ResponseSource};
 pub use future::ResponseFuture;
 pub use layer::PipelineLayer;
 pub use rejection_handler::{AsBoxedErrors, AsErrors, AsResponse, RejectionHandler};
-pub use request_policy::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
+pub use request_cloning::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
 pub use service::PipelineService;
 
 #[cfg(test)]

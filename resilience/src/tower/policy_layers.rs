@@ -1,7 +1,7 @@
 //! Layers for individual policies, each backed by a pipeline with a single policy.
 
 use super::layer::PipelineLayer;
-use super::request_policy::Once;
+use super::request_cloning::Once;
 use crate::adaptive::AdaptiveLimiterConfig;
 use crate::breaker::CircuitBreakerConfig;
 use crate::bulkhead::BulkheadConfig;

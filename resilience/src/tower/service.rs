@@ -8,7 +8,7 @@ use super::attempt::AttemptFactory;
 use super::future::ResponseFuture;
 use super::layer::PipelineLayer;
 use super::rejection_handler::RejectionHandler;
-use super::request_policy::RequestPolicy;
+use super::request_cloning::RequestPolicy;
 use crate::pipeline::{Call, Classify};
 
 /// A service wrapped in a [`Pipeline`](crate::Pipeline). Created by [`PipelineLayer`].

@@ -5,8 +5,8 @@ use std::time::Duration;
 use ::http::HeaderValue;
 use tonic::{Code, Status};
 
+use crate::call_effect::Outcome;
 use crate::grpc::pushback::{RETRY_AFTER_MS, RETRY_PUSHBACK};
-use crate::outcome::Outcome;
 use crate::pipeline::{RejectReason, Rejected};
 
 /// The pushback delay if the rejecting policy provides none. Pushback replaces the client's

@@ -14,11 +14,11 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::client_deadline::ClientDeadline;
-use super::handler_adapter::{BoxError, BoxFuture, Exchange, Handler};
 use super::layer::GrpcServerLayer;
 use super::refusal::rejection_status;
 use super::request_body::RequestBody;
-use super::response_relay::{Ending, respond};
+use super::response_body_channel::{Ending, respond};
+use super::response_forwarding_service::{BoxError, BoxFuture, Exchange, Handler};
 use crate::classification::Classification;
 use crate::grpc::timeout_header::parse_timeout;
 

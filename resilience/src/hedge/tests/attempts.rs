@@ -13,9 +13,9 @@ use super::*;
 use crate::backoff::Jitter;
 use crate::breaker::CircuitBreakerConfig;
 use crate::bulkhead::BulkheadConfig;
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::hedge::HedgeConfig;
-use crate::outcome::Outcome;
 use crate::pipeline::{
     Call, CallBuilder, CallError, CallOptions, MakeAttempt, Pipeline, PipelineBuilder,
     RejectReason, Unclassified,

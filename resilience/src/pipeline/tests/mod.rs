@@ -27,9 +27,9 @@ use tokio::time::{Instant, advance, sleep};
 
 use super::*;
 use crate::breaker::{BreakerState, CircuitBreakerConfig, HalfOpen};
+use crate::call_effect::Outcome;
 use crate::classification::Classification;
 use crate::deadline::Deadline;
-use crate::outcome::Outcome;
 use crate::test_support::ms;
 
 type ServiceResult = Result<u32, &'static str>;

@@ -20,16 +20,16 @@ use tokio::task::{JoinError, spawn_blocking};
 use tracing::Span;
 
 use super::attempt::MakeAttempt;
-use super::call::Call;
 use super::call_builder::CallBuilder;
-use super::classify::Classify;
+use super::call_future::Call;
+use super::classifier::Classify;
 use super::error::{CallError, RejectReason};
 use super::pipeline::{Pipeline, PolicySource, Shared};
 use super::policy_state::Policy;
 use crate::adaptive;
 use crate::bulkhead::{Bulkhead, RawPermit};
+use crate::call_effect::Outcome;
 use crate::deadline::Deadline;
-use crate::outcome::Outcome;
 
 impl Pipeline {
     /// Executes a blocking call through the policies, from async code. Each attempt runs

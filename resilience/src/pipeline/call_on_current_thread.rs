@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::call_builder::CallBuilder;
 use super::call_state::{CallState, Stage};
-use super::classify::Classify;
+use super::classifier::Classify;
 use super::error::CallError;
 use super::pipeline::{Pipeline, Shared};
 use super::policy_rejection::PolicyRejection;

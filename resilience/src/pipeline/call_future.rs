@@ -10,7 +10,7 @@ use pin_project::{pin_project, pinned_drop};
 
 use super::attempt::MakeAttempt;
 use super::call_options::CallOptions;
-use super::classify::Classify;
+use super::classifier::Classify;
 use super::error::CallError;
 use super::execution::Execution;
 use super::pipeline::{Pipeline, Shared};

@@ -11,7 +11,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
 
-use super::response_relay::{Ending, ResponseSender};
+use super::response_body_channel::{Ending, ResponseSender};
 use crate::grpc::pushback::Pushback;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
