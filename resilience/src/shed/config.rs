@@ -26,12 +26,13 @@ use super::shed_probability::Watermarks;
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 pub enum LoadShedderConfig {
-    /// Shed by queue delay. In a pipeline, this is the time that a call waited in an outer bulkhead
-    /// or rate limiter.
+    /// A configuration that sheds calls based on queue delay. In a pipeline, this is the time that
+    /// a call waited in an outer bulkhead or rate limiter.
     QueueDelay(CodelConfig),
-    /// Shed by the number of calls in flight, relative to the given limit.
+    /// A configuration that sheds calls based on the number in flight, relative to the given limit.
     InFlight(usize, Watermarks),
-    /// Shed by a utilization that the application supplies.
+    /// A configuration that sheds calls based on a utilization that the application supplies, from
+    /// 0 (idle) to 1 (full).
     Signal(UtilizationSignal, Watermarks),
 }
 

@@ -13,8 +13,8 @@ pub enum LoadShedderConfigError {
     /// The target delay is zero, so every queued call would exceed it.
     #[error("load shedding target delay must be greater than zero")]
     ZeroTarget,
-    /// The interval is not longer than the target, so any burst or single delayed call would count
-    /// as overload. Use an interval of several times the target.
+    /// The interval is not longer than the target, so even a brief burst could count as overload.
+    /// Use an interval of several times the target.
     #[error("load shedding interval ({interval:?}) must exceed the target delay ({target:?})")]
     IntervalTooShort {
         /// The configured target queue delay, which the interval must exceed.

@@ -27,10 +27,11 @@ pub enum ConfigChange {
         path: &'static str,
         /// The setting's previous value as written in the configuration file, possibly in inherited
         /// defaults. It is `on` if the value was a table, such as `retry`, and `None` if the
-        /// setting was unset.
+        /// setting was unset. A long value is truncated.
         old: Option<String>,
         /// The setting's new value as written in the configuration file. It is `on` if the value is
-        /// a table, such as `retry`, and `None` if the setting is now unset.
+        /// a table, such as `retry`, and `None` if the setting is now unset. A long value is
+        /// truncated.
         new: Option<String>,
     },
 }
