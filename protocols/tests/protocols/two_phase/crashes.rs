@@ -23,8 +23,8 @@ const INITIAL_CENTS: i64 = 100;
 pub(crate) type BankProcess<P> = (Coordinator, [Participant<P>; 2]);
 
 /// Runs transfers from the first participant to the second in a series of processes. Each process
-/// crashes after one to two times `min_uptime`. The last one waits until no transaction is in
-/// doubt.
+/// crashes after one to two times `min_uptime`. On a slow machine, that period repeats until
+/// the process has committed 20 transfers. The last one waits until no transaction is in doubt.
 pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
     keys: &[ParticipantKey<P::Operation>; 2],
     adjust: fn(&str, i64) -> P::Operation,
@@ -69,7 +69,16 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
                     .await;
                 committed.fetch_add(u64::from(result.is_ok()), Ordering::Relaxed);
             });
-            let _ = timeout(min_uptime.mul_f64(1.0 + run as f64 * 0.37 % 1.0), transfers).await;
+            let mut transfers = std::pin::pin!(transfers);
+            let target = committed.load(Ordering::Relaxed) + 20;
+            let uptime = min_uptime.mul_f64(1.0 + run as f64 * 0.37 % 1.0);
+            for periods in 0.. {
+                assert!(periods < 200, "the transfers make no progress");
+                let _ = timeout(uptime, &mut transfers).await;
+                if committed.load(Ordering::Relaxed) >= target {
+                    break;
+                }
+            }
         });
         if is_last {
             assert!(run > 1, "the transfers finished within a single run");
