@@ -1,9 +1,10 @@
 //! Bootstraps a new Raft group. A replica's ID includes the ID of its journal, which each node
 //! generates itself, so the initial members must first exchange their IDs.
 //!
-//! The member with the lowest name creates the group once all others have reported an empty
+//! The voting member with the lowest name creates the group once all others have reported an empty
 //! journal. The others then adopt its configuration. A node that has lost its journal therefore
-//! never creates a second group: a peer reports that one exists.
+//! never creates a second group: a peer reports that one exists. Nor does a learner that the other
+//! members do not list, whatever its name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,6 +70,8 @@ pub(super) async fn bootstrap(
         .filter(|name| **name != local.node)
         .cloned()
         .collect();
+    let creator = members.iter().find(|(_, kind)| kind.is_voting());
+    let creator = creator.map(|(name, _)| name);
     let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
     loop {
         let states = others
@@ -92,8 +95,7 @@ pub(super) async fn bootstrap(
                 }
             }
         }
-        let is_first = members.keys().next() == Some(&local.node);
-        if is_first && uninitialized.len() == members.len() {
+        if creator == Some(&local.node) && uninitialized.len() == members.len() {
             let voters = members.values().filter(|kind| kind.is_voting()).count();
             if voters.is_multiple_of(2) {
                 return Err(StartError::EvenVoterCount(voters));
@@ -110,9 +112,7 @@ pub(super) async fn bootstrap(
             next_warning = Instant::now() + WARNING_INTERVAL;
             if missing.is_empty() {
                 missing.extend(
-                    others
-                        .first()
-                        .map(|first| format!("{first} (it creates the log; see its warnings)")),
+                    creator.map(|name| format!("{name} (it creates the log; see its warnings)")),
                 );
             }
             tracing::warn!(

@@ -101,7 +101,7 @@ pub enum StartError {
     #[error(transparent)]
     InvalidMembership(#[from] ConfigurationError),
     /// A new log would have an even number of voters, which tolerates no more failures than one
-    /// voter fewer. Only the member with the lowest name returns this error; the others keep
+    /// voter fewer. Only the voting member with the lowest name returns this error; the others keep
     /// waiting for it. Later membership changes may result in an even number.
     #[error("the initial voter count must be odd, got {0}: add a voter or make one a learner")]
     EvenVoterCount(usize),
