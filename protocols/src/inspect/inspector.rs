@@ -50,6 +50,9 @@ pub struct ClusterInfo {
     pub shards: BTreeMap<String, Vec<Option<String>>>,
     /// The number of shards that this node owns in each sharding group.
     pub local_shards: BTreeMap<String, usize>,
+    /// The node that is elected to run each cluster singleton, or `None` if no leader is known.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub singletons: BTreeMap<String, Option<String>>,
     /// The sagas of each orchestrator.
     pub sagas: BTreeMap<String, SagasInfo>,
     /// The number of in-doubt transactions (prepared, but awaiting the decision) of each two-phase
@@ -162,6 +165,17 @@ impl Inspector {
             let replica = replica.map(|replica| (name.clone(), replica));
             info.replicas.extend(replica);
             info.logs.extend([(name, leader)]);
+        })
+    }
+
+    /// Reports the leader of `log` as the node of the [singleton](ReplicatedLog::singleton) `name`
+    /// in [`ClusterInfo::singletons`].
+    #[must_use]
+    pub fn singleton<A: StateMachine>(self, name: &str, log: &ReplicatedLog<A>) -> Self {
+        let query = |log: ReplicatedLog<A>| async move { log.leader().await.ok() };
+        self.with_collector("singletons", name, log, query, |info, name, leader| {
+            let node = leader.map(|leader| leader.node);
+            info.singletons.extend([(name, node)]);
         })
     }
 

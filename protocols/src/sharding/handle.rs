@@ -76,6 +76,18 @@ impl Sharding {
         owned.count()
     }
 
+    /// Changes this node's [weight](ShardingBuilder::weight). The shards are rebalanced in the
+    /// background. Has no effect once the region has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the weight is unchanged.
+    pub async fn set_weight(&self, weight: u32) {
+        let input = DriverMsg::Input(RegionInput::SetWeight(weight));
+        // A stopped region hosts no shards, whatever its weight.
+        let _ = self.region.tell(input).await;
+    }
+
     /// Hands off all of this node's shards, if another node can take them, and stops accepting new
     /// ones. A system shutdown does this automatically before it stops any actor.
     ///
