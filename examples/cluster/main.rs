@@ -2,7 +2,7 @@
 //! entities, orders are sagas, and transfers between the nodes' wallets use two-phase commit.
 //!
 //! ```sh
-//! cargo run --release -p greenroom-cluster --example cluster
+//! cargo run --release -p greenroom-cluster-example --example cluster
 //! ```
 //!
 //! The program replays orders from a CSV file and serves a dashboard that shows members, the Raft

@@ -1,5 +1,5 @@
-//! Distributed protocols that run as actors. The [`cluster`] tutorial goes from one process to a
-//! three-node cluster.
+//! Distributed protocols that run as actors. Each can be used on its own. The `greenroom-cluster`
+//! crate starts them together from one configuration.
 //!
 //! - [`membership`]: node discovery and failure detection by SWIM gossip, with split-brain
 //!   resolution.
@@ -19,8 +19,6 @@
 
 #![forbid(unsafe_code)]
 
-#[doc = include_str!("../docs/cluster.md")]
-pub mod cluster {}
 mod actor_factory;
 mod compact_encoding;
 mod driver;

@@ -32,7 +32,7 @@ pub(crate) fn check_calls(source: &Source) -> Vec<String> {
 }
 
 fn is_published(source: &Source) -> bool {
-    ["actor/", "protocols/", "resilience/"]
+    ["actor/", "cluster/", "protocols/", "resilience/"]
         .iter()
         .any(|dir| source.path.starts_with(dir))
 }

@@ -31,6 +31,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-support",
         ],
     ),
+    (
+        "greenroom-cluster",
+        &["greenroom", "greenroom-protocols", "greenroom-resilience"],
+    ),
     ("greenroom-machine", &[]),
     ("greenroom-sim", &["greenroom-machine"]),
     ("greenroom-resilience", &[]),
@@ -48,7 +52,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-support", &["greenroom", "greenroom-protocols"]),
     ("greenroom-benches", LIBRARIES),
     ("greenroom-client-tests", LIBRARIES),
-    ("greenroom-cluster", LIBRARIES),
+    ("greenroom-cluster-example", LIBRARIES),
     ("greenroom-compile-fail", &["greenroom"]),
     ("greenroom-examples", LIBRARIES),
     ("greenroom-gateway", LIBRARIES),
@@ -57,6 +61,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 
 const LIBRARIES: &[&str] = &[
     "greenroom",
+    "greenroom-cluster",
     "greenroom-machine",
     "greenroom-protocols",
     "greenroom-protocols-core",

@@ -1,0 +1,300 @@
+//! [`ClusterBuilder`]: configures and starts a node.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use greenroom::System;
+use greenroom::remote::{Node, NodeBuilder, NodeError, TlsIdentity};
+use greenroom_protocols::Membership;
+use greenroom_protocols::journal::Storage;
+use greenroom_protocols::replicated_log::RaftConfig;
+use greenroom_protocols::sharding::ShardingConfig;
+use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
+
+use crate::cluster::Cluster;
+use crate::config::{Config, TlsConfig};
+use crate::embedded::Replicas;
+use crate::error::ClusterError;
+use crate::registry::Registry;
+use crate::storage::{self, OpenStores};
+use crate::topology::Topology;
+
+/// A builder for a node of a [`Cluster`], created by [`Cluster::builder`].
+///
+/// Settings apply in the order of the calls, so a later source overrides an earlier one. Errors are
+/// reported by [`start`](Self::start). The [guide](crate#configuration) lists the keys.
+///
+/// ```no_run
+/// # async fn demo(system: greenroom::System) -> Result<(), greenroom_cluster::ClusterError> {
+/// let cluster = greenroom_cluster::Cluster::builder()
+///     .cluster_name("shop")
+///     .file("/etc/shop/cluster.toml")
+///     .env(std::env::vars_os())
+///     .start(&system)
+///     .await?;
+/// # let _ = cluster; Ok(()) }
+/// ```
+#[must_use = "the node does not start until `start` is called"]
+pub struct ClusterBuilder {
+    config: Config,
+    /// The first error from a file or an environment variable.
+    error: Option<ClusterError>,
+    storage: Option<OpenStores>,
+    configure_node: Box<dyn FnOnce(NodeBuilder) -> NodeBuilder + Send>,
+}
+
+impl Cluster {
+    /// Returns a builder. Without any settings, it starts a cluster of one node that listens on
+    /// loopback and stores its data in `./greenroom-data`.
+    pub fn builder() -> ClusterBuilder {
+        ClusterBuilder {
+            config: Config::default(),
+            error: None,
+            storage: None,
+            configure_node: Box::new(|node| node),
+        }
+    }
+}
+
+impl ClusterBuilder {
+    /// Reads the TOML file at `path`, which must exist, and applies its settings.
+    pub fn file(self, path: impl AsRef<Path>) -> Self {
+        let location = path.as_ref().display().to_string();
+        self.apply(|config| match fs::read_to_string(path) {
+            Ok(text) => config.apply_toml(&text, &location),
+            Err(error) => Err(ClusterError::Read {
+                location,
+                reason: error.to_string(),
+            }),
+        })
+    }
+
+    /// Applies the settings in the TOML document `text`.
+    pub fn toml(self, text: &str) -> Self {
+        self.apply(|config| config.apply_toml(text, "the TOML text"))
+    }
+
+    /// Applies those of `variables` whose names start with `GREENROOM__`. For example,
+    /// `GREENROOM__NODE__DATA_DIR` sets `node.data_dir`. Pass [`std::env::vars_os`] to use the
+    /// environment of the process, which the builder never reads by itself.
+    pub fn env<K, V>(self, variables: impl IntoIterator<Item = (K, V)>) -> Self
+    where
+        K: AsRef<OsStr>,
+        V: AsRef<OsStr>,
+    {
+        self.apply(|config| {
+            let mut variables = variables.into_iter();
+            variables.try_for_each(|(name, value)| config.apply_env(name.as_ref(), value.as_ref()))
+        })
+    }
+
+    fn apply(mut self, source: impl FnOnce(&mut Config) -> Result<(), ClusterError>) -> Self {
+        if self.error.is_none() {
+            self.error = source(&mut self.config).err();
+        }
+        self
+    }
+
+    /// Sets `cluster.name`. Nodes of different clusters refuse to connect. Default: `greenroom`.
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.config.cluster_name = name.into();
+        self
+    }
+
+    /// Sets `cluster.voters`: the name and `HOST:PORT` of each node that votes in the replicated
+    /// logs. Use the same odd number of voters on all nodes. Default: this node alone.
+    pub fn voters<N, A>(mut self, voters: impl IntoIterator<Item = (N, A)>) -> Self
+    where
+        N: Into<String>,
+        A: Into<String>,
+    {
+        let voters = voters.into_iter();
+        self.config.voters = voters
+            .map(|(name, address)| (name.into(), address.into()))
+            .collect();
+        self
+    }
+
+    /// Sets `node.name`, a lowercase host name that is unique in the cluster and stays the same
+    /// across restarts. Required if there are [voters](Self::voters). Default: `local`.
+    pub fn node_name(mut self, name: impl Into<String>) -> Self {
+        self.config.node_name = Some(name.into());
+        self
+    }
+
+    /// Sets `node.listen`, the `HOST:PORT` to bind. Default: the [advertised](Self::advertise)
+    /// address, or else a free port on `127.0.0.1`.
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.config.listen = Some(address.into());
+        self
+    }
+
+    /// Sets `node.advertise`, the `HOST:PORT` at which other nodes reach this one. Default: this
+    /// node's entry in the [voters](Self::voters), or else the listening address.
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.config.advertise = Some(address.into());
+        self
+    }
+
+    /// Sets `node.data_dir`, which is created if it is missing. Default: `greenroom-data`.
+    pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.config.data_dir = directory.into();
+        self
+    }
+
+    /// Sets `node.insecure`, which allows connections to other hosts without TLS. Anyone with
+    /// network access can then read all messages and impersonate any node. Default: `false`.
+    pub fn insecure(mut self, insecure: bool) -> Self {
+        self.config.insecure = insecure;
+        self
+    }
+
+    /// Enables mutual TLS with `identity`, instead of the files in the `tls` section.
+    pub fn tls(mut self, identity: TlsIdentity) -> Self {
+        self.config.tls = TlsConfig {
+            identity: Some(identity),
+            ..TlsConfig::default()
+        };
+        self
+    }
+
+    /// Sets the timeouts and limits of all replicated logs. Use the same values on all nodes.
+    pub fn raft(mut self, config: RaftConfig) -> Self {
+        self.config.raft = config;
+        self
+    }
+
+    /// Sets the shard count, lease duration and hashing. Use the same values on all nodes.
+    pub fn sharding(mut self, config: ShardingConfig) -> Self {
+        self.config.sharding = config;
+        self
+    }
+
+    /// Sets `sharding.weight`, this node's share of the shards relative to the other nodes. With 0,
+    /// it hosts no entities but can send to them. Default: 1.
+    pub fn weight(mut self, weight: u32) -> Self {
+        self.config.weight = weight;
+        self
+    }
+
+    /// Sets the timeouts and limits of this node's two-phase commit coordinator and participants.
+    pub fn two_phase(mut self, config: TwoPhaseConfig) -> Self {
+        self.config.two_phase = config;
+        self
+    }
+
+    /// Stores the replicas of the logs in `replicated` and the node's own journals in `local`,
+    /// instead of in the data directory. Tests in virtual time use
+    /// [`MemoryStorage`](greenroom_protocols::journal::MemoryStorage).
+    pub fn storage(mut self, replicated: impl Storage, local: impl Storage) -> Self {
+        self.storage = Some(storage::custom(replicated, local));
+        self
+    }
+
+    /// Adjusts the remoting node just before it starts, for options that have no key, such as
+    /// [`map_address`](NodeBuilder::map_address) or an in-memory network.
+    pub fn configure_node(
+        mut self,
+        configure: impl FnOnce(NodeBuilder) -> NodeBuilder + Send + 'static,
+    ) -> Self {
+        let previous = self.configure_node;
+        self.configure_node = Box::new(|node| configure(previous(node)));
+        self
+    }
+
+    /// Starts the node in `system`. It leaves the cluster when the system shuts down.
+    ///
+    /// This does not wait for other nodes, so the health routes can be served at once. The node
+    /// joins in the background, and the methods that start components wait for it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError::Config`] or [`ClusterError::Read`] if a setting is invalid, the
+    /// address cannot be bound, or the data directory is unusable, belongs to another node, or
+    /// stays in use for 10 s. Shut `system` down afterwards, to release the port and the files.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, parts of the node may keep running until `system` shuts down.
+    pub async fn start(self, system: &System) -> Result<Cluster, ClusterError> {
+        if let Some(error) = self.error {
+            return Err(error);
+        }
+        let config = self.config;
+        config.validate()?;
+        let topology = Arc::new(Topology::new(&config)?);
+        let node = (self.configure_node)(node_builder(&config, &topology)?);
+        // The node starts before the data is claimed, so that a name for which the certificate is
+        // invalid is not recorded.
+        let node = node.start(system).await.map_err(node_error)?;
+        let open_stores = match self.storage {
+            Some(custom) => custom,
+            None => storage::files(&config.data_dir).await?,
+        };
+        let stores = open_stores(system.clone()).await;
+        let stores = stores.map_err(|error| ClusterError::start("the journals", error))?;
+        stores.claim(node.name(), &config).await?;
+
+        let mut membership = Membership::builder(&node).seeds(topology.voters.values());
+        if let Some(address) = &topology.advertise {
+            membership = membership.advertise_address(address);
+        }
+        let membership = membership.start(system).await;
+        let membership = membership.map_err(|error| ClusterError::start("membership", error))?;
+        let discovery = two_phase::enable_discovery(&node).await;
+        discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
+        let replicas = Replicas {
+            system: system.clone(),
+            node,
+            topology,
+            registry: Arc::new(Registry::new(system)),
+            store: stores.replicated,
+            raft: config.raft.clone(),
+        };
+        Ok(Cluster::new(replicas, membership, stores.local, config))
+    }
+}
+
+fn node_builder(config: &Config, topology: &Topology) -> Result<NodeBuilder, ClusterError> {
+    let mut node = Node::builder(topology.name.as_str(), &topology.listen)
+        .cluster_name(&config.cluster_name)
+        // Gossip decides for all nodes which members are down.
+        .down_after(Duration::MAX);
+    if let Some(identity) = config.tls.load()? {
+        node = node.tls(identity);
+    }
+    if config.insecure {
+        node = node.insecure();
+    }
+    Ok(node)
+}
+
+fn node_error(error: NodeError) -> ClusterError {
+    match error {
+        NodeError::Insecure(address) => ClusterError::config(
+            "node.listen",
+            format!(
+                "{address} is not a loopback address, so it needs TLS; set `tls.certificate`, \
+                 `tls.key` and `tls.ca`, or `node.insecure` on a network that is secured otherwise"
+            ),
+        ),
+        NodeError::Bind { .. } => ClusterError::config(
+            "node.listen",
+            format!("{error}; choose an address of this host and a free port"),
+        ),
+        NodeError::Certificate { .. } => ClusterError::config("tls.certificate", error.to_string()),
+        error => ClusterError::start("the node", error),
+    }
+}
+
+impl fmt::Debug for ClusterBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterBuilder")
+            .field("config", &self.config)
+            .field("error", &self.error)
+            .finish_non_exhaustive()
+    }
+}

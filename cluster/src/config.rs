@@ -1,0 +1,298 @@
+//! The settings of a node, and the keys by which files and environment variables set them.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use greenroom::remote::{IdentityError, TlsIdentity};
+use greenroom_protocols::replicated_log::RaftConfig;
+use greenroom_protocols::sharding::ShardingConfig;
+use greenroom_protocols::two_phase::TwoPhaseConfig;
+
+use crate::error::ClusterError;
+
+/// The most shards: four for each node of the largest cluster.
+const MAX_SHARDS: u32 = 4_096;
+
+/// The shortest lease. Renewals would otherwise keep the nodes busy.
+pub(crate) const MIN_LEASE: Duration = Duration::from_millis(100);
+
+/// The longest lease, which keeps deadlines from overflowing.
+pub(crate) const MAX_LEASE: Duration = Duration::from_hours(24);
+
+/// All settings of a node, not yet validated.
+#[derive(Debug)]
+pub(crate) struct Config {
+    pub(crate) cluster_name: String,
+    pub(crate) voters: Vec<(String, String)>,
+    pub(crate) node_name: Option<String>,
+    pub(crate) listen: Option<String>,
+    pub(crate) advertise: Option<String>,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) insecure: bool,
+    pub(crate) tls: TlsConfig,
+    pub(crate) raft: RaftConfig,
+    pub(crate) sharding: ShardingConfig,
+    pub(crate) weight: u32,
+    pub(crate) two_phase: TwoPhaseConfig,
+}
+
+/// The source of the node's TLS identity. The files take precedence.
+#[derive(Debug, Default)]
+pub(crate) struct TlsConfig {
+    pub(crate) identity: Option<TlsIdentity>,
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
+}
+
+/// A value from a configuration source.
+#[derive(Debug)]
+pub(crate) enum Value {
+    /// The text of an environment variable, which is parsed as the type that its key requires.
+    Untyped(String),
+    String(String),
+    Integer(i128),
+    Bool(bool),
+    Table(Vec<(String, Self)>),
+    /// A value of a type that no key accepts, with the name of the type.
+    Other(&'static str),
+}
+
+type Setter = fn(&mut Config, &Value) -> Result<(), String>;
+
+/// Every configuration key. The guide documents them.
+pub(crate) const KEYS: &[(&str, Setter)] = &[
+    ("cluster.name", |config, value| {
+        value.string().map(|name| config.cluster_name = name)
+    }),
+    ("cluster.voters", |config, value| {
+        value.voters().map(|voters| config.voters = voters)
+    }),
+    ("node.name", |config, value| {
+        value.string().map(|name| config.node_name = Some(name))
+    }),
+    ("node.listen", |config, value| {
+        value.string().map(|text| config.listen = Some(text))
+    }),
+    ("node.advertise", |config, value| {
+        value.string().map(|text| config.advertise = Some(text))
+    }),
+    ("node.data_dir", |config, value| {
+        value.path().map(|path| config.data_dir = path)
+    }),
+    ("node.insecure", |config, value| {
+        value.bool().map(|flag| config.insecure = flag)
+    }),
+    ("tls.certificate", |config, value| {
+        value.path().map(|path| config.tls.certificate = Some(path))
+    }),
+    ("tls.key", |config, value| {
+        value.path().map(|path| config.tls.key = Some(path))
+    }),
+    ("tls.ca", |config, value| {
+        value.path().map(|path| config.tls.ca = Some(path))
+    }),
+    ("raft.heartbeat_interval", |config, value| {
+        value
+            .duration()
+            .map(|time| config.raft.heartbeat_interval = time)
+    }),
+    ("raft.election_timeout_min", |config, value| {
+        value
+            .duration()
+            .map(|time| config.raft.election_timeout_min = time)
+    }),
+    ("raft.election_timeout_max", |config, value| {
+        value
+            .duration()
+            .map(|time| config.raft.election_timeout_max = time)
+    }),
+    ("sharding.shard_count", |config, value| {
+        value
+            .integer()
+            .map(|count| config.sharding.shard_count = count)
+    }),
+    ("sharding.lease_duration", |config, value| {
+        value
+            .duration()
+            .map(|time| config.sharding.lease_duration = time)
+    }),
+    ("sharding.weight", |config, value| {
+        value.integer().map(|weight| config.weight = weight)
+    }),
+];
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            cluster_name: "greenroom".to_owned(),
+            voters: Vec::new(),
+            node_name: None,
+            listen: None,
+            advertise: None,
+            data_dir: "greenroom-data".into(),
+            insecure: false,
+            tls: TlsConfig::default(),
+            raft: RaftConfig::default(),
+            sharding: ShardingConfig::default(),
+            weight: 1,
+            two_phase: TwoPhaseConfig::default(),
+        }
+    }
+}
+
+impl Config {
+    /// Sets `key` to `value`. `origin` tells the operator where the value came from.
+    pub(crate) fn set(
+        &mut self,
+        key: &str,
+        value: &Value,
+        origin: &str,
+    ) -> Result<(), ClusterError> {
+        let result = match KEYS.iter().find(|(known, _)| *known == key) {
+            Some((_, set)) => set(self, value),
+            None => Err(unknown_key(key)),
+        };
+        result.map_err(|reason| ClusterError::config(key, format!("{reason} (in {origin})")))
+    }
+
+    /// Checks the settings that concern neither addresses nor files.
+    pub(crate) fn validate(&self) -> Result<(), ClusterError> {
+        let refuse = |key, reason: String| Err(ClusterError::config(key, reason));
+        if !(1..=63).contains(&self.cluster_name.len()) {
+            return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
+        }
+        if let Err(error) = self.raft.validate() {
+            return refuse("raft", error.to_string());
+        }
+        if !(1..=MAX_SHARDS).contains(&self.sharding.shard_count) {
+            return refuse(
+                "sharding.shard_count",
+                format!("use a number from 1 to {MAX_SHARDS}"),
+            );
+        }
+        if !(MIN_LEASE..=MAX_LEASE).contains(&self.sharding.lease_duration) {
+            let reason = "use a duration from 100 ms to 24 hours";
+            return refuse("sharding.lease_duration", reason.to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the error text for `key`, with the keys of its section, or all keys if it has none.
+fn unknown_key(key: &str) -> String {
+    let section = |key: &str| key.split('.').next().map(str::to_owned);
+    let all = || KEYS.iter().map(|(known, _)| *known);
+    let mut known: Vec<_> = all()
+        .filter(|known| section(known) == section(key))
+        .collect();
+    if known.is_empty() {
+        known.extend(all());
+    }
+    format!("unknown key; use one of {}", known.join(", "))
+}
+
+impl TlsConfig {
+    /// Returns the identity, or `None` if TLS is not configured.
+    pub(crate) fn load(&self) -> Result<Option<TlsIdentity>, ClusterError> {
+        if self.certificate.is_none() && self.key.is_none() && self.ca.is_none() {
+            return Ok(self.identity.clone());
+        }
+        let files = [
+            ("tls.certificate", &self.certificate),
+            ("tls.key", &self.key),
+            ("tls.ca", &self.ca),
+        ];
+        let missing = "not set; TLS needs `tls.certificate`, `tls.key` and `tls.ca`";
+        let [certificate, key, ca] = files.map(|(key, path)| {
+            path.as_ref()
+                .ok_or_else(|| ClusterError::config(key, missing))
+        });
+        let identity = TlsIdentity::from_files(certificate?, key?, ca?).map_err(|error| {
+            let unreadable = match &error {
+                IdentityError::Read { path, .. } => {
+                    files.iter().find(|(_, file)| file.as_ref() == Some(path))
+                }
+                _ => None,
+            };
+            let key = unreadable.map_or("tls", |(key, _)| key);
+            let remedy = "give the node's certificate, its private key and the CA as PEM files";
+            ClusterError::config(key, format!("{error}; {remedy}"))
+        })?;
+        Ok(Some(identity))
+    }
+}
+
+impl Value {
+    fn mismatch(&self, expected: &str) -> String {
+        let found = match self {
+            Self::Untyped(text) | Self::String(text) => format!("{text:?}"),
+            Self::Integer(number) => number.to_string(),
+            Self::Bool(flag) => flag.to_string(),
+            Self::Table(_) => "a table".to_owned(),
+            Self::Other(kind) => (*kind).to_owned(),
+        };
+        format!("expected {expected}, found {found}")
+    }
+
+    fn string(&self) -> Result<String, String> {
+        match self {
+            Self::Untyped(text) | Self::String(text) if !text.is_empty() => Ok(text.clone()),
+            _ => Err(self.mismatch("a string that is not empty")),
+        }
+    }
+
+    fn path(&self) -> Result<PathBuf, String> {
+        self.string().map(PathBuf::from)
+    }
+
+    fn bool(&self) -> Result<bool, String> {
+        let flag = match self {
+            Self::Untyped(text) => text.parse().ok(),
+            Self::Bool(flag) => Some(*flag),
+            _ => None,
+        };
+        flag.ok_or_else(|| self.mismatch("true or false"))
+    }
+
+    fn integer(&self) -> Result<u32, String> {
+        let number = match self {
+            Self::Untyped(text) => text.parse().ok(),
+            Self::Integer(number) => u32::try_from(*number).ok(),
+            _ => None,
+        };
+        number.ok_or_else(|| self.mismatch("an unsigned 32-bit integer"))
+    }
+
+    fn duration(&self) -> Result<Duration, String> {
+        let duration = self
+            .string()
+            .ok()
+            .and_then(|text| humantime::parse_duration(&text).ok());
+        duration.ok_or_else(|| self.mismatch("a duration with a unit, such as \"500ms\" or \"3s\""))
+    }
+
+    fn voters(&self) -> Result<Vec<(String, String)>, String> {
+        match self {
+            Self::Untyped(text) => {
+                let voters = text.split(',').map(|voter| {
+                    let (name, address) = voter.split_once('=')?;
+                    Some((name.trim().to_owned(), address.trim().to_owned()))
+                });
+                let voters: Option<_> = voters.collect();
+                voters.ok_or_else(|| self.mismatch("NAME=HOST:PORT pairs, separated by commas"))
+            }
+            Self::Table(entries) => {
+                let voters = entries.iter().map(|(name, address)| match address {
+                    Self::String(address) => Ok((name.clone(), address.clone())),
+                    Self::Table(_) => {
+                        Err(format!("put the name that starts with {name}. in quotes"))
+                    }
+                    _ => Err(address.mismatch(&format!("\"HOST:PORT\" for {name}"))),
+                });
+                voters.collect()
+            }
+            _ => Err(self.mismatch("a table of NAME = \"HOST:PORT\"")),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The embedded Raft backend: starts the replicas of logs, and the services that are built on them.
+//!
+//! # Design
+//!
+//! Every node has a replica of every log, as a voter or as a learner, so all nodes can use all
+//! components. The built-in logs start with the node instead of on first use, because the first
+//! start of a log needs all voters: a lock that only one node takes would wait forever.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::try_join4;
+use greenroom::remote::Node;
+use greenroom::{Failure, System};
+use greenroom_protocols::event_sourcing::EventStoreState;
+use greenroom_protocols::journal::JournalStore;
+use greenroom_protocols::lock::Locks;
+use greenroom_protocols::replicated_log::{
+    MemberKind, RaftConfig, ReplicatedLog, Sessions, StateMachine,
+};
+use greenroom_protocols::sharding::{Sharding, ShardingConfig};
+use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
+use tokio::time::timeout;
+
+use crate::error::ClusterError;
+use crate::registry::Registry;
+use crate::topology::Topology;
+
+/// How long a readiness check waits. Kubernetes gives a probe 1 s by default.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Starts this node's replicas.
+pub(crate) struct Replicas {
+    pub(crate) system: System,
+    pub(crate) node: Node,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) store: JournalStore,
+    pub(crate) raft: RaftConfig,
+}
+
+/// The services that all components of a node share.
+#[derive(Clone)]
+pub(crate) struct Services {
+    pub(crate) sharding: Sharding,
+    pub(crate) events: ReplicatedLog<EventStoreState>,
+    /// The lock table. Its leader also runs the singletons.
+    pub(crate) locks: ReplicatedLog<Sessions<Locks>>,
+    pub(crate) decisions: ReplicatedLog<DecisionLog>,
+}
+
+impl Replicas {
+    /// Starts the replica of the log `name`, and registers it for inspection and readiness.
+    pub(crate) async fn start_log<A: StateMachine>(
+        &self,
+        name: &str,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        let topology = &self.topology;
+        let mut builder = ReplicatedLog::builder(&self.node, name).config(self.raft.clone());
+        for (voter, address) in &topology.voters {
+            builder = builder.initial_member(voter.clone(), MemberKind::Voter, address);
+        }
+        if !topology.voters.contains_key(&topology.name) {
+            let kind = match topology.is_voter() {
+                true => MemberKind::Voter,
+                false => MemberKind::Learner,
+            };
+            builder = builder.initial_member(topology.name.clone(), kind, &topology.listen);
+        }
+        let log = builder
+            .start(&self.system, self.store.journal(name))
+            .await?;
+        self.warn_if_role_differs(name, &log).await;
+        self.registry.inspect(|inspector| inspector.log(name, &log));
+        let (name, checked) = (name.to_owned(), log.clone());
+        let check = move || check_log(name.clone(), checked.clone()).boxed();
+        self.registry.add_check(Arc::new(check));
+        Ok(log)
+    }
+
+    /// Warns if `cluster.voters` was edited, which does not change the role of an existing replica.
+    async fn warn_if_role_differs<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
+        let Some(raft) = log.raft_handle() else {
+            return;
+        };
+        let Ok(status) = raft.status().await else {
+            return;
+        };
+        let mut members = status.members.members();
+        if let Some((_, kind)) = members.find(|(replica, _)| replica.node == self.topology.name)
+            && (kind == MemberKind::Learner) == self.topology.is_voter()
+        {
+            tracing::warn!(
+                log = name, node = %self.topology.name, role = ?kind,
+                "this node's role in the log differs from `cluster.voters`; to change it, restart \
+                 the node without its replicated.redb"
+            );
+        }
+    }
+
+    async fn start_built_in<A: StateMachine>(
+        &self,
+        name: &str,
+    ) -> Result<ReplicatedLog<A>, ClusterError> {
+        let component = format!("log {name:?}");
+        self.registry.start(&component, self.start_log(name)).await
+    }
+
+    /// Starts the built-in logs and the shard region. The first start waits for all voters.
+    pub(crate) async fn start_services(
+        &self,
+        sharding: ShardingConfig,
+        two_phase: TwoPhaseConfig,
+    ) -> Result<Services, ClusterError> {
+        let (shards, events, locks, decisions) = try_join4(
+            self.start_built_in("greenroom.shards"),
+            self.start_built_in("greenroom.events"),
+            self.start_built_in("greenroom.locks"),
+            self.start_built_in("greenroom.decisions"),
+        )
+        .await?;
+        // The node must not receive shards until it has entities to host in them.
+        let region = Sharding::builder(&self.node, "greenroom")
+            .config(sharding)
+            .weight(0);
+        let region = async { Ok(region.coordinator_log(&shards).start(&self.system).await?) };
+        let sharding = self.registry.start("sharding", region).await?;
+        self.registry
+            .inspect(|inspector| inspector.sharding("entities", &sharding));
+        let (system, log) = (self.system.clone(), decisions.clone());
+        tokio::spawn(async move { run_coordinator_failover(&system, &log, two_phase).await });
+        Ok(Services {
+            sharding,
+            events,
+            locks,
+            decisions,
+        })
+    }
+}
+
+/// Checks `log` with a linearizable read, which succeeds only if a quorum confirms the leader and
+/// the local replica has applied everything that is committed.
+async fn check_log<A: StateMachine>(name: String, log: ReplicatedLog<A>) -> Option<String> {
+    let check = async {
+        match log.leader().await {
+            Ok(None) => Some("has no leader".to_owned()),
+            Ok(Some(_)) => log
+                .read(|_| ())
+                .await
+                .err()
+                .map(|error| format!("failed: {error}")),
+            Err(error) => Some(format!("failed: {error}")),
+        }
+    };
+    let problem = timeout(CHECK_TIMEOUT, check).await;
+    let problem = problem.unwrap_or_else(|_| Some("has not caught up with a leader".to_owned()));
+    problem.map(|problem| format!("log {name:?} {problem}"))
+}

@@ -1,0 +1,62 @@
+//! [`ClusterError`].
+
+use greenroom::Failure;
+use thiserror::Error;
+
+/// An error from starting a node or one of its components.
+#[derive(Debug, Clone, Error)]
+#[non_exhaustive]
+pub enum ClusterError {
+    /// A setting is invalid, or names a resource that is unusable. Correct it and start again.
+    #[error("invalid cluster configuration: `{key}`: {reason}")]
+    Config {
+        /// The configuration key, such as `node.listen`, or an unknown environment variable.
+        key: String,
+        /// What is wrong, and how to correct it.
+        reason: String,
+    },
+    /// A configuration file is unreadable or is not valid TOML.
+    #[error("cannot read the cluster configuration from {location}: {reason}")]
+    Read {
+        /// The file, followed by the line if the error is in its contents.
+        location: String,
+        /// The I/O or syntax error.
+        reason: String,
+    },
+    /// The name of a component is invalid or already in use. Nothing was started.
+    #[error("cannot start {component}: {reason}")]
+    Name {
+        /// The kind and name of the component, such as `log "stock"`.
+        component: String,
+        /// What is wrong, and how to correct it.
+        reason: &'static str,
+    },
+    /// A component failed to start, for example because its journal is corrupt.
+    #[error("failed to start {component}: {failure}")]
+    Start {
+        /// The kind and name of the component, such as `log "stock"`.
+        component: String,
+        /// The cause.
+        #[source]
+        failure: Failure,
+    },
+    /// The actor system shut down before the component had started.
+    #[error("cannot start the component: the node is shutting down")]
+    ShuttingDown,
+}
+
+impl ClusterError {
+    pub(crate) fn config(key: &str, reason: impl Into<String>) -> Self {
+        Self::Config {
+            key: key.to_owned(),
+            reason: reason.into(),
+        }
+    }
+
+    pub(crate) fn start(component: &str, failure: impl Into<Failure>) -> Self {
+        Self::Start {
+            component: component.to_owned(),
+            failure: failure.into(),
+        }
+    }
+}

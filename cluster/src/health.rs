@@ -1,0 +1,121 @@
+//! Liveness and readiness, and the HTTP routes that report them.
+
+#[cfg(feature = "axum")]
+use futures::FutureExt;
+use futures::future::{join, join_all};
+use thiserror::Error;
+use tokio::time::timeout;
+
+use crate::cluster::Cluster;
+use crate::embedded::CHECK_TIMEOUT;
+
+/// The error of [`Cluster::readiness`].
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("the node is not ready: {}", .reasons.join("; "))]
+#[non_exhaustive]
+pub struct NotReady {
+    /// What keeps the node from serving, such as `log "stock" has no leader`. Never empty.
+    pub reasons: Vec<String>,
+}
+
+impl Cluster {
+    /// Checks whether this node can serve requests. Takes at most 0.8 s.
+    ///
+    /// A node is ready if it is not shutting down, sees a majority of the voters as members, has no
+    /// component that is still starting, and can make a linearizable read from each of its logs. If
+    /// it has entities, shards must also have been assigned.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotReady`] with the conditions that are not met.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn readiness(&self) -> Result<(), NotReady> {
+        if self.is_shutting_down() {
+            let reasons = vec!["the node is shutting down".to_owned()];
+            return Err(NotReady { reasons });
+        }
+        let starting = self.registry().starting().into_iter();
+        let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
+        if reasons.is_empty() && !matches!(self.0.services.peek(), Some(Ok(_))) {
+            reasons.push("the built-in logs have not started".to_owned());
+        }
+        let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
+        let (membership, checks) = join(self.check_membership(), checks).await;
+        reasons.extend(membership.into_iter().chain(checks.into_iter().flatten()));
+        match reasons.is_empty() {
+            true => Ok(()),
+            false => Err(NotReady { reasons }),
+        }
+    }
+
+    async fn check_membership(&self) -> Option<String> {
+        let members = match timeout(CHECK_TIMEOUT, self.membership().members()).await {
+            Ok(Ok(members)) => members,
+            Ok(Err(error)) => return Some(error.to_string()),
+            Err(_) => return Some("membership does not respond".to_owned()),
+        };
+        let voters = &self.0.replicas.topology.voters;
+        let missing: Vec<_> = voters
+            .iter()
+            .filter(|(name, _)| members.iter().all(|member| member.id.name != **name))
+            .map(|(name, address)| format!("{name} at {address}"))
+            .collect();
+        // The first start needs all voters, and afterwards a majority suffices.
+        let is_starting = self.0.services.peek().is_none();
+        let tolerated = if is_starting { 0 } else { voters.len() / 2 };
+        (missing.len() > tolerated).then(|| format!("voters are missing: {}", missing.join(", ")))
+    }
+
+    /// Returns a router with the routes below. They have no authentication, so expose them only to
+    /// trusted clients. They also cover components that start later.
+    ///
+    /// | Route | Response |
+    /// | --- | --- |
+    /// | `GET /healthz` | 200, or 503 after a fatal error or once the system has stopped |
+    /// | `GET /readyz` | 200 if [ready](Self::readiness), or 503 with one reason per line |
+    /// | `GET /cluster` | The result of [`inspect`](Self::inspect), as JSON |
+    /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
+    ///
+    /// `/healthz` does not depend on other nodes, because a restart would not restore a quorum.
+    #[cfg(feature = "axum")]
+    pub fn routes(&self) -> axum::Router {
+        use axum::http::StatusCode;
+        use axum::routing::get;
+
+        let respond = |problem: Option<String>| match problem {
+            None => (StatusCode::OK, "ok\n".to_owned()),
+            Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
+        };
+        let cluster = self.clone();
+        let healthz = async move || respond(cluster.check_liveness());
+        let cluster = self.clone();
+        let readyz = async move || {
+            respond(
+                cluster
+                    .readiness()
+                    .await
+                    .err()
+                    .map(|error| error.reasons.join("\n")),
+            )
+        };
+        let cluster = self.clone();
+        let inspect = async move || axum::Json(cluster.inspect().await);
+        self.system()
+            .routes()
+            .route("/healthz", get(healthz))
+            .route("/readyz", get(readyz))
+            .route("/cluster", get(inspect))
+    }
+
+    #[cfg(feature = "axum")]
+    fn check_liveness(&self) -> Option<String> {
+        if let Some(failure) = self.system().failed().now_or_never() {
+            return Some(format!("fatal error: {failure}"));
+        }
+        let terminated = self.system().terminated().now_or_never();
+        terminated.map(|_| "the actor system has stopped".to_owned())
+    }
+}

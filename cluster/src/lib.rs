@@ -1,0 +1,23 @@
+//! One builder for a Greenroom cluster.
+//!
+#![doc = include_str!("../docs/guide.md")]
+#![forbid(unsafe_code)]
+
+mod builder;
+mod cluster;
+mod components;
+mod config;
+mod config_sources;
+mod embedded;
+mod error;
+mod health;
+mod lock;
+mod registry;
+mod storage;
+mod topology;
+
+pub use builder::ClusterBuilder;
+pub use cluster::Cluster;
+pub use error::ClusterError;
+pub use health::NotReady;
+pub use lock::Lock;

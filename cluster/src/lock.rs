@@ -1,0 +1,60 @@
+//! [`Lock`]: a handle to a distributed lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom_protocols::lock::{LockError, LockLease, Locks, with_lock};
+use greenroom_protocols::replicated_log::{ReplicatedLog, Sessions};
+
+use crate::cluster::Cluster;
+use crate::config::{MAX_LEASE, MIN_LEASE};
+use crate::error::ClusterError;
+
+/// A handle to a [distributed lock](greenroom_protocols::lock), created by [`Cluster::lock`]. Cheap
+/// to clone.
+#[derive(Debug, Clone)]
+pub struct Lock {
+    log: ReplicatedLog<Sessions<Locks>>,
+    name: Arc<str>,
+}
+
+impl Cluster {
+    /// Returns a handle to the lock `name`, without acquiring it. Unlike the name of a component,
+    /// `name` can be any text, and can be requested any number of times.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the node failed to start.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn lock(&self, name: &str) -> Result<Lock, ClusterError> {
+        Ok(Lock {
+            log: self.services().await?.locks,
+            name: name.into(),
+        })
+    }
+}
+
+impl Lock {
+    /// Waits for the lock, runs `task` while holding it, and releases it.
+    ///
+    /// Another node takes the lock if this one does not renew its lease for `ttl`, which is clamped
+    /// to between 100 ms and 24 hours. Choose one that exceeds any process pause, such as 10 s.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LockError`] if the lock could not be acquired, or was lost and `task` cancelled.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, `task` is cancelled too, and the lock stays held until `ttl` expires.
+    pub async fn run<R>(
+        &self,
+        ttl: Duration,
+        task: impl AsyncFnOnce(LockLease) -> R,
+    ) -> Result<R, LockError> {
+        with_lock(&self.log, &self.name, ttl.clamp(MIN_LEASE, MAX_LEASE), task).await
+    }
+}

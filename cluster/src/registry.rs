@@ -1,0 +1,136 @@
+//! [`Registry`]: the components of a node, for unique names, inspection and readiness.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, Either, select};
+use greenroom::{Failure, System};
+use greenroom_protocols::inspect::Inspector;
+use parking_lot::Mutex;
+
+use crate::error::ClusterError;
+
+/// The longest name of a component, which is the limit of two-phase commit participants.
+const MAX_NAME_LEN: usize = 30;
+
+/// A readiness check, which returns the reason why its component cannot serve, if any.
+pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
+pub(crate) struct Registry {
+    system: System,
+    /// Whether each component has finished starting, by its kind and name.
+    components: Mutex<BTreeMap<String, bool>>,
+    checks: Mutex<Vec<Check>>,
+    inspector: Mutex<Inspector>,
+}
+
+/// Frees the name of a component whose start failed or was cancelled.
+struct Reservation<'a>(&'a Registry, &'a str);
+
+impl Registry {
+    pub(crate) fn new(system: &System) -> Self {
+        Self {
+            system: system.clone(),
+            components: Mutex::default(),
+            checks: Mutex::default(),
+            inspector: Mutex::default(),
+        }
+    }
+
+    /// Validates a name that the application chose, and then runs [`start`](Self::start).
+    pub(crate) async fn start_named<T>(
+        &self,
+        kind: &str,
+        name: &str,
+        start: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, ClusterError> {
+        let component = format!("{kind} {name:?}");
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+        let reason = if !(1..=MAX_NAME_LEN).contains(&name.len()) || !name.chars().all(is_allowed) {
+            "use a name of 1 to 30 ASCII letters, digits, hyphens, dots or underscores"
+        } else if name.starts_with("greenroom.") {
+            "names that start with `greenroom.` are reserved; choose another name"
+        } else {
+            return self.start(&component, start).await;
+        };
+        Err(ClusterError::Name { component, reason })
+    }
+
+    /// Reserves the name `component` and runs `start`. The node is not ready in the meantime.
+    pub(crate) async fn start<T>(
+        &self,
+        component: &str,
+        start: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, ClusterError> {
+        let _reservation = self.reserve(component)?;
+        let started = self.until_shutdown(start).await?;
+        let started = started.map_err(|failure| match failure.downcast_ref::<ClusterError>() {
+            Some(error) => error.clone(),
+            None => ClusterError::start(component, failure),
+        })?;
+        self.components.lock().insert(component.to_owned(), true);
+        Ok(started)
+    }
+
+    fn reserve<'a>(&'a self, component: &'a str) -> Result<Reservation<'a>, ClusterError> {
+        let mut components = self.components.lock();
+        if components.contains_key(component) {
+            return Err(ClusterError::Name {
+                component: component.to_owned(),
+                reason: "this node has already started it; clone its handle or use another name",
+            });
+        }
+        components.insert(component.to_owned(), false);
+        Ok(Reservation(self, component))
+    }
+
+    /// Runs `task`, unless the system terminates first.
+    pub(crate) async fn until_shutdown<T>(
+        &self,
+        task: impl Future<Output = T>,
+    ) -> Result<T, ClusterError> {
+        // Boxed, because the futures that start components are large.
+        match select(pin!(self.system.terminated()), Box::pin(task)).await {
+            Either::Left((reason, _)) => Err(match reason.failure() {
+                Some(failure) => ClusterError::start("the node", failure.clone()),
+                None => ClusterError::ShuttingDown,
+            }),
+            Either::Right((output, _)) => Ok(output),
+        }
+    }
+
+    /// Returns the components that have not finished starting.
+    pub(crate) fn starting(&self) -> Vec<String> {
+        let components = self.components.lock();
+        let starting = components.iter().filter(|(_, has_started)| !**has_started);
+        starting.map(|(component, _)| component.clone()).collect()
+    }
+
+    pub(crate) fn add_check(&self, check: Check) {
+        self.checks.lock().push(check);
+    }
+
+    pub(crate) fn checks(&self) -> Vec<Check> {
+        self.checks.lock().clone()
+    }
+
+    /// Adds a component to the inspector.
+    pub(crate) fn inspect(&self, add: impl FnOnce(Inspector) -> Inspector) {
+        let mut inspector = self.inspector.lock();
+        *inspector = add(inspector.clone());
+    }
+
+    pub(crate) fn inspector(&self) -> Inspector {
+        self.inspector.lock().clone()
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        let mut components = self.0.components.lock();
+        if components.get(self.1) == Some(&false) {
+            components.remove(self.1);
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! [`Stores`]: the two journal stores of a node, and the check that they belong to it.
+
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use greenroom::{SpawnError, System};
+use greenroom_protocols::journal::{
+    JournalError, JournalStore, RedbStorage, Storage, StorageError,
+};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::config::Config;
+use crate::error::ClusterError;
+
+const DATA_DIR: &str = "node.data_dir";
+
+/// The journal whose owner is the node and the cluster to which a store belongs.
+const IDENTITY: &str = "greenroom/identity";
+
+/// The keyspace in which a journal records its owner.
+const OWNER_KEYSPACE: u8 = u8::MAX;
+
+/// How long to wait for a previous process, which may still be exiting, to release a file.
+const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The journals of a node. They are stored separately, so that an operator can empty the replicas
+/// without losing the data that only this node has.
+#[derive(Debug)]
+pub(crate) struct Stores {
+    pub(crate) replicated: JournalStore,
+    pub(crate) local: JournalStore,
+}
+
+/// A function that opens the stores on storage that is already open.
+pub(crate) type OpenStores =
+    Box<dyn FnOnce(System) -> BoxFuture<'static, Result<Stores, SpawnError>> + Send>;
+
+pub(crate) fn custom(replicated: impl Storage, local: impl Storage) -> OpenStores {
+    Box::new(move |system| {
+        async move {
+            Ok(Stores {
+                replicated: JournalStore::open(&system, "replicated-journals", replicated).await?,
+                local: JournalStore::open(&system, "local-journals", local).await?,
+            })
+        }
+        .boxed()
+    })
+}
+
+/// Opens or creates the files in `directory`.
+pub(crate) async fn files(directory: &Path) -> Result<OpenStores, ClusterError> {
+    fs::create_dir_all(directory).map_err(|error| {
+        let directory = directory.display();
+        let reason = format!("cannot create {directory}: {error}; choose a writable directory");
+        ClusterError::config(DATA_DIR, reason)
+    })?;
+    let replicated = open_file(&directory.join("replicated.redb")).await?;
+    Ok(custom(
+        replicated,
+        open_file(&directory.join("local.redb")).await?,
+    ))
+}
+
+async fn open_file(path: &Path) -> Result<RedbStorage, ClusterError> {
+    let deadline = Instant::now() + FILE_LOCK_TIMEOUT;
+    let (file, mut has_warned) = (path.display(), false);
+    let reason = loop {
+        let owned = path.to_owned();
+        // The integrity check reads the whole file.
+        let result = spawn_blocking(move || RedbStorage::open(owned)).await;
+        match result.unwrap_or_else(|error| Err(StorageError::from_error(error))) {
+            Ok(storage) => return Ok(storage),
+            Err(error) if !is_locked(&error) => {
+                break format!(
+                    "cannot open {file}: {error}; check its permissions and the free space, and \
+                     see the operations guide if it is corrupt"
+                );
+            }
+            Err(_) if Instant::now() >= deadline => {
+                break format!(
+                    "{file} is in use by another node; give each node its own directory"
+                );
+            }
+            Err(_) if has_warned => sleep(FILE_LOCK_TIMEOUT / 20).await,
+            Err(_) => {
+                tracing::warn!(%file, "waiting for another process to close the journal file");
+                has_warned = true;
+            }
+        }
+    };
+    Err(ClusterError::config(DATA_DIR, reason))
+}
+
+fn is_locked(error: &StorageError) -> bool {
+    let source = error
+        .source()
+        .and_then(|source| source.downcast_ref::<redb::Error>());
+    matches!(source, Some(redb::Error::DatabaseAlreadyOpen))
+}
+
+impl Stores {
+    /// Records the settings that must never change, or checks them against the recorded ones.
+    pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
+        let identity = format!("node {node} of cluster {:?}", config.cluster_name);
+        // A store with an owner goes first, so that a refused node does not claim the other one.
+        let mut stores = [&self.local, &self.replicated];
+        let local_owner = self.local.journal(IDENTITY).read(OWNER_KEYSPACE, ..).await;
+        if local_owner.is_ok_and(|records| records.is_empty()) {
+            stores.reverse();
+        }
+        for store in stores {
+            if let Some(owner) = claim(store, IDENTITY, &identity).await? {
+                let reason = format!(
+                    "the data belongs to {owner}, not to {identity}; correct `node.name` and \
+                     `cluster.name`, or use another directory"
+                );
+                return Err(ClusterError::config(DATA_DIR, reason));
+            }
+        }
+        let count = config.sharding.shard_count.to_string();
+        match claim(&self.replicated, "greenroom/shard-count", &count).await? {
+            None => Ok(()),
+            Some(recorded) => Err(ClusterError::config(
+                "sharding.shard_count",
+                format!("cannot change after the first start; set it back to {recorded}"),
+            )),
+        }
+    }
+}
+
+/// Claims `journal` for `owner`. Returns the recorded owner if that is another one.
+async fn claim(
+    store: &JournalStore,
+    journal: &str,
+    owner: &str,
+) -> Result<Option<String>, ClusterError> {
+    match store.journal(journal).claim(owner).await {
+        Ok(_) => Ok(None),
+        Err(JournalError::Claimed { owner, .. }) => Ok(Some(owner)),
+        Err(error) => Err(ClusterError::start("the journals", error)),
+    }
+}

@@ -1,0 +1,223 @@
+//! [`Topology`]: the validated names and addresses of this node and of the voters.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use greenroom_protocols::replicated_log::NodeName;
+
+use crate::config::Config;
+use crate::error::ClusterError;
+
+const VOTERS: &str = "cluster.voters";
+const NAME: &str = "node.name";
+const LISTEN: &str = "node.listen";
+const ADVERTISE: &str = "node.advertise";
+
+/// The longest address: a DNS name, a colon and a port.
+const MAX_ADDRESS_LEN: usize = 253 + 6;
+
+/// This node's place in the cluster. It is the only source of peers for the other modules.
+#[derive(Debug)]
+pub(crate) struct Topology {
+    pub(crate) name: NodeName,
+    pub(crate) listen: String,
+    /// The address at which peers reach this node, or `None` for the one that it binds.
+    pub(crate) advertise: Option<String>,
+    /// The voters and their addresses. Empty if this node is the only voter.
+    pub(crate) voters: BTreeMap<NodeName, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Address {
+    text: String,
+    /// The IP address, unless the host is a DNS name other than `localhost`.
+    ip: Option<IpAddr>,
+    port: u16,
+}
+
+impl Topology {
+    pub(crate) fn new(config: &Config) -> Result<Self, ClusterError> {
+        let voters = parse_voters(&config.voters)?;
+        let name = match &config.node_name {
+            Some(name) => parse_name(NAME, name)?,
+            None if voters.is_empty() => parse_name(NAME, "local")?,
+            None => {
+                let reason = "not set; give each node its own name, as listed in `cluster.voters`";
+                return Err(ClusterError::config(NAME, reason));
+            }
+        };
+        let listen = config
+            .listen
+            .as_deref()
+            .map(|text| Address::parse(LISTEN, text));
+        let listen = listen.transpose()?;
+        let advertise = config
+            .advertise
+            .as_deref()
+            .map(|text| Address::dialable(ADVERTISE, text));
+        let advertise = match (voters.get(&name), advertise.transpose()?) {
+            (Some(listed), Some(advertise)) if *listed != advertise => {
+                let reason = format!(
+                    "`{VOTERS}` lists {name} at {}; remove this key",
+                    listed.text
+                );
+                return Err(ClusterError::config(ADVERTISE, reason));
+            }
+            (listed, advertise) => listed.cloned().or(advertise),
+        };
+        let listen = match listen.or_else(|| advertise.clone()) {
+            Some(listen) => listen,
+            None if voters.values().all(Address::is_loopback) => {
+                Address::parse(LISTEN, "127.0.0.1:0")?
+            }
+            None => {
+                let reason = format!(
+                    "not set, and {name} is not in `{VOTERS}`; correct `{NAME}`, or give an \
+                     address at which the voters can reach this node"
+                );
+                return Err(ClusterError::config(LISTEN, reason));
+            }
+        };
+        check_reachable(&name, &listen, advertise.as_ref(), &voters)?;
+        let advertise = advertise.or_else(|| (listen.port != 0).then(|| listen.clone()));
+        let voters = voters
+            .into_iter()
+            .map(|(name, address)| (name, address.text));
+        Ok(Self {
+            name,
+            listen: listen.text,
+            advertise: advertise.map(|address| address.text),
+            voters: voters.collect(),
+        })
+    }
+
+    pub(crate) fn is_voter(&self) -> bool {
+        self.voters.is_empty() || self.voters.contains_key(&self.name)
+    }
+}
+
+fn parse_name(key: &str, name: &str) -> Result<NodeName, ClusterError> {
+    let name = name.parse::<NodeName>();
+    name.map_err(|error| ClusterError::config(key, error.to_string()))
+}
+
+fn parse_voters(list: &[(String, String)]) -> Result<BTreeMap<NodeName, Address>, ClusterError> {
+    let refuse = |reason: String| Err(ClusterError::config(VOTERS, reason));
+    let mut voters = BTreeMap::<NodeName, Address>::new();
+    for (name, text) in list {
+        let address = Address::dialable(VOTERS, text)?;
+        if let Some((other, _)) = voters.iter().find(|(_, other)| **other == address) {
+            return refuse(format!(
+                "{other} and {name} are both at {text}; give each voter its own address"
+            ));
+        }
+        if voters.insert(parse_name(VOTERS, name)?, address).is_some() {
+            return refuse(format!(
+                "{name} is listed twice; give each voter its own name"
+            ));
+        }
+    }
+    match voters.len() {
+        count if count > 0 && count.is_multiple_of(2) => refuse(format!(
+            "{count} voters tolerate no more failures than {}; list an odd number, and let \
+             further nodes join without being listed",
+            count - 1
+        )),
+        _ => Ok(voters),
+    }
+}
+
+/// Refuses addresses at which the other nodes cannot reach this one. DNS names are not resolved,
+/// because a node's record is often published only after it has started.
+fn check_reachable(
+    name: &NodeName,
+    listen: &Address,
+    advertise: Option<&Address>,
+    voters: &BTreeMap<NodeName, Address>,
+) -> Result<(), ClusterError> {
+    let refuse = |key, reason: String| Err(ClusterError::config(key, reason));
+    let public = advertise.unwrap_or(listen);
+    let (listen_text, public_text) = (&listen.text, &public.text);
+    if public.is_unspecified() {
+        let reason =
+            format!("not set, and peers cannot dial {listen_text}; give this node's HOST:PORT");
+        return refuse(ADVERTISE, reason);
+    }
+    let is_forwarded = listen.port != public.port;
+    if listen.is_loopback() && public.is_external() || public.is_loopback() && is_forwarded {
+        let reason = format!(
+            "peers dial {public_text}, which does not reach {listen_text}; listen on that \
+             address, or on 0.0.0.0:{}",
+            public.port
+        );
+        return refuse(LISTEN, reason);
+    }
+    for (voter, address) in voters.iter().filter(|(voter, _)| *voter != name) {
+        if address == public {
+            let reason = format!(
+                "{name} has the address of the voter {voter}; correct the name or the address"
+            );
+            return refuse(NAME, reason);
+        }
+        if public.is_loopback() && address.is_external() {
+            let reason = format!(
+                "{voter} at {} cannot reach {name} at the loopback address {public_text}; use an \
+                 address of the network that they share",
+                address.text
+            );
+            let key = match advertise {
+                _ if voters.contains_key(name) => VOTERS,
+                Some(_) => ADVERTISE,
+                None => LISTEN,
+            };
+            return refuse(key, reason);
+        }
+    }
+    Ok(())
+}
+
+impl Address {
+    fn parse(key: &str, text: &str) -> Result<Self, ClusterError> {
+        let is_host = |host: &str| {
+            let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+            !host.is_empty() && host.chars().all(is_allowed)
+        };
+        let parts = match (text.parse::<SocketAddr>(), text.rsplit_once(':')) {
+            (Ok(address), _) => Some((Some(address.ip()), address.port())),
+            (_, Some((host, port))) if is_host(host) && text.len() <= MAX_ADDRESS_LEN => {
+                let ip = (host == "localhost").then_some(Ipv4Addr::LOCALHOST.into());
+                port.parse().ok().map(|port| (ip, port))
+            }
+            _ => None,
+        };
+        let Some((ip, port)) = parts else {
+            let reason = format!("expected HOST:PORT, such as \"shop-1:7000\", found {text:?}");
+            return Err(ClusterError::config(key, reason));
+        };
+        let text = text.to_owned();
+        Ok(Self { text, ip, port })
+    }
+
+    /// Parses an address that other nodes connect to.
+    fn dialable(key: &str, text: &str) -> Result<Self, ClusterError> {
+        let address = Self::parse(key, text)?;
+        if address.port == 0 || address.is_unspecified() {
+            let reason = format!("peers cannot dial {text}; give a specific host and port");
+            return Err(ClusterError::config(key, reason));
+        }
+        Ok(address)
+    }
+
+    fn is_loopback(&self) -> bool {
+        self.ip.is_some_and(|ip| ip.is_loopback())
+    }
+
+    fn is_unspecified(&self) -> bool {
+        self.ip.is_some_and(|ip| ip.is_unspecified())
+    }
+
+    /// Returns whether this is known not to be a loopback address.
+    fn is_external(&self) -> bool {
+        self.ip.is_some_and(|ip| !ip.is_loopback())
+    }
+}

@@ -1,0 +1,264 @@
+//! The sources of settings, and the refusal of bad ones.
+
+use std::fs;
+use std::net::TcpListener;
+
+use greenroom::testkit::TestCa;
+use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_protocols::journal::MemoryStorage;
+use tempfile::TempDir;
+
+use crate::shop::{assert_contains, eventually, refusal, start, stop, wait_until_ready};
+
+fn builder() -> ClusterBuilder {
+    Cluster::builder().storage(MemoryStorage::default(), MemoryStorage::default())
+}
+
+#[tokio::test]
+async fn later_sources_override_earlier_ones() {
+    let dir = TempDir::new().unwrap();
+    let file = dir.path().join("cluster.toml");
+    let text = "[cluster]\nname = 'shop'\n[node]\nname = 'from-file'\n[sharding]\nshard_count = 8";
+    fs::write(&file, text).unwrap();
+    let env = [
+        ("GREENROOM__NODE__NAME", "from-env"),
+        ("GREENROOM__SHARDING__SHARD_COUNT", "16"),
+        ("GREENROOM__RAFT__ELECTION_TIMEOUT_MAX", "1s 500ms"),
+        // Kubernetes sets this for a service named `greenroom-cluster`.
+        ("GREENROOM_CLUSTER_PORT", "tcp://10.0.0.1:7000"),
+        ("PATH", "/bin"),
+    ];
+    let node = start(builder().cluster_name("from-code").file(&file).env(env)).await;
+    assert_contains(&format!("{node:?}"), &["\"shop\"", "\"from-env\""]);
+    node.lock("wait for the start").await.unwrap();
+    assert_eq!(node.inspect().await.shards["entities"].len(), 16);
+    stop(&node).await;
+}
+
+/// Each case is a document, and parts of its error message.
+const BAD_TOML: &[(&str, &[&str])] = &[
+    (
+        "[node]\n\nlisen = 'x'",
+        &["`node.lisen`: unknown key", "node.listen", "line 3"],
+    ),
+    (
+        "name = 'n1'",
+        &["`name`: unknown key", "cluster.name", "node.name"],
+    ),
+    (
+        "[nodes]\nname = 'n1'",
+        &["`nodes.name`: unknown key", "node.name"],
+    ),
+    (
+        "[node]\nname = 'a'\nname = 'b'",
+        &["line 3", "duplicate key"],
+    ),
+    (
+        "node.listen = 7000",
+        &["`node.listen`: expected a string", "found 7000"],
+    ),
+    (
+        "node.insecure = 'yes'",
+        &["`node.insecure`: expected true or false"],
+    ),
+    ("node.data_dir = ''", &["`node.data_dir`", "not empty"]),
+    ("node.name = 'Shop'", &["`node.name`", "lowercase"]),
+    (
+        "node.listen = 'http://a:1'",
+        &["`node.listen`: expected HOST:PORT"],
+    ),
+    (
+        "raft.heartbeat_interval = 50",
+        &["`raft.heartbeat_interval`", "with a unit"],
+    ),
+    (
+        "raft.election_timeout_min = '2s'",
+        &["`raft`", "`election_timeout_max` (1s) must"],
+    ),
+    ("sharding.weight = -1", &["`sharding.weight`", "found -1"]),
+    (
+        "sharding.shard_count = 0",
+        &["`sharding.shard_count`", "from 1 to 4096"],
+    ),
+    (
+        "sharding.lease_duration = '0s'",
+        &["`sharding.lease_duration`", "from 100 ms"],
+    ),
+    (
+        "cluster.voters = ['a:1']",
+        &["`cluster.voters`: expected a table", "an array"],
+    ),
+    (
+        "[cluster.voters]\nn1.eu = 'a:1'",
+        &["`cluster.voters`", "in quotes"],
+    ),
+    ("[cluster.voters]\nn1 = 'a:1'", &["`node.name`: not set"]),
+    (
+        "node.listen = '0.0.0.0:7000'",
+        &["`node.advertise`: not set"],
+    ),
+    (
+        "node.listen = '192.0.2.1:7000'",
+        &["`node.listen`", "needs TLS", "`node.insecure`"],
+    ),
+    ("tls.key = 'key.pem'", &["`tls.certificate`: not set"]),
+    (
+        "tls = {certificate = 'no.pem', key = 'a', ca = 'b'}",
+        &["`tls.certificate`: failed to read no.pem"],
+    ),
+];
+
+#[tokio::test]
+async fn bad_toml_is_refused_with_the_key_and_the_remedy() {
+    for (text, expected) in BAD_TOML {
+        assert_contains(&refusal(builder().toml(text)).await, expected);
+    }
+    assert_contains(&refusal(builder().file("no.toml")).await, &["from no.toml"]);
+}
+
+#[tokio::test]
+async fn bad_environment_is_refused_with_the_variable() {
+    for (name, value, expected) in [
+        ("GREENROOM__NODE__NAM", "n1", "`node.nam`: unknown key"),
+        ("GREENROOM__NODE__NAME", "", "not empty"),
+        ("GREENROOM__NODE__INSECURE", "1", "expected true or false"),
+        ("GREENROOM__CLUSTER__VOTERS", "a:1,b:1", "NAME=HOST:PORT"),
+        (
+            "GREENROOM_CLUSTER_VOTERS",
+            "a=a:1",
+            "rename it to GREENROOM__CLUSTER__VOTERS",
+        ),
+    ] {
+        assert_contains(
+            &refusal(builder().env([(name, value)])).await,
+            &[name, expected],
+        );
+    }
+}
+
+const REMOTE: &str = "n1=192.0.2.1:7000, n2=192.0.2.2:7000, n3=192.0.2.3:7000";
+
+/// Each case is the voters, the `node` section, and parts of the error message.
+const BAD_TOPOLOGIES: &[(&str, &str, &[&str])] = &[
+    (
+        "n1=a:1,n2=b:1",
+        "name='n1'",
+        &["`cluster.voters`", "odd number"],
+    ),
+    (
+        "n1=a:1,n1=b:1,n3=c:1",
+        "name='n1'",
+        &["`cluster.voters`", "n1 is listed twice"],
+    ),
+    (
+        "n1=a:1,n2=a:1,n3=c:1",
+        "name='n1'",
+        &["n1 and n2 are both at a:1"],
+    ),
+    (
+        "n1=a",
+        "name='n1'",
+        &["`cluster.voters`: expected HOST:PORT"],
+    ),
+    (
+        "n1=0.0.0.0:1",
+        "name='n1'",
+        &["`cluster.voters`: peers cannot dial"],
+    ),
+    (
+        "n1=localhost:1,n2=192.0.2.2:1,n3=c:1",
+        "name='n1'",
+        &["`cluster.voters`", "loopback"],
+    ),
+    (
+        "n1=127.0.0.1:1",
+        "name='n1',listen='127.0.0.1:2'",
+        &["`node.listen`", "does not reach"],
+    ),
+    (
+        REMOTE,
+        "name='n1',listen='127.0.0.1:7000'",
+        &["`node.listen`", "does not reach"],
+    ),
+    (
+        REMOTE,
+        "name='n1',advertise='a:1'",
+        &["`node.advertise`", "lists n1 at 192.0.2.1"],
+    ),
+    (
+        REMOTE,
+        "name='n11'",
+        &["`node.listen`", "n11 is not in `cluster.voters`"],
+    ),
+    (
+        REMOTE,
+        "name='n11',listen='192.0.2.1:7000'",
+        &["`node.name`", "of the voter n1"],
+    ),
+    (
+        REMOTE,
+        "name='n4',listen='127.0.0.1:7000'",
+        &["`node.listen`", "loopback"],
+    ),
+    (REMOTE, "name='n1'", &["`node.listen`", "needs TLS"]),
+];
+
+#[tokio::test]
+async fn unreachable_and_ambiguous_nodes_are_refused() {
+    for (voters, node, expected) in BAD_TOPOLOGIES {
+        let builder = builder().env([("GREENROOM__CLUSTER__VOTERS", voters)]);
+        assert_contains(
+            &refusal(builder.toml(&format!("node = {{{node}}}"))).await,
+            expected,
+        );
+    }
+}
+
+#[tokio::test]
+async fn occupied_port_is_refused() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let builder = builder().listen(listener.local_addr().unwrap().to_string());
+    assert_contains(&refusal(builder).await, &["`node.listen`", "a free port"]);
+}
+
+#[tokio::test]
+async fn insecure_allows_a_public_listener() {
+    let builder = builder()
+        .listen("0.0.0.0:0")
+        .advertise("shop.internal:7000");
+    stop(&start(builder.toml("node.insecure = true")).await).await;
+}
+
+#[tokio::test]
+async fn nodes_connect_over_tcp_with_certificates_from_files() {
+    let (dir, ca) = (TempDir::new().unwrap(), TestCa::new().unwrap());
+    let issued = ca.issue("n1").unwrap();
+    let pems = [
+        ("CERTIFICATE", issued.certificate),
+        ("KEY", issued.key),
+        ("CA", issued.ca_certificate),
+    ];
+    let env = pems.map(|(key, pem)| {
+        fs::write(dir.path().join(key), pem).unwrap();
+        (format!("GREENROOM__TLS__{key}"), dir.path().join(key))
+    });
+    let wrong_name = refusal(builder().node_name("n2").env(env.clone())).await;
+    assert_contains(&wrong_name, &["`tls.certificate`", "list n2 as a DNS name"]);
+
+    let voter = start(builder().node_name("n1").env(env)).await;
+    let learner = builder().voters([("n1", voter.node().address().to_string())]);
+    let learner = start(
+        learner
+            .node_name("n2")
+            .tls(ca.issue("n2").unwrap().identity()),
+    )
+    .await;
+    eventually("both are members", async || {
+        voter.inspect().await.members.len() == 2
+    })
+    .await;
+    wait_until_ready(std::slice::from_ref(&learner)).await;
+    assert!(voter.inspect().await.certificate.is_some());
+    stop(&learner).await;
+    stop(&voter).await;
+}

@@ -1,0 +1,73 @@
+//! The files in the data directory.
+
+use std::fs;
+
+use greenroom_cluster::Cluster;
+use greenroom_protocols::journal::{RedbStorage, WriteBatch};
+use tempfile::TempDir;
+
+use crate::shop::{add, assert_contains, counters, refusal, start, stop};
+
+#[tokio::test]
+async fn default_node_keeps_its_data_and_refuses_other_owners() {
+    let dir = TempDir::new().unwrap();
+    let data = dir.path().join("new/data");
+    let builder = || Cluster::builder().data_dir(&data);
+    for run in 1..=2 {
+        let node = start(builder()).await;
+        assert_eq!(add(&counters(&node).await, "runs", 1).await, run);
+        let mut batch = WriteBatch::default();
+        batch.put(0, run, Vec::new());
+        node.journal("runs").write(batch).await.unwrap();
+        stop(&node).await;
+    }
+
+    let owner = "`node.data_dir`: the data belongs to node local of cluster \"greenroom\"";
+    assert_contains(
+        &refusal(builder().node_name("n2")).await,
+        &[owner, "not to node n2"],
+    );
+    assert_contains(
+        &refusal(builder().cluster_name("shop")).await,
+        &[owner, "\"shop\""],
+    );
+    let resharded = refusal(builder().toml("sharding.shard_count = 8")).await;
+    assert_contains(
+        &resharded,
+        &["`sharding.shard_count`", "set it back to 256"],
+    );
+
+    // Emptying the replicas keeps the node-local journals, and the directory keeps its owner.
+    fs::remove_file(data.join("replicated.redb")).unwrap();
+    assert_contains(&refusal(builder().node_name("n2")).await, &[owner]);
+    let node = start(builder()).await;
+    assert_eq!(node.journal("runs").read_all(0).await.unwrap().len(), 2);
+    stop(&node).await;
+
+    fs::remove_file(data.join("local.redb")).unwrap();
+    assert_contains(&refusal(builder().node_name("n2")).await, &[owner]);
+    // The refused node has not claimed the new local file.
+    stop(&start(builder()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn unusable_directory_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let refusal = async |path| refusal(Cluster::builder().data_dir(dir.path().join(path))).await;
+    fs::write(dir.path().join("replicated.redb"), [7; 4096]).unwrap();
+    assert_contains(
+        &refusal("replicated.redb").await,
+        &["`node.data_dir`: cannot create"],
+    );
+    assert_contains(
+        &refusal("").await,
+        &["`node.data_dir`: cannot open", "replicated.redb"],
+    );
+
+    fs::create_dir(dir.path().join("used")).unwrap();
+    let _other_node = RedbStorage::open(dir.path().join("used/replicated.redb")).unwrap();
+    assert_contains(
+        &refusal("used").await,
+        &["`node.data_dir`", "in use by another node"],
+    );
+}

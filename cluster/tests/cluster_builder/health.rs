@@ -1,0 +1,111 @@
+//! `/healthz`, `/readyz`, `/cluster` and `/actors`.
+
+use std::time::Duration;
+
+use greenroom::ShutdownPhase;
+use greenroom_protocols::replicated_log::KeyValue;
+use tokio::time::sleep;
+
+use crate::shop::{
+    Deployment, VOTERS, assert_contains, counters, eventually, get, start, stop, wait_until_ready,
+};
+
+#[tokio::test(start_paused = true)]
+async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
+    let mut deployment = Deployment::default();
+    let mut nodes = deployment.start_all(&["n1", "n2"]).await;
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(get(&nodes[0], "/healthz").await, (200, "ok\n".to_owned()));
+    let (status, body) = get(&nodes[0], "/readyz").await;
+    assert_eq!(status, 503);
+    let missing = "voters are missing: n3 at n3:7000\n";
+    assert_contains(&body, &["log \"greenroom.events\" is starting\n", missing]);
+
+    nodes.push(deployment.start("n3").await);
+    wait_until_ready(&nodes).await;
+    assert_eq!(get(&nodes[0], "/readyz").await, (200, "ok\n".to_owned()));
+    let (_, body) = get(&nodes[0], "/cluster").await;
+    assert_contains(
+        &body,
+        &[r#""n3":"alive""#, r#""greenroom.events":{"node":"n"#],
+    );
+    assert_contains(&get(&nodes[0], "/actors").await.1, &["membership-n1"]);
+
+    let node = nodes[0].clone();
+    tokio::spawn(async move { node.log::<KeyValue>("kv").await });
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(
+        get(&nodes[0], "/readyz").await,
+        (503, "log \"kv\" is starting\n".to_owned())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn readiness_follows_the_quorum() {
+    let mut deployment = Deployment::default();
+    let nodes = deployment.start_all(&VOTERS).await;
+    wait_until_ready(&nodes).await;
+    stop(&nodes[2]).await;
+    sleep(Duration::from_secs(3)).await;
+    wait_until_ready(&nodes[..2]).await;
+
+    stop(&nodes[1]).await;
+    // The node still knows a leader of each log, so only a read reveals that it cannot serve.
+    let reasons = nodes[0].readiness().await.unwrap_err().reasons;
+    let logs = reasons.iter().filter(|reason| reason.starts_with("log "));
+    assert_eq!(logs.count(), 4, "{reasons:?}");
+    sleep(Duration::from_secs(3)).await;
+    let (_, body) = get(&nodes[0], "/readyz").await;
+    let missing = "voters are missing: n2 at n2:7000, n3 at n3:7000";
+    assert_contains(&body, &["log \"greenroom.locks\" has no leader", missing]);
+    assert_eq!(get(&nodes[0], "/healthz").await.0, 200);
+
+    wait_until_ready(&[deployment.start("n2").await, nodes[0].clone()]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_is_not_ready_while_no_node_hosts_its_entities() {
+    let builder = Deployment::default()
+        .builder("n1")
+        .voters([("n1", "n1:7000")]);
+    let node = start(builder.weight(0)).await;
+    counters(&node).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(
+        node.readiness().await.unwrap_err().reasons,
+        ["no shard has an owner"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn draining_node_is_healthy_but_not_ready() {
+    let nodes = Deployment::default().start_all(&VOTERS).await;
+    wait_until_ready(&nodes).await;
+    let drain = || sleep(Duration::from_secs(5));
+    nodes[0]
+        .system()
+        .on_shutdown(ShutdownPhase::Drain, "http", Duration::from_secs(10), drain);
+    let probe = async {
+        sleep(Duration::from_secs(1)).await;
+        let expected = (503, "the node is shutting down\n".to_owned());
+        assert_eq!(get(&nodes[0], "/readyz").await, expected);
+        assert_eq!(get(&nodes[0], "/healthz").await.0, 200);
+    };
+    tokio::join!(stop(&nodes[0]), probe);
+    assert_eq!(get(&nodes[0], "/healthz").await.0, 503);
+}
+
+#[tokio::test(start_paused = true)]
+async fn disk_failure_makes_the_node_unhealthy() {
+    let mut deployment = Deployment::default();
+    let nodes = deployment.start_all(&VOTERS).await;
+    wait_until_ready(&nodes).await;
+    deployment.disks["n1"].0.fail_next_write(false);
+    nodes[1].coordinator().await.unwrap();
+    eventually("it fails", async || {
+        get(&nodes[0], "/healthz").await.0 == 503
+    })
+    .await;
+    assert_contains(&get(&nodes[0], "/healthz").await.1, &["fatal error: "]);
+    assert_eq!(get(&nodes[0], "/readyz").await.0, 503);
+}

@@ -1,0 +1,161 @@
+//! The actors and the in-memory deployment that the tests share.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::Request;
+use futures::future::join_all;
+use greenroom::Entities;
+use greenroom::prelude::*;
+use greenroom::testkit::MemoryNetwork;
+use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+use tower::ServiceExt;
+
+pub(crate) const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Count(u64);
+
+impl EventSourced for Count {
+    type Event = u64;
+
+    fn apply(&mut self, added: &u64) {
+        self.0 += added;
+    }
+}
+
+pub(crate) struct Counter(Journaled<Count>);
+
+#[actor(pub, remote = "shop/counter@1")]
+impl Counter {
+    #[started]
+    async fn recover(&mut self) -> ActorResult {
+        Ok(self.0.recover().await?)
+    }
+
+    #[message]
+    async fn add(&mut self, amount: u64, reply: Reply<u64>) -> ActorResult {
+        reply.send(self.0.append(amount).await?.0);
+        Ok(())
+    }
+
+    #[message]
+    async fn forward(&mut self, to: String, amount: u64) -> ActorResult {
+        let outbox = OutboxBatch::default().send("counters", &to, &amount);
+        self.0.append_with_outbox(0, outbox).await?;
+        Ok(())
+    }
+
+    #[message]
+    async fn receive(&mut self, message: OutboxMessage) -> ActorResult {
+        let outbox = OutboxBatch::consuming(&message);
+        self.0.append_with_outbox(message.decode()?, outbox).await?;
+        Ok(())
+    }
+}
+
+pub(crate) type Counters = Entities<String, CounterMsg>;
+
+pub(crate) async fn counters(cluster: &Cluster) -> Counters {
+    let counters = cluster.event_sourced("counters", |_: &String, count| Counter(count));
+    counters.await.expect("start the counters")
+}
+
+pub(crate) async fn add(counters: &Counters, key: &str, amount: u64) -> u64 {
+    let counter = counters.get(&key.to_owned()).expect("the key is valid");
+    let count = counter.add(amount).timeout(Duration::from_secs(60));
+    count.await.expect("the counter replies")
+}
+
+/// Nodes on an in-memory network, whose disks survive restarts.
+#[derive(Default)]
+pub(crate) struct Deployment {
+    network: MemoryNetwork,
+    /// The replicated and the local disk of each node.
+    pub(crate) disks: BTreeMap<String, (MemoryDisk, MemoryDisk)>,
+}
+
+impl Deployment {
+    pub(crate) fn builder(&mut self, name: &str) -> ClusterBuilder {
+        let (replicated, local) = self.disks.entry(name.to_owned()).or_default();
+        let network = self.network.clone();
+        Cluster::builder()
+            .voters(VOTERS.map(|voter| (voter, format!("{voter}:7000"))))
+            .node_name(name)
+            .listen(format!("{name}:7000"))
+            .storage(
+                MemoryStorage::with_disk(replicated),
+                MemoryStorage::with_disk(local),
+            )
+            .configure_node(move |node| node.with_network(&network))
+    }
+
+    pub(crate) async fn start(&mut self, name: &str) -> Cluster {
+        start(self.builder(name)).await
+    }
+
+    pub(crate) async fn start_all(&mut self, names: &[&str]) -> Vec<Cluster> {
+        join_all(names.iter().map(|name| start(self.builder(name)))).await
+    }
+}
+
+/// Starts a node in a task, which also checks that the future is `Send`.
+pub(crate) async fn start(builder: ClusterBuilder) -> Cluster {
+    let task = tokio::spawn(async { builder.start(&System::new("shop")).await });
+    task.await.expect("no panic").expect("start the node")
+}
+
+pub(crate) async fn stop(cluster: &Cluster) {
+    cluster.system().shutdown().await.expect("a clean shutdown");
+}
+
+/// Returns the message with which `builder` is refused.
+pub(crate) async fn refusal(builder: ClusterBuilder) -> String {
+    let system = System::new("shop");
+    let error = builder
+        .start(&system)
+        .await
+        .expect_err("the node is refused");
+    system.shutdown().await.expect("a clean shutdown");
+    error.to_string()
+}
+
+#[track_caller]
+pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "expected {part:?} in {text:?}");
+    }
+}
+
+pub(crate) async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition().await {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+pub(crate) async fn wait_until_ready(clusters: &[Cluster]) {
+    for cluster in clusters {
+        let what = format!("{cluster:?} is ready");
+        eventually(&what, async || cluster.readiness().await.is_ok()).await;
+    }
+}
+
+/// Returns the status and the body of `GET path`.
+pub(crate) async fn get(cluster: &Cluster, path: &str) -> (u16, String) {
+    let request = Request::get(path)
+        .body(Body::empty())
+        .expect("a valid request");
+    let Ok(response) = cluster.routes().oneshot(request).await;
+    let status = response.status().as_u16();
+    let body = to_bytes(response.into_body(), usize::MAX)
+        .await
+        .expect("a complete body");
+    (status, String::from_utf8_lossy(&body).into_owned())
+}
