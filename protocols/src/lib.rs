@@ -11,6 +11,7 @@
 //! - [`two_phase`]: atomic transactions across several participants by two-phase commit (2PC).
 //! - [`lock`]: distributed locks with leases and fencing tokens.
 //! - [`journal`]: durable record storage with group commit and checksums.
+//! - [`backup`]: online backups, and disaster recovery from a backup or from one surviving node.
 //! - [`inspect`]: a node's view of all of the above, for operators and dashboards.
 //!
 //! Each protocol is a sans-I/O [state machine](greenroom_machine::Machine) in
@@ -20,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod actor_factory;
+pub mod backup;
 mod compact_encoding;
 mod driver;
 mod event_publisher;

@@ -53,6 +53,10 @@ impl StateMachine for Locks {
     /// holder, if any.
     type Response = Result<u64, Option<Holder>>;
 
+    fn raise_tokens(&mut self, floor: u64) {
+        self.last_epoch = self.last_epoch.max(floor);
+    }
+
     fn apply(&mut self, command: LockCommand) -> Self::Response {
         match command {
             LockCommand::Acquire(name, ttl, expired) => {

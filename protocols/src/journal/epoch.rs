@@ -1,9 +1,23 @@
-//! [`begin_epoch`]: a durable ID and restart count for the owner of a journal.
+//! Epochs that keep rising across restarts and across restores from a backup.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::store::{Journal, JournalError, WriteBatch};
+
+/// The number of low bits of a fencing token that count within one cluster. The cluster ID is above
+/// them. It is the most that keeps every term below Raft's limit of 2^44.
+const TOKEN_BITS: u32 = 36;
+
+/// Returns the lowest fencing token or Raft term of the cluster with ID `cluster_id`.
+pub(crate) const fn token_floor(cluster_id: u8) -> u64 {
+    (cluster_id as u64) << TOKEN_BITS
+}
+
+/// Returns the ID of the cluster that issued the fencing token or Raft term `token`.
+pub(crate) fn cluster_id_of(token: u64) -> u8 {
+    u8::try_from(token >> TOKEN_BITS).unwrap_or(u8::MAX)
+}
 
 /// Increments the epoch in `keyspace` and waits until it is durable. Returns the owner's ID and the
 /// new epoch. The first call stores the ID that `new_id` returns, with epoch 0.
@@ -16,13 +30,14 @@ where
     I: Serialize + DeserializeOwned,
     E: From<JournalError> + From<postcard::Error>,
 {
-    let header = match &journal.read(keyspace, ..).await?[..] {
+    let (id, epoch) = match &journal.read(keyspace, ..).await?[..] {
         [] => (new_id(), 0),
         [(_, header), ..] => {
             let (id, epoch): (I, u64) = postcard::from_bytes(header)?;
             (id, epoch + 1)
         }
     };
+    let header = (id, epoch.max(token_floor(journal.cluster_id())));
     let mut batch = WriteBatch::default();
     batch.put(keyspace, 0, postcard::to_allocvec(&header)?);
     journal.write(batch).await?;

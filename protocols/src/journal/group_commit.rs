@@ -7,7 +7,9 @@ use futures::FutureExt;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
 use tokio::sync::oneshot;
 
+use super::offline::check_restore_finished;
 use super::record_format::check_format;
+use super::scan::{Page, Scan, Scans};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::JournalError;
 
@@ -43,6 +45,8 @@ pub(super) enum WriterMsg {
         WriteWaiter,
         Reply<Result<bool, StorageError>>,
     ),
+    /// Reads the next page of a scan.
+    Scan(Scan, Reply<Result<Page, StorageError>>),
     /// Commits all pending writes.
     Flush,
     Read {
@@ -64,6 +68,7 @@ pub(super) struct GroupCommitWriter<S> {
     /// The first write error. It fails all later writes, because the content of the storage is then
     /// unknown.
     failure: Option<StorageError>,
+    scans: Scans,
 }
 
 impl<S: Storage> GroupCommitWriter<S> {
@@ -75,6 +80,7 @@ impl<S: Storage> GroupCommitWriter<S> {
             waiters: Vec::new(),
             flush_pending: false,
             failure: None,
+            scans: Scans::new(),
         }
     }
 
@@ -116,6 +122,7 @@ impl<S: Storage> GroupCommitWriter<S> {
         );
         self.pending_bytes = 0;
         if self.failure.is_none() && !ops.is_empty() {
+            self.scans.observe(&ops);
             self.failure = self.storage.write(ops).err();
             if let Some(error) = &self.failure {
                 ctx.system().fail(JournalError::from(error.clone()));
@@ -145,7 +152,9 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
     type Msg = WriterMsg;
 
     async fn started(&mut self, _: &mut Context<Self>) -> ActorResult {
-        Ok(check_format(&self.storage.read(RecordKey::ALL, 0)?)?)
+        let first = self.storage.read(RecordKey::ALL, 0)?;
+        check_format(&first)?;
+        Ok(check_restore_finished(&first)?)
     }
 
     async fn handle(&mut self, message: WriterMsg, ctx: &mut Context<Self>) -> ActorResult {
@@ -170,6 +179,14 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                     self.write(ops, waiter, ctx)?;
                 }
                 reply.send(is_vacant);
+            }
+            WriterMsg::Scan(scan, reply) => {
+                self.flush(ctx)?;
+                self.scans.register(&scan);
+                reply.send(match self.failure.clone() {
+                    Some(failure) => Err(failure),
+                    None => scan.next_page(|keys, max_bytes| self.read(keys, max_bytes, ctx)),
+                });
             }
             WriterMsg::Flush => {
                 self.flush_pending = false;

@@ -42,7 +42,7 @@ impl MemoryDisk {
         self.0.lock().records.clear();
     }
 
-    /// Replaces all records with those of `source`, to take or to restore a backup.
+    /// Replaces all records with those of `source`, to simulate a copy of a disk.
     ///
     /// ```
     /// # use greenroom_protocols::journal::MemoryDisk;

@@ -8,24 +8,29 @@ mod conformance;
 mod epoch;
 mod group_commit;
 mod memory;
+mod offline;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod record_format;
 #[cfg(feature = "redb")]
 mod redb;
+mod scan;
 mod storage;
 mod store;
 
 pub(crate) use checkpointed_log::CheckpointedLog;
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
-pub(crate) use epoch::begin_epoch;
+pub(crate) use epoch::{begin_epoch, cluster_id_of, token_floor};
 pub(crate) use group_commit::WriteCompleted;
 pub use memory::{MemoryDisk, MemoryStorage};
+pub(crate) use offline::OfflineStore;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
 pub use record_format::{CorruptRecord, CorruptionKind};
 #[cfg(feature = "redb")]
 pub use redb::RedbStorage;
+pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
+pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE};
 pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};

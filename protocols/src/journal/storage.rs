@@ -39,6 +39,17 @@ impl RecordKey {
             index,
         }
     }
+
+    /// Returns the key that follows this one, or `None` for the last key.
+    pub(super) fn next(self) -> Option<Self> {
+        let (index, carry) = self.index.overflowing_add(1);
+        let (keyspace, carry) = self.keyspace.overflowing_add(carry.into());
+        Some(Self {
+            journal: self.journal.checked_add(carry.into())?,
+            keyspace,
+            index,
+        })
+    }
 }
 
 /// One operation of an atomic write to a [`Storage`].

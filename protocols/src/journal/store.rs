@@ -9,14 +9,16 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
-use greenroom::{Actor, ActorRef, SpawnError, System};
+use greenroom::{Actor, ActorRef, Failure, SpawnError, System};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
 use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
 use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
+use super::scan::{Page, Scan};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use crate::actor_factory::once;
 
@@ -24,10 +26,13 @@ use crate::actor_factory::once;
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 /// The reserved keyspace (namespace within a journal) that stores the journal's name and owner.
-pub(super) const OWNER_KEYSPACE: u8 = u8::MAX;
+pub(crate) const OWNER_KEYSPACE: u8 = u8::MAX;
+
+/// The record in [`OWNER_KEYSPACE`] that holds the cluster ID under which the journal was restored.
+pub(crate) const CLUSTER_ID_INDEX: u64 = 2;
 
 /// The approximate size of one page of a read. A larger record is still returned whole.
-const READ_PAGE_BYTES: usize = 1 << 20;
+pub(super) const READ_PAGE_BYTES: usize = 1 << 20;
 
 /// The journals in one [`Storage`]. Cheap to clone.
 ///
@@ -38,10 +43,18 @@ const READ_PAGE_BYTES: usize = 1 << 20;
 pub struct JournalStore {
     writer: ActorRef<WriterMsg>,
     claims: Claims,
+    barriers: Barriers,
 }
 
 /// The owners of the journals that are claimed in this process.
 type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
+
+/// A function that waits until a replica's journal has every write that its log has acknowledged.
+/// It returns `false` if the replica never has them all.
+pub(crate) type Barrier = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, Failure>> + Send + Sync>;
+
+/// The barriers of the replicas that were started in this process, by journal name.
+type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;
 
 /// A durable, ordered store of records. Each is addressed by a keyspace (a numbered namespace
 /// within the journal) and an index in that keyspace. Cheap to clone.
@@ -49,8 +62,11 @@ type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
 pub struct Journal {
     writer: ActorRef<WriterMsg>,
     claims: Claims,
+    barriers: Barriers,
     name: Arc<str>,
     id: u64,
+    /// The cluster ID under which the journal was last restored, or 0. Read when it is claimed.
+    cluster_id: u8,
     /// The owner's name, if this handle has claimed the journal. The in-process claim lasts until
     /// all such handles are dropped.
     owner: Option<Arc<str>>,
@@ -101,7 +117,8 @@ impl JournalStore {
     ///
     /// # Errors
     ///
-    /// [`SpawnError`] if `name` is taken, or the storage is unreadable or has an older format.
+    /// [`SpawnError`] if `name` is taken, or the storage is unreadable, has an older format, or
+    /// holds an unfinished [restore](crate::backup::Restore).
     ///
     /// # Cancel safety
     ///
@@ -123,6 +140,7 @@ impl JournalStore {
         Ok(Self {
             writer,
             claims: Claims::default(),
+            barriers: Barriers::default(),
         })
     }
 
@@ -134,10 +152,25 @@ impl JournalStore {
         Journal {
             writer: self.writer.clone(),
             claims: Arc::clone(&self.claims),
+            barriers: Arc::clone(&self.barriers),
             id: RecordKey::new(&name, 0, 0).journal,
+            cluster_id: 0,
             name,
             owner: None,
         }
+    }
+
+    /// Returns the barriers that a backup must pass, with the names of their journals.
+    pub(crate) fn barriers(&self) -> BTreeMap<Arc<str>, Barrier> {
+        self.barriers.lock().clone()
+    }
+
+    /// Returns the next page of `scan`.
+    pub(crate) async fn scan(&self, scan: &Scan) -> Result<Page, JournalError> {
+        let scan = scan.clone();
+        let page = self.writer.ask(|reply| WriterMsg::Scan(scan, reply));
+        let page = page.timeout(STORAGE_TIMEOUT).await;
+        Ok(page.map_err(|_| JournalError::Closed)??.verify()?)
     }
 
     /// Writes to several journals atomically, unless there is a record in one of the `vacant`
@@ -148,8 +181,7 @@ impl JournalStore {
         batches: Vec<(Journal, WriteBatch)>,
     ) -> Result<bool, JournalError> {
         let batches = batches.into_iter();
-        let ops =
-            batches.flat_map(|(journal, batch)| journal.to_write_ops(batch).collect::<Vec<_>>());
+        let ops = batches.flat_map(|(journal, batch)| batch.into_ops(journal.id));
         let (tx, rx) = oneshot::channel();
         let ops = ops.collect();
         let request = self
@@ -176,6 +208,25 @@ impl WriteBatch {
     /// Appends the writes and deletions in `other` to this batch.
     pub(crate) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
+    }
+
+    /// Converts this batch to storage operations on the journal with ID `journal`.
+    pub(super) fn into_ops(self, journal: u64) -> impl Iterator<Item = WriteOp> {
+        let key = move |keyspace, index| RecordKey {
+            journal,
+            keyspace,
+            index,
+        };
+        self.0.into_iter().map(move |op| match op {
+            BatchOp::Put(keyspace, index, record) => {
+                let key = key(keyspace, index);
+                WriteOp::Put(key, append_trailer(key, record))
+            }
+            BatchOp::DeleteRange(keyspace, indices) => {
+                let (first, last) = indices.into_inner();
+                WriteOp::DeleteRange(key(keyspace, first)..=key(keyspace, last))
+            }
+        })
     }
 
     /// Deletes the records at `indices` in `keyspace`.
@@ -243,7 +294,12 @@ impl Journal {
             }
             claims.insert(self.id, Arc::downgrade(&claim));
         }
-        if let [(_, name), (_, current)] = &self.read(OWNER_KEYSPACE, ..2).await?[..] {
+        let records = self.read(OWNER_KEYSPACE, ..=CLUSTER_ID_INDEX).await?;
+        let cluster_id = match records.last() {
+            Some((CLUSTER_ID_INDEX, id)) => id.first().copied().unwrap_or_default(),
+            _ => 0,
+        };
+        if let [(_, name), (_, current), ..] = &records[..] {
             let current = String::from_utf8_lossy(current).into_owned();
             // The names differ only if their hashes collide.
             if name != self.name.as_bytes() || current != owner && !former.contains(&current) {
@@ -257,6 +313,7 @@ impl Journal {
         self.write(batch).await?;
         Ok(Self {
             owner: Some(claim),
+            cluster_id,
             ..self.clone()
         })
     }
@@ -303,7 +360,7 @@ impl Journal {
     }
 
     async fn enqueue(&self, waiter: WriteWaiter, batch: WriteBatch) -> Result<(), JournalError> {
-        let write = WriterMsg::Write(self.to_write_ops(batch).collect(), waiter);
+        let write = WriterMsg::Write(batch.into_ops(self.id).collect(), waiter);
         self.writer
             .tell(write)
             .timeout(STORAGE_TIMEOUT)
@@ -311,25 +368,21 @@ impl Journal {
             .map_err(|_| JournalError::Closed)
     }
 
-    fn to_write_ops(&self, batch: WriteBatch) -> impl Iterator<Item = WriteOp> {
-        batch.0.into_iter().map(|op| self.to_write_op(op))
+    /// Returns the cluster ID under which this claimed journal was last restored, or 0.
+    pub(crate) const fn cluster_id(&self) -> u8 {
+        self.cluster_id
+    }
+
+    /// Makes each backup of the store pass `barrier` first.
+    pub(crate) fn set_barrier(&self, barrier: Barrier) {
+        let name = Arc::clone(&self.name);
+        // The previous barrier is dropped after the lock is released.
+        let _previous = self.barriers.lock().insert(name, barrier);
     }
 
     /// Delivers `on_closed` to the calling actor when the journal's writer stops.
     pub(crate) fn watch<A: Actor>(&self, ctx: &mut greenroom::Context<A>, on_closed: A::Msg) {
         ctx.watch_with(&self.writer, on_closed);
-    }
-
-    fn to_write_op(&self, op: BatchOp) -> WriteOp {
-        match op {
-            BatchOp::Put(keyspace, index, record) => {
-                let key = self.key(keyspace, index);
-                WriteOp::Put(key, append_trailer(key, record))
-            }
-            BatchOp::DeleteRange(keyspace, indices) => {
-                WriteOp::DeleteRange(self.key_range(keyspace, &indices))
-            }
-        }
     }
 
     const fn key(&self, keyspace: u8, index: u64) -> RecordKey {

@@ -28,6 +28,7 @@ use super::leader_lease::LeaderLease;
 use super::leader_tasks::KillOnDrop;
 use super::pending_requests::PendingRequests;
 use super::raft_handle::RaftHandle;
+use super::recovery::{log_owner, set_backup_barrier};
 use super::replica_io::{DiskWatchdog, ReplicaHost, SnapshotTracker};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::stale_journal::StaleJournalDetector;
@@ -128,21 +129,21 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self.config.validate().map_err(RaftOpenError::from)?;
         let resolver = self.resolver();
         let node = self.transport.local_name();
-        let journal = journal
-            .claim(&format!("log {:?} on node {node}", self.name))
-            .await?;
-        let journal = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
-            Some(journal) => journal,
+        let journal = journal.claim(&log_owner(&self.name, &node)).await?;
+        let recovered = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
+            Some(recovered) => recovered,
             None => {
                 // A system with a fixed seed draws the same number after each restart, so mix in
                 // the node's generation.
                 let journal_id = system.random() ^ self.transport.generation();
                 let local = ReplicaJournal::load_or_create_id(&journal, node, journal_id).await?;
                 let state = self.bootstrap(system, local, &resolver).await?;
-                ReplicaJournal::create(journal, &self.name, state).await?
+                ReplicaJournal::create(journal.clone(), &self.name, state).await?
             }
         };
-        self.spawn_replica(system, journal, resolver).await
+        let log = self.spawn_replica(system, recovered, resolver).await?;
+        set_backup_barrier(&journal, log.clone());
+        Ok(log)
     }
 
     /// Returns the function that looks up the replica on another node.
@@ -240,12 +241,13 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let (transport, name) = (self.transport, self.name);
         let logger = ReplicaLogger::new(&name, local);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
+        let initial_members = journal.initial_members().clone();
         let replica = ReplicaHost {
             journal,
             write_completions: None,
             publish,
             join_as,
-            peers: Peers::new(resolver, group, lease_params),
+            peers: Peers::new(resolver, group, initial_members, lease_params),
             state_machine,
             events: events.clone(),
             lease: Arc::clone(&lease),

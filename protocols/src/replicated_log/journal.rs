@@ -13,19 +13,19 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use crc32c::crc32c;
+use crc32c::{crc32c, crc32c_append};
 use greenroom::{Actor, ActorRef, Context};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
-    Configuration, Entry, FatalError, PersistentState, ReplicaId, SnapshotChunkRequest,
-    SnapshotDigest, StorageWrite,
+    Configuration, Entry, EntryId, FatalError, GroupId, HardState, Payload, PersistentState,
+    ReplicaId, SnapshotChunkRequest, SnapshotDigest, StorageWrite,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::StartError;
 use super::state_machine::{StateMachine, decode_state};
-use crate::journal::{Journal, JournalError, WriteBatch, WriteCompleted};
+use crate::journal::{Journal, JournalError, OfflineStore, WriteBatch, WriteCompleted};
 
 /// The keyspace for metadata. Its records are:
 ///
@@ -95,16 +95,21 @@ const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
     (snapshot << CHUNK_INDEX_BITS) + offset / CHUNK_SIZE as u64
 }
 
-impl ReplicaJournal {
-    /// Recovers the replica of the log `name` on `node` from `journal`. Returns `None` if the
-    /// replica has not been bootstrapped.
-    pub(super) async fn open(
-        journal: Journal,
-        name: &str,
-        node: &NodeName,
-    ) -> Result<Option<Self>, StartError> {
-        let header = journal.read(META_KEYSPACE, ..).await?;
-        let (header, bootstrap_record, end) = match &header[..] {
+/// The decoded records of a replica's journal.
+pub(super) struct StoredReplica {
+    /// The name of the log.
+    pub(super) log: String,
+    pub(super) state: PersistentState<Bytes>,
+    initial_members: Configuration,
+    header_checksum: u32,
+    end: EndMarker,
+}
+
+impl StoredReplica {
+    /// Decodes the `metadata` records of the log `name`. Returns `None` if the replica has not been
+    /// bootstrapped.
+    fn decode(metadata: &[(u64, Vec<u8>)], name: &str) -> Result<Option<Self>, StartError> {
+        let (header, bootstrap_record, end) = match metadata {
             [] | [(2, _)] => return Ok(None),
             [.., (ROLLED_BACK, index)] => {
                 let failure = FatalError::JournalRolledBack(decode(index)?);
@@ -119,38 +124,140 @@ impl ReplicaJournal {
                 ));
             }
         };
-        let (stored_name, initial_members): (String, Configuration) = decode(bootstrap_record)?;
-        if stored_name != name {
-            return Err(StartError::journal_mismatch(format!(
-                "it was written for log {stored_name:?}"
-            )));
-        }
-        let mut state: PersistentState<Bytes> = decode(header)?;
-        check_owner(&state.replica, node)?;
-        let records = journal.read_all(ENTRIES_KEYSPACE).await?;
-        let first_indices = records.iter().map(|(first, _)| *first).collect();
+        let (log, initial_members) = decode(bootstrap_record)?;
+        Ok(Some(Self {
+            log,
+            state: decode(header)?,
+            initial_members,
+            header_checksum: crc32c(header),
+            end: decode(end)?,
+        }))
+    }
+
+    /// Decodes the entries in `records`, and checks them against the end marker.
+    fn add_entries(&mut self, records: &[(u64, Vec<u8>)]) -> Result<(), StartError> {
+        let state = &mut self.state;
         let entries = records.iter().map(|(_, entries)| decode(entries));
         let entries: Vec<Vec<Arc<Entry<_>>>> = entries.collect::<Result<_, _>>()?;
         let is_retained = |entry: &Arc<Entry<_>>| entry.id.index > state.compacted.index;
         state.entries = entries.into_iter().flatten().filter(is_retained).collect();
-        let last = state
-            .entries
-            .last()
-            .map_or(state.compacted.index, |entry| entry.id.index);
-        let (end, checksum): (EndMarker, _) = (decode(end)?, crc32c(header));
-        if end != (last, checksum) {
+        let last = self.last_entry().index;
+        if self.end != (last, self.header_checksum) {
             let reason = format!(
                 "its newest records are missing: it ends at entry {last}, expected {}",
-                end.0
+                self.end.0
             );
             return Err(StartError::JournalIncomplete(reason));
         }
+        Ok(())
+    }
+
+    pub(super) fn last_entry(&self) -> EntryId {
+        let last = self.state.entries.last();
+        last.map_or(self.state.compacted, |entry| entry.id)
+    }
+
+    /// Reads the journal `name` of a stopped replica, and verifies its entries and its snapshot.
+    /// Returns `None` if the replica has not been bootstrapped.
+    pub(super) fn read(
+        store: &mut OfflineStore<'_>,
+        name: &str,
+    ) -> Result<Option<Self>, StartError> {
+        let Some(mut this) = Self::decode(&store.read_all(name, META_KEYSPACE)?, name)? else {
+            return Ok(None);
+        };
+        this.add_entries(&store.read_all(name, ENTRIES_KEYSPACE)?)?;
+        let (state, last) = (&this.state, this.last_entry().index);
+        let snapshot = state.snapshot.as_ref();
+        let index = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+        if last >= u64::MAX >> CHUNK_INDEX_BITS
+            || index > last
+            || state.compacted.index + state.entries.len() as u64 != last
+        {
+            let reason = format!("entries before entry {last} are missing");
+            return Err(StartError::JournalIncomplete(reason));
+        }
+        if let Some(expected) = snapshot.and_then(|snapshot| snapshot.digest) {
+            let mut actual = SnapshotDigest::default();
+            let chunks = chunk_index(index, 0)..=chunk_index(index + 1, 0) - 1;
+            store.for_each(name, SNAPSHOTS_KEYSPACE, chunks, |_, chunk| {
+                actual.length += chunk.len() as u64;
+                actual.checksum = crc32c_append(actual.checksum, &chunk);
+            })?;
+            if actual != expected {
+                let reason = format!("the snapshot at entry {index} is incomplete");
+                return Err(StartError::JournalIncomplete(reason));
+            }
+        }
+        Ok(Some(this))
+    }
+
+    /// Returns the write that makes this journal that of `replica`, an initial member of the new
+    /// Raft `group`. It appends a configuration of `members` as the only entry of `term`.
+    pub(super) fn move_to_group(
+        self,
+        group: GroupId,
+        replica: ReplicaId,
+        members: Configuration,
+        term: u64,
+    ) -> WriteBatch {
+        let index = self.last_entry().index + 1;
+        let mut batch = WriteBatch::default();
+        batch.put(META_KEYSPACE, 1, encode(&(&self.log, &members)));
+        batch.put(META_KEYSPACE, 2, encode(&replica));
+        let entry = Entry::<Bytes> {
+            id: EntryId { term, index },
+            command_size: 0,
+            payload: Payload::Configuration(members),
+        };
+        batch.put(ENTRIES_KEYSPACE, index, encode(&vec![entry]));
+        let voted_for = None;
+        let state = PersistentState {
+            group,
+            replica,
+            hard_state: HardState { term, voted_for },
+            partial_snapshot: None,
+            entries: Vec::new(),
+            ..self.state
+        };
+        let snapshot = state.snapshot.as_ref();
+        let snapshot = snapshot.map_or(0, |snapshot| snapshot.last_included.index);
+        batch.delete_range(SNAPSHOTS_KEYSPACE, chunk_index(snapshot + 1, 0)..);
+        let header = encode::<PersistentState<Bytes>>(&state);
+        let end: EndMarker = (index, crc32c(&header));
+        batch.put(META_KEYSPACE, 0, header);
+        batch.put(META_KEYSPACE, 3, encode(&end));
+        batch
+    }
+}
+
+impl ReplicaJournal {
+    /// Recovers the replica of the log `name` on `node` from `journal`. Returns `None` if the
+    /// replica has not been bootstrapped.
+    pub(super) async fn open(
+        journal: Journal,
+        name: &str,
+        node: &NodeName,
+    ) -> Result<Option<Self>, StartError> {
+        let metadata = journal.read(META_KEYSPACE, ..).await?;
+        let Some(mut stored) = StoredReplica::decode(&metadata, name)? else {
+            return Ok(None);
+        };
+        if stored.log != name {
+            return Err(StartError::journal_mismatch(format!(
+                "it was written for log {:?}",
+                stored.log
+            )));
+        }
+        check_owner(&stored.state.replica, node)?;
+        let records = journal.read_all(ENTRIES_KEYSPACE).await?;
+        stored.add_entries(&records)?;
         Ok(Some(Self {
             journal,
-            state,
-            header_checksum: checksum,
-            first_indices,
-            initial_members,
+            state: stored.state,
+            header_checksum: stored.header_checksum,
+            first_indices: records.iter().map(|(first, _)| *first).collect(),
+            initial_members: stored.initial_members,
         }))
     }
 

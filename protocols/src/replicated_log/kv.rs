@@ -80,6 +80,10 @@ impl StateMachine for KeyValue {
     type Command = KvCommand;
     type Response = Result<u64, VersionConflict>;
 
+    fn raise_tokens(&mut self, floor: u64) {
+        self.revision = self.revision.max(floor);
+    }
+
     fn apply(&mut self, command: KvCommand) -> Self::Response {
         let (key, value) = match command {
             KvCommand::Put(key, value) => (key, Some(value)),

@@ -16,6 +16,7 @@ mod leader_tasks;
 pub mod openraft;
 mod pending_requests;
 mod raft_handle;
+mod recovery;
 mod replica_io;
 mod rpc;
 mod sessions;
@@ -38,6 +39,7 @@ pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConf
 pub use leader_lease::{LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
 pub use raft_handle::{RaftHandle, Status};
+pub(crate) use recovery::{StoppedReplica, is_log_owner};
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
 pub use state_machine::StateMachine;
 pub use transport::InProcessNetwork;

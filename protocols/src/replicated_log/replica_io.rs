@@ -22,6 +22,7 @@ use super::event_logging::ReplicaLogger;
 use super::journal::ReplicaJournal;
 use super::leader_lease::LeaderLease;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
+use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
@@ -206,6 +207,9 @@ impl<A: StateMachine> ReplicaHost<A> {
                 }
                 Payload::Configuration(configuration) => {
                     self.logger.membership_changed(entry.id, configuration);
+                    if is_recovery_term(entry.id.term) {
+                        self.state_machine.raise_tokens(entry.id.term);
+                    }
                     None
                 }
                 _ => None,
@@ -269,6 +273,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     async fn handle_event(&mut self, event: Event) -> ActorResult {
+        let event = with_original_scope(event);
         match &event {
             Event::LeaseExtended(expires_at) => {
                 self.lease.extend(*expires_at);

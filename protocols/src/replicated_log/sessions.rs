@@ -97,6 +97,12 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
     const VERSION: u32 = A::VERSION;
     const STATE_VERSION: u32 = A::STATE_VERSION;
 
+    fn raise_tokens(&mut self, floor: u64) {
+        // Client IDs come from this counter.
+        self.command_count = self.command_count.max(floor);
+        self.state_machine.raise_tokens(floor);
+    }
+
     fn migrate(stored: Stored<'_>) -> Result<Self::Command, CodecError> {
         Ok(match stored.decode::<SessionRequest<RawValue>>()? {
             SessionRequest::RegisterClient => SessionRequest::RegisterClient,

@@ -36,6 +36,18 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Applies a committed `command` and returns its response.
     fn apply(&mut self, command: Self::Command) -> Self::Response;
 
+    /// Raises each counter that issues fencing tokens, versions or IDs to at least `floor`. It must
+    /// be deterministic. Default: does nothing.
+    ///
+    /// After a [disaster recovery](crate::backup), every replica calls this between the last
+    /// recovered command and the first new one. The lost commands may have issued numbers that
+    /// clients and other systems remember. `floor` is higher than all of those, provided that the
+    /// counter rose by less than 2^36 since the previous recovery. A state machine that wraps
+    /// another one must forward this call.
+    fn raise_tokens(&mut self, floor: u64) {
+        let _ = floor;
+    }
+
     /// Converts a command of another [`VERSION`](Self::VERSION). It must be deterministic.
     ///
     /// # Errors

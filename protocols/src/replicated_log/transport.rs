@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use greenroom::remote::{Node, ReconnectingRef};
 use greenroom::{ActorRef, Failure, TrySendError};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::raft::GroupId;
+use greenroom_protocols_core::raft::{Configuration, GroupId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -180,6 +180,8 @@ const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) struct Peers {
     resolver: Resolver,
     group: GroupId,
+    /// The members that created the group. Empty if this replica joined later.
+    initial_members: Configuration,
     pub(super) lease_params: LeaseParams,
     /// The peers that belong to a different Raft group with the same log name.
     pub(super) group_mismatches: BTreeSet<NodeName>,
@@ -193,10 +195,16 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) const fn new(resolver: Resolver, group: GroupId, lease_params: LeaseParams) -> Self {
+    pub(super) const fn new(
+        resolver: Resolver,
+        group: GroupId,
+        initial_members: Configuration,
+        lease_params: LeaseParams,
+    ) -> Self {
         Self {
             resolver,
             group,
+            initial_members,
             lease_params,
             group_mismatches: BTreeSet::new(),
             lease_mismatches: BTreeSet::new(),
@@ -258,6 +266,7 @@ impl Peers {
         let name = self.unresolved.pop()?;
         let (resolver, target) = (Arc::clone(&self.resolver), name.clone());
         let (group, lease_params) = (self.group, self.lease_params);
+        let ours = self.initial_members.clone();
         let resolve = async move {
             let mut resolution = Resolution::Unreachable;
             if let Ok(channels) = resolver(target).await
@@ -265,9 +274,12 @@ impl Peers {
                 && let Ok(BootstrapState::Initialized(info)) =
                     channels.data.ask(ReplicaRpc::Identify).await
             {
-                let (peer_group, _, peer_params) = info.0;
+                let (peer_group, theirs, peer_params) = info.0;
+                // Replicas that were restored from different backups have different IDs.
+                let is_known = |members: &Configuration| members.members().next().is_some();
+                let has_other_origin = is_known(&ours) && is_known(&theirs) && ours != theirs;
                 resolution = match peer_params == lease_params {
-                    _ if peer_group != group => Resolution::GroupMismatch,
+                    _ if peer_group != group || has_other_origin => Resolution::GroupMismatch,
                     true => return Resolution::Resolved(channels),
                     false => Resolution::LeaseParamsMismatch(peer_params),
                 };

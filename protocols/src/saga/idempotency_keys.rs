@@ -20,6 +20,10 @@ const EXECUTOR_KEYSPACE: u8 = 2;
 /// that steps call can discard their deduplication state for them.
 const MAX_OPEN_BELOW_WATERMARK: usize = 64;
 
+/// The number of low bits of a saga number that count within one cluster. The cluster ID is above
+/// them, and a saga number has 40 bits in all.
+const SAGA_NUMBER_BITS: u32 = 32;
+
 /// The source of idempotency keys for the sagas in one journal. It holds a persistent name, a
 /// restart count (epoch) and the numbers of the unfinished sagas. The keys carry this information
 /// to the services that steps call.
@@ -50,6 +54,8 @@ impl Executor {
         let new_name = || format!("{definition_name}-{:016x}", system.random());
         let (name, epoch) =
             begin_epoch::<_, SagaError>(journal, EXECUTOR_KEYSPACE, new_name).await?;
+        // A restored journal must not reuse the keys of sagas that started after its backup.
+        let next = next.max(u64::from(journal.cluster_id()) << SAGA_NUMBER_BITS);
         let numbers = Mutex::new(SagaNumbers { next, active });
         Ok(Arc::new(Self {
             name,

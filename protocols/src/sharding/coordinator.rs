@@ -27,6 +27,10 @@ impl StateMachine for ShardMap<MemberId> {
     type Command = ShardMapCommand<MemberId>;
     type Response = Result<u64, ShardMapError>;
 
+    fn raise_tokens(&mut self, floor: u64) {
+        self.raise_epochs(floor);
+    }
+
     fn apply(&mut self, command: ShardMapCommand<MemberId>) -> Self::Response {
         Self::apply(self, command)
     }

@@ -73,6 +73,12 @@ impl StateMachine for DecisionLog {
     type Command = DecisionLogCommand;
     type Response = Option<CoordinatorState>;
 
+    fn raise_tokens(&mut self, floor: u64) {
+        for state in self.0.values_mut() {
+            state.epoch = state.epoch.max(floor);
+        }
+    }
+
     fn apply(&mut self, command: DecisionLogCommand) -> Option<CoordinatorState> {
         match command {
             DecisionLogCommand::BeginEpoch(name, journal_id) => {

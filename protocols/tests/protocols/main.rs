@@ -1,5 +1,6 @@
 //! Integration tests of the protocols as hosted by actors.
 
+mod backup;
 mod choreography;
 mod disk;
 mod event_sourcing;

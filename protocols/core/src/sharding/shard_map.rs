@@ -79,6 +79,17 @@ impl<N: Clone + Ord> ShardMap<N> {
         Ok(self.coordinator_epoch)
     }
 
+    /// Raises the version, the coordinator's epoch and every owner's epoch to at least `floor`.
+    /// Call it when the map is recovered from an old copy, whose successors may have issued higher
+    /// epochs.
+    pub fn raise_epochs(&mut self, floor: u64) {
+        self.coordinator_epoch = self.coordinator_epoch.max(floor);
+        self.version = self.version.max(floor);
+        for owner in &mut self.owners {
+            owner.epoch = owner.epoch.max(floor);
+        }
+    }
+
     fn assign(&mut self, owners: BTreeMap<u32, N>) -> Result<(), ShardMapError> {
         let is_first = self.owners.is_empty();
         let shard_count = match is_first {

@@ -1,0 +1,13 @@
+//! Online backups, and disaster recovery from a backup or from one surviving node.
+//!
+#![doc = include_str!("../../docs/backup.md")]
+
+mod error;
+mod format;
+mod online;
+mod restore;
+
+pub use error::BackupError;
+pub use format::{BackupInfo, verify};
+pub use online::{save, write};
+pub use restore::{Contents, RecoveredLog, Restore, force_new_cluster};

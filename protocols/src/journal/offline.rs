@@ -1,0 +1,206 @@
+//! [`OfflineStore`]: synchronous access to the journals of a stopped node.
+
+use std::ops::RangeInclusive;
+
+use super::record_format::{append_trailer, check_format, verify_and_strip_trailer};
+use super::scan::verify_unnamed;
+use super::storage::{RecordKey, Storage, StorageError, WriteOp};
+use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, WriteBatch};
+
+/// The key of a record that exists only during a restore. It is the lowest key, so it is the record
+/// that is read when a storage is opened.
+const RESTORE_MARKER: RecordKey = *RecordKey::ALL.start();
+
+type Records = Vec<(RecordKey, Vec<u8>)>;
+
+/// Returns an error if `first`, the first record of a storage, marks an unfinished restore.
+pub(super) fn check_restore_finished(first: &Records) -> Result<(), StorageError> {
+    match first.first() {
+        Some((RESTORE_MARKER, _)) => Err(StorageError::new(
+            "the storage holds an unfinished restore; delete it and restore the backup again",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The methods of [`Storage`] as a trait object, so that recovery is compiled once.
+trait DynStorage {
+    fn write_ops(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError>;
+
+    fn read_page(
+        &mut self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Records, StorageError>;
+}
+
+impl<S: Storage> DynStorage for S {
+    fn write_ops(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
+        self.write(ops)
+    }
+
+    fn read_page(
+        &mut self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Records, StorageError> {
+        self.read(keys, max_bytes)
+    }
+}
+
+/// A storage that no [`JournalStore`](super::JournalStore) has open.
+pub(crate) struct OfflineStore<'a> {
+    storage: &'a mut dyn DynStorage,
+    /// The changes that the next [`commit`](Self::commit) writes.
+    staged: Vec<WriteOp>,
+    staged_bytes: usize,
+}
+
+/// A journal that an [`OfflineStore`] contains.
+pub(crate) struct StoredJournal {
+    pub(crate) id: u64,
+    /// The journal's name and its owner's, if it was ever claimed.
+    pub(crate) claim: Option<(String, String)>,
+}
+
+const fn keyspace_range(journal: u64, keyspace: u8) -> RangeInclusive<RecordKey> {
+    let first = RecordKey {
+        journal,
+        keyspace,
+        index: 0,
+    };
+    let index = u64::MAX;
+    first..=RecordKey { index, ..first }
+}
+
+impl<'a> OfflineStore<'a> {
+    /// Opens `storage`. Fails if it has an older format or holds an unfinished restore.
+    pub(crate) fn open(storage: &'a mut impl Storage) -> Result<Self, JournalError> {
+        let first = storage.read(RecordKey::ALL, 0)?;
+        check_format(&first)?;
+        check_restore_finished(&first)?;
+        Ok(Self {
+            storage,
+            staged: Vec::new(),
+            staged_bytes: 0,
+        })
+    }
+
+    /// Returns the lowest key from `from` on that has a record.
+    fn first_key(&mut self, from: Option<RecordKey>) -> Result<Option<RecordKey>, JournalError> {
+        let Some(from) = from else {
+            return Ok(None);
+        };
+        let records = self.storage.read_page(from..=*RecordKey::ALL.end(), 0)?;
+        Ok(records.first().map(|(key, _)| *key))
+    }
+
+    /// Returns the journal that follows the one with ID `after`. No journal has ID 0.
+    pub(crate) fn next_journal(
+        &mut self,
+        after: u64,
+    ) -> Result<Option<StoredJournal>, JournalError> {
+        let Some(key) = self.first_key(keyspace_range(after, u8::MAX).end().next())? else {
+            return Ok(None);
+        };
+        let keys = keyspace_range(key.journal, OWNER_KEYSPACE);
+        let mut texts = Vec::new();
+        for (key, record) in self.storage.read_page(keys, READ_PAGE_BYTES)? {
+            texts.push(String::from_utf8_lossy(&verify_unnamed(key, record)?).into_owned());
+        }
+        let mut texts = texts.into_iter();
+        Ok(Some(StoredJournal {
+            id: key.journal,
+            claim: texts.next().zip(texts.next()),
+        }))
+    }
+
+    /// Calls `visit` with each record at `indices` in `keyspace` of the journal `name`.
+    pub(crate) fn for_each(
+        &mut self,
+        name: &str,
+        keyspace: u8,
+        indices: RangeInclusive<u64>,
+        mut visit: impl FnMut(u64, Vec<u8>),
+    ) -> Result<(), JournalError> {
+        let (first, last) = indices.into_inner();
+        let last = RecordKey::new(name, keyspace, last);
+        let mut next = Some(RecordKey::new(name, keyspace, first));
+        while let Some(first) = next.take().filter(|next| *next <= last) {
+            for (key, record) in self.storage.read_page(first..=last, READ_PAGE_BYTES)? {
+                visit(key.index, verify_and_strip_trailer(name, key, record)?);
+                next = key.next();
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all records in `keyspace` of the journal `name`.
+    pub(crate) fn read_all(
+        &mut self,
+        name: &str,
+        keyspace: u8,
+    ) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
+        let mut records = Vec::new();
+        self.for_each(name, keyspace, 0..=u64::MAX, |index, record| {
+            records.push((index, record));
+        })?;
+        Ok(records)
+    }
+
+    fn push(&mut self, op: WriteOp) {
+        self.staged_bytes += op.size() + size_of::<WriteOp>();
+        self.staged.push(op);
+    }
+
+    /// Stages `op`, whose record has no trailer yet.
+    pub(crate) fn stage(&mut self, op: WriteOp) {
+        self.push(match op {
+            WriteOp::Put(key, record) => WriteOp::Put(key, append_trailer(key, record)),
+            delete @ WriteOp::DeleteRange(_) => delete,
+        });
+    }
+
+    /// Stages `batch` for the journal with ID `journal`.
+    pub(crate) fn stage_batch(&mut self, journal: u64, batch: WriteBatch) {
+        batch.into_ops(journal).for_each(|op| self.push(op));
+    }
+
+    /// Stages the deletion of the journal with ID `journal`.
+    pub(crate) fn stage_deletion(&mut self, journal: u64) -> Result<(), JournalError> {
+        let mut next = Some(*keyspace_range(journal, 0).start());
+        while let Some(key) = self.first_key(next)?.filter(|key| key.journal == journal) {
+            let keys = keyspace_range(journal, key.keyspace);
+            next = keys.end().next();
+            self.push(WriteOp::DeleteRange(keys));
+        }
+        Ok(())
+    }
+
+    /// Stages the creation or removal of the record that keeps the storage from being opened.
+    pub(crate) fn stage_restoring(&mut self, is_restoring: bool) {
+        self.stage(match is_restoring {
+            true => WriteOp::Put(RESTORE_MARKER, Vec::new()),
+            false => WriteOp::DeleteRange(RESTORE_MARKER..=RESTORE_MARKER),
+        });
+    }
+
+    /// Commits the staged changes if they are large enough to be worth an fsync.
+    pub(crate) fn commit_if_large(&mut self) -> Result<(), JournalError> {
+        /// The same size as that of the largest group commit.
+        const COMMIT_BYTES: usize = 8 << 20;
+        match self.staged_bytes >= COMMIT_BYTES {
+            true => self.commit(),
+            false => Ok(()),
+        }
+    }
+
+    /// Writes the staged changes atomically.
+    pub(crate) fn commit(&mut self) -> Result<(), JournalError> {
+        self.staged_bytes = 0;
+        if !self.staged.is_empty() {
+            self.storage.write_ops(std::mem::take(&mut self.staged))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The part of a replicated log in backups and disaster recovery.
+//!
+//! # Design
+//!
+//! Recovery keeps a replica's snapshot and entries, moves it to a new Raft group, and appends one
+//! configuration entry. The term of that entry is the token floor of the new cluster ID, and no
+//! leader is ever elected in it. Leadership epochs are terms, so they rise. Each replica also tells
+//! its state machine the floor when it applies the entry, so recovery needs none of the user's
+//! types.
+//!
+//! The new group ID is the original one XOR the cluster ID. Any replica can therefore derive the
+//! original ID from a term, and uses it as the scope of leadership epochs. Otherwise, a
+//! `FenceGuard` that outlives the old cluster would reject the new leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use greenroom::Failure;
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::Epoch;
+use greenroom_protocols_core::raft::{
+    Configuration, ConfigurationError, Event, GroupId, MemberKind, ReplicaId,
+};
+use greenroom_protocols_core::sharding::stable_hash;
+
+use super::error::{ProposeError, StartError};
+use super::handle::ReplicatedLog;
+use super::journal::StoredReplica;
+use super::state_machine::StateMachine;
+use crate::journal::{
+    Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
+};
+
+/// Returns the name under which the replica of `log` on `node` claims its journal.
+pub(super) fn log_owner(log: &str, node: &NodeName) -> String {
+    format!("log {log:?} on node {node}")
+}
+
+/// Returns whether `owner`, the owner of a journal, is a replica of a log.
+pub(crate) fn is_log_owner(owner: &str) -> bool {
+    owner.starts_with("log \"") && owner.contains("\" on node ")
+}
+
+/// Makes each backup wait for a linearizable read of `log`. A replica applies only entries that it
+/// has persisted, so `journal` then has every acknowledged write.
+pub(super) fn set_backup_barrier<A: StateMachine>(journal: &Journal, log: ReplicatedLog<A>) {
+    journal.set_barrier(Arc::new(move || {
+        let log = log.clone();
+        async move {
+            match log.read(|_: &A| ()).await {
+                Ok(()) => Ok(true),
+                Err(ProposeError::Witness) => Ok(false),
+                Err(error) => Err(Failure::from(error)),
+            }
+        }
+        .boxed()
+    }));
+}
+
+/// Returns whether `term` is that of the entry that a recovery appends.
+pub(super) fn is_recovery_term(term: u64) -> bool {
+    term == token_floor(cluster_id_of(term))
+}
+
+/// Converts between the ID of the group that runs in `term` and the log's original group ID.
+fn toggle_cluster_id(group: GroupId, term: u64) -> GroupId {
+    GroupId(group.0 ^ u64::from(cluster_id_of(term)))
+}
+
+/// Gives the epoch in `event` the scope that it had before any recovery.
+pub(super) fn with_original_scope(event: Event) -> Event {
+    match event {
+        Event::BecameLeader(epoch) => {
+            let scope = toggle_cluster_id(*epoch.scope(), epoch.number());
+            Event::BecameLeader(Epoch::new(scope, epoch.number()))
+        }
+        event => event,
+    }
+}
+
+/// The verified journal of a replica that is not running.
+pub(crate) struct StoppedReplica(StoredReplica);
+
+impl StoppedReplica {
+    /// Reads the journal `name`. Returns `None` if the replica has never had an entry.
+    pub(crate) fn read(
+        store: &mut OfflineStore<'_>,
+        name: &str,
+    ) -> Result<Option<Self>, StartError> {
+        let stored = StoredReplica::read(store, name)?;
+        Ok(stored.filter(|it| it.last_entry().index > 0).map(Self))
+    }
+
+    pub(crate) fn log(&self) -> &str {
+        &self.0.log
+    }
+
+    pub(crate) const fn node(&self) -> &NodeName {
+        &self.0.state.replica.node
+    }
+
+    pub(crate) fn last_index(&self) -> u64 {
+        self.0.last_entry().index
+    }
+
+    pub(crate) fn cluster_id(&self) -> u8 {
+        cluster_id_of(self.0.state.hard_state.term)
+    }
+
+    /// Returns whether entries were compacted into a snapshot without data, as on a witness.
+    pub(crate) fn lacks_state(&self) -> bool {
+        let snapshot = self.0.state.snapshot.as_ref();
+        snapshot.is_some_and(|snapshot| snapshot.digest.is_none())
+    }
+
+    /// Returns the write that makes this the replica on `node` of a new group of `members`.
+    pub(crate) fn recover(
+        self,
+        cluster_id: u8,
+        node: &NodeName,
+        members: &BTreeMap<NodeName, MemberKind>,
+    ) -> Result<WriteBatch, ConfigurationError> {
+        let (state, last) = (&self.0.state, self.0.last_entry());
+        let term = token_floor(cluster_id);
+        let original = toggle_cluster_id(state.group, state.hard_state.term);
+        let group = toggle_cluster_id(original, term);
+        // Each member derives the same IDs if it starts from the same entries.
+        let journal_id = stable_hash(&format!("{:x}/{}/{}", group.0, last.term, last.index));
+        let replica = |node: &NodeName| ReplicaId {
+            node: node.clone(),
+            journal_id,
+        };
+        let members = members.iter().map(|(node, kind)| (replica(node), *kind));
+        let members = Configuration::new(members)?;
+        let owner = log_owner(&self.0.log, node);
+        let mut batch = self.0.move_to_group(group, replica(node), members, term);
+        batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
+        Ok(batch)
+    }
+}
