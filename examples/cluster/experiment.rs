@@ -285,9 +285,9 @@ impl Experiment {
         Ok(())
     }
 
-    /// Returns the index of the most recently observed leader of the `shards` log.
+    /// Returns the index of the most recently observed leader of the shard log.
     fn leader(&self) -> Option<usize> {
-        let log = |term| ("shards".to_owned(), term);
+        let log = |term| ("greenroom.shards".to_owned(), term);
         let (_, leader) = self.leaders.range(log(0)..=log(u64::MAX)).next_back()?;
         let mut processes = self.deployment.nodes.nodes().iter();
         processes.position(|process| process.name == *leader)

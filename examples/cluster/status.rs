@@ -4,7 +4,8 @@ use std::error::Error;
 use std::fs;
 use std::time::Duration;
 
-use greenroom_protocols::inspect::{ClusterInfo, Inspector};
+use greenroom_cluster::Cluster;
+use greenroom_protocols::inspect::ClusterInfo;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, stdin, stdout};
 use tokio::time::interval;
@@ -17,7 +18,7 @@ pub struct NodeStatus {
     pub rss_kb: Option<u64>,
     /// Whether the node runs the new release of the shop.
     pub is_upgraded: bool,
-    /// Address of the HTTP server for `/actors`, `/cluster` and `/metrics`.
+    /// Address of the HTTP server for the cluster's routes and `/metrics`.
     pub http_address: String,
 }
 
@@ -47,7 +48,7 @@ impl NodeStatus {
 
 /// Periodically reports the status of the local node.
 pub struct StatusReporter {
-    pub inspector: Inspector,
+    pub cluster: Cluster,
     pub is_upgraded: bool,
     pub http_address: String,
 }
@@ -85,7 +86,7 @@ impl StatusReporter {
 
     async fn snapshot(&self) -> NodeStatus {
         NodeStatus {
-            cluster: self.inspector.snapshot().await,
+            cluster: self.cluster.inspect().await,
             rss_kb: rss_kb(),
             is_upgraded: self.is_upgraded,
             http_address: self.http_address.clone(),

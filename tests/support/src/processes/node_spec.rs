@@ -36,13 +36,24 @@ impl NodeSpec {
         (0..self.peer_addresses.len()).map(node_name)
     }
 
-    /// Returns a builder for this node that maps each peer's name to a link that can be blocked.
-    pub fn node_builder(&self) -> NodeBuilder {
+    pub fn listen_address(&self) -> &str {
+        &self.listen_address
+    }
+
+    /// Returns a function that maps a peer's name, with or without a port, to a link that can be
+    /// blocked.
+    pub fn address_map(&self) -> impl Fn(&str) -> String + Send + Sync + use<> {
         let routes: Vec<_> = self.node_names().zip(self.peer_addresses.clone()).collect();
-        Node::builder(self.name(), &self.listen_address).map_address(move |address| {
-            let route = routes.iter().find(|(name, _)| name == address);
+        move |address| {
+            let host = address.split_once(':').map_or(address, |(host, _)| host);
+            let route = routes.iter().find(|(name, _)| name == host);
             route.map_or(address, |(_, mapped)| mapped).to_owned()
-        })
+        }
+    }
+
+    /// Returns a builder for this node that uses the [`address_map`](Self::address_map).
+    pub fn node_builder(&self) -> NodeBuilder {
+        Node::builder(self.name(), &self.listen_address).map_address(self.address_map())
     }
 }
 

@@ -4,9 +4,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom::remote::{Node, NodeBuilder};
+use greenroom::remote::Node;
 use greenroom_protocols::journal::{Journal, JournalStore, RedbStorage};
-use greenroom_protocols::replicated_log::{MemberKind, RaftConfig, ReplicatedLog, StateMachine};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use redb::{Database, DatabaseError};
 use tokio::time::{Instant, sleep};
 
@@ -19,8 +19,6 @@ const DATABASE_LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct RunningNode {
     pub system: System,
     pub node: Node,
-    /// The Raft configuration that `open_log` uses.
-    pub raft_config: RaftConfig,
     journal_store: JournalStore,
 }
 
@@ -28,13 +26,8 @@ impl RunningNode {
     /// Starts the node described by `spec` and prints its listen address. Its journals are stored
     /// in a file, which the node reopens after a restart.
     pub async fn start(spec: &NodeSpec) -> Result<Self, Box<dyn Error>> {
-        Self::start_with(spec, spec.node_builder()).await
-    }
-
-    /// Like [`start`](Self::start), but uses the given node builder.
-    pub async fn start_with(spec: &NodeSpec, node: NodeBuilder) -> Result<Self, Box<dyn Error>> {
         let system = System::new(spec.name());
-        let node = node.start(&system).await?;
+        let node = spec.node_builder().start(&system).await?;
         println!("{}", node.address());
         let file = format!("{}.redb", spec.name());
         // A process from an earlier run may still be exiting and hold the file lock.
@@ -53,7 +46,6 @@ impl RunningNode {
         Ok(Self {
             system,
             node,
-            raft_config: RaftConfig::default(),
             journal_store,
         })
     }
@@ -64,7 +56,7 @@ impl RunningNode {
         members: impl IntoIterator<Item = String>,
         name: &str,
     ) -> Result<ReplicatedLog<A>, Box<dyn Error>> {
-        let mut log = ReplicatedLog::builder(&self.node, name).config(self.raft_config.clone());
+        let mut log = ReplicatedLog::builder(&self.node, name);
         for name in members {
             log = log.initial_member(name.parse()?, MemberKind::Voter, name);
         }
