@@ -33,8 +33,15 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "greenroom-cluster",
-        &["greenroom", "greenroom-protocols", "greenroom-resilience"],
+        // The last one is used only by tests.
+        &[
+            "greenroom",
+            "greenroom-protocols",
+            "greenroom-resilience",
+            "greenroom-support",
+        ],
     ),
+    ("greenroom-cli", LIBRARIES),
     ("greenroom-machine", &[]),
     ("greenroom-sim", &["greenroom-machine"]),
     ("greenroom-resilience", &[]),
