@@ -10,6 +10,8 @@
     reason = "this crate is not published"
 )]
 
+#[cfg(unix)]
+pub mod etcd;
 #[cfg(feature = "examples")]
 pub mod http;
 #[cfg(unix)]
