@@ -125,6 +125,7 @@ impl Server {
     }
 
     /// Returns the server's output if it exits or is not ready within two minutes.
+    #[allow(clippy::disallowed_methods, reason = "it polls a real process")]
     fn try_start(&self) -> Result<(), String> {
         let [client, peer] = &self.urls;
         let path = self.dir.path().join("log");
