@@ -4,4 +4,5 @@ mod components;
 mod config;
 mod data_dir;
 mod health;
+mod seeds;
 mod shop;

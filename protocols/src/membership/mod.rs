@@ -119,6 +119,23 @@ impl Membership {
         self.events.clone()
     }
 
+    /// Replaces the [seed addresses](MembershipBuilder::seeds), for example with the latest answer
+    /// of a discovery service. No member is removed, even if `seeds` is empty.
+    ///
+    /// A few of the new seeds are contacted at once. Seeds that are not members are tried again at
+    /// every [reconnect attempt](GossipConfig::reconnect_interval), so separate groups merge.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotAMember`] if this node has left.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the seeds may or may not be replaced.
+    pub async fn set_seeds(&self, seeds: Vec<String>) -> Result<(), NotAMember> {
+        self.send_input(Input::SetSeeds(seeds)).await
+    }
+
     /// Replaces this node's metadata, and gossips the change to all members.
     ///
     /// # Errors

@@ -47,14 +47,31 @@ impl<A: Clone + Eq> Gossip<A> {
         let down = self.random_members(fanout, |state| state == MemberState::Down);
         let down = down.into_iter().map(|index| self.table.get(index));
         let down = down.map(|entry| entry.member.address.clone());
+        let addresses = self.unreached_seeds().cloned().chain(down).collect();
+        self.sample_fanout(addresses)
+    }
+
+    /// Replaces the seeds, and starts a sync with some of those that are new and unreached.
+    pub(super) fn update_seeds(&mut self, seeds: Vec<A>) {
+        let previous = self.replace_seeds(seeds);
+        let is_new = |seed: &&A| previous.iter().all(|(known, _)| known != *seed);
+        let addresses = self.unreached_seeds().filter(is_new).cloned().collect();
+        for address in self.sample_fanout(addresses) {
+            self.start_sync(address);
+        }
+    }
+
+    /// Returns the seeds that are not the address of an active member.
+    fn unreached_seeds(&self) -> impl Iterator<Item = &A> {
         let is_unreached = |(seed, index): &&(A, u32)| {
             let entry = self.table.get(*index);
             !entry.state().is_active() || entry.member.address != *seed
         };
-        let unreached_seeds = self.seeds.iter().filter(is_unreached);
-        let unreached_seeds = unreached_seeds.map(|(seed, _)| seed.clone());
-        let mut addresses: Vec<A> = unreached_seeds.chain(down).collect();
-        while addresses.len() > fanout {
+        self.seeds.iter().filter(is_unreached).map(|(seed, _)| seed)
+    }
+
+    fn sample_fanout(&mut self, mut addresses: Vec<A>) -> Vec<A> {
+        while addresses.len() > self.config.fanout {
             addresses.swap_remove(self.random_below(addresses.len()));
         }
         addresses

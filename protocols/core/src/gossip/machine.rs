@@ -57,6 +57,9 @@ pub enum Input<A> {
     /// conflict](Event::NameConflict), is not running, so this node rejoins with a later
     /// generation. Ignored unless a name conflict stopped this node.
     Reclaim(NodeGeneration),
+    /// Replaces the seed addresses, and contacts up to `fanout` of the new ones at once. No member
+    /// is removed.
+    SetSeeds(Vec<A>),
 }
 
 /// An output of [`Gossip`].
@@ -292,6 +295,14 @@ impl<A: Clone + Eq> Gossip<A> {
         index
     }
 
+    /// Replaces the seeds, and returns the previous ones.
+    pub(super) fn replace_seeds(&mut self, seeds: Vec<A>) -> Vec<(A, u32)> {
+        let seeds = seeds.into_iter().map(|seed| (seed, LOCAL_INDEX)).collect();
+        let previous = std::mem::replace(&mut self.seeds, seeds);
+        (0..self.table.slot_count()).for_each(|index| self.match_seed(index));
+        previous
+    }
+
     /// Associates the member at `index` with the seed that has the same address, if any.
     pub(super) fn match_seed(&mut self, index: u32) {
         let address = &self.table.get(index).member.address;
@@ -400,8 +411,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
         }
         match input {
             Input::Join(seeds) => {
-                self.seeds = seeds.into_iter().map(|seed| (seed, LOCAL_INDEX)).collect();
-                (0..self.table.slot_count()).for_each(|index| self.match_seed(index));
+                self.replace_seeds(seeds);
                 self.start_probe(now);
                 self.timers.set(
                     Timer::Reconnect,
@@ -417,6 +427,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
             Input::Broadcast(payload) => self.broadcast(now, payload),
             Input::Leave => self.leave(now),
             Input::Reclaim(generation) => self.reclaim(now, generation),
+            Input::SetSeeds(seeds) => self.update_seeds(seeds),
         }
         self.flush(now);
     }
