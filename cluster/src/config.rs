@@ -9,6 +9,7 @@ use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
 
 use crate::error::ClusterError;
+use crate::kubernetes::KubernetesConfig;
 
 /// The most shards: four for each node of the largest cluster.
 const MAX_SHARDS: u32 = 4_096;
@@ -30,6 +31,7 @@ pub(crate) struct Config {
     pub(crate) data_dir: PathBuf,
     pub(crate) insecure: bool,
     pub(crate) tls: TlsConfig,
+    pub(crate) kubernetes: KubernetesConfig,
     pub(crate) raft: RaftConfig,
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
@@ -92,6 +94,16 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
     ("tls.ca", |config, value| {
         value.path().map(|path| config.tls.ca = Some(path))
     }),
+    ("kubernetes.kubeconfig", |config, value| {
+        value
+            .path()
+            .map(|path| config.kubernetes.kubeconfig = Some(path))
+    }),
+    ("kubernetes.namespace", |config, value| {
+        value
+            .string()
+            .map(|name| config.kubernetes.namespace = Some(name))
+    }),
     ("raft.heartbeat_interval", |config, value| {
         value
             .duration()
@@ -133,6 +145,7 @@ impl Default for Config {
             data_dir: "greenroom-data".into(),
             insecure: false,
             tls: TlsConfig::default(),
+            kubernetes: KubernetesConfig::default(),
             raft: RaftConfig::default(),
             sharding: ShardingConfig::default(),
             weight: 1,
@@ -162,6 +175,7 @@ impl Config {
         if !(1..=63).contains(&self.cluster_name.len()) {
             return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
         }
+        self.kubernetes.validate()?;
         if let Err(error) = self.raft.validate() {
             return refuse("raft", error.to_string());
         }

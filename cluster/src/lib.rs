@@ -11,6 +11,7 @@ mod config_sources;
 mod embedded;
 mod error;
 mod health;
+mod kubernetes;
 mod lock;
 mod registry;
 mod storage;

@@ -14,6 +14,8 @@
 pub mod etcd;
 #[cfg(feature = "examples")]
 pub mod http;
+#[cfg(all(unix, feature = "kubernetes"))]
+pub mod kubernetes;
 #[cfg(unix)]
 pub mod postgres;
 #[cfg(all(unix, feature = "examples"))]
