@@ -186,8 +186,8 @@ impl PostgresWriter {
     ) -> StoreResult<Vec<OutboxMessage>> {
         let after = after.map_or(Vec::new(), |id| id.0.into_bytes());
         let entity_type = self.entity_type.clone().into_bytes();
-        let client = self.pool.get().await.map_err(storage_error)?;
-        let rows = client
+        let transaction = self.pool.begin().await.map_err(storage_error)?;
+        let rows = transaction
             .query_typed(
                 SELECT_PENDING_MESSAGES,
                 &[
@@ -198,6 +198,10 @@ impl PostgresWriter {
             )
             .await;
         let rows = rows.map_err(storage_error)?;
+        transaction
+            .finish("ROLLBACK")
+            .await
+            .map_err(storage_error)?;
         let decode = |row: &Row| postcard::from_bytes(row.get(0)).map_err(storage_error);
         rows.iter().map(decode).collect()
     }

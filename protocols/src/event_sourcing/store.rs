@@ -45,6 +45,31 @@ pub trait EventStore: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>>;
 }
 
+impl<T: EventStore + ?Sized> EventStore for Box<T> {
+    fn load(
+        &self,
+        entity: &str,
+        owner_epoch: Epoch<u32>,
+    ) -> BoxFuture<'_, Result<EventStream, EventError>> {
+        (**self).load(entity, owner_epoch)
+    }
+
+    fn append(
+        &self,
+        entity: &str,
+        request: Fenced<AppendRequest, u32>,
+    ) -> BoxFuture<'_, Result<(), EventError>> {
+        (**self).append(entity, request)
+    }
+
+    fn pending_messages(
+        &self,
+        after: Option<OutboxMessageId>,
+    ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
+        (**self).pending_messages(after)
+    }
+}
+
 /// An event or a snapshot, encoded by [`codec::encode`](greenroom::codec::encode).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EncodedRecord(#[serde(with = "serde_bytes")] pub Vec<u8>);

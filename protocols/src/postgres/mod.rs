@@ -14,7 +14,8 @@ use tokio_postgres::Config;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::journal::StorageError;
-pub(crate) use pool::{Pool, Transaction, retry};
+pub(crate) use pool::retry;
+pub use pool::{Pool, Transaction};
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
 /// participant.
@@ -28,6 +29,8 @@ const OWNERS_SCHEMA_SQL: &str = "
 pub struct Postgres {
     config: Config,
     tls: MakeRustlsConnect,
+    /// The schema of the tables, as a quoted identifier.
+    schema: Option<String>,
     pub(crate) max_connections: usize,
     pub(crate) reconnect_timeout: Duration,
 }
@@ -120,6 +123,7 @@ impl Postgres {
         Ok(Self {
             config,
             tls,
+            schema: None,
             max_connections: 16,
             reconnect_timeout: Duration::from_secs(5 * 60),
         })
@@ -139,6 +143,15 @@ impl Postgres {
     #[must_use]
     pub fn reconnect_timeout(mut self, timeout: Duration) -> Self {
         self.reconnect_timeout = timeout.min(Duration::from_secs(10 * 60));
+        self
+    }
+
+    /// Keeps all tables in the schema `name`, which is created if it is missing. It becomes the
+    /// `search_path` of every transaction, including those of a two-phase commit participant.
+    /// PostgreSQL uses the first 63 bytes of the name. Default: the role's `search_path`.
+    #[must_use]
+    pub fn schema(mut self, name: &str) -> Self {
+        self.schema = Some(format!("\"{}\"", name.replace('"', "\"\"")));
         self
     }
 

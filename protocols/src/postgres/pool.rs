@@ -1,6 +1,4 @@
 //! Pooled connections that keep no session state, so they also work behind a transaction pooler.
-//!
-//! Callers must use unnamed statements (`query_typed`) and `SET LOCAL`.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -15,8 +13,11 @@ use super::{Postgres, PostgresError};
 
 /// The connections of one component. Components do not share a pool, so that transactions waiting
 /// for locks cannot starve the journal write that would release them.
+///
+/// To work behind a transaction pooler, use only unnamed statements (`query_typed`) and
+/// `SET LOCAL`.
 #[derive(Debug)]
-pub(crate) struct Pool {
+pub struct Pool {
     connections: deadpool_postgres::Pool,
     /// The SQL that starts each transaction: `BEGIN`, followed by the transaction's settings.
     begin_sql: String,
@@ -24,8 +25,17 @@ pub(crate) struct Pool {
 
 impl Pool {
     /// Creates a pool of up to `size` connections, and connects once to check the database.
-    /// `lock_timeout` applies unless the user has configured one.
-    pub(crate) async fn open(
+    /// `lock_timeout`, such as `"10s"`, applies unless the role or the server has one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be reached, or the [schema](Postgres::schema) cannot be
+    /// created.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the schema may have been created.
+    pub async fn open(
         postgres: &Postgres,
         size: usize,
         lock_timeout: &str,
@@ -39,7 +49,7 @@ impl Pool {
             .map(|per_host| per_host.saturating_mul(attempts));
         let connections =
             deadpool_postgres::Pool::builder(Manager::new(config.clone(), postgres.tls.clone()))
-                .max_size(size)
+                .max_size(size.max(1))
                 .runtime(Runtime::Tokio1)
                 .create_timeout(timeout)
                 .build()
@@ -61,6 +71,11 @@ impl Pool {
                 &value
             };
             pool.begin_sql += &format!("; SET LOCAL {name} = '{value}'");
+        }
+        if let Some(schema) = &postgres.schema {
+            let sql = format!("CREATE SCHEMA IF NOT EXISTS {schema}");
+            pool.create("to_regnamespace", schema, &sql).await?;
+            pool.on_begin(&format!("SET LOCAL search_path = {schema}"));
         }
         Ok(pool)
     }
@@ -85,7 +100,16 @@ impl Pool {
         self.begin_sql += &format!("; {statement}");
     }
 
-    pub(crate) async fn begin(&self) -> Result<Transaction, PostgresError> {
+    /// Waits for a free connection, and starts a transaction.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be reached.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the connection is closed.
+    pub async fn begin(&self) -> Result<Transaction, PostgresError> {
         let transaction = Transaction(Some(self.get().await?));
         transaction.batch_execute(&self.begin_sql).await?;
         Ok(transaction)
@@ -99,13 +123,14 @@ impl Pool {
     ) -> Result<(), PostgresError> {
         let query = "SELECT 1 FROM pg_attribute
             WHERE attrelid = to_regclass($1) AND attname::text = ANY ($2)";
-        let client = self.get().await?;
-        let found = client
+        let transaction = self.begin().await?;
+        let found = transaction
             .query_typed(
                 query,
                 &[(&table, Type::TEXT), (&old_columns, Type::TEXT_ARRAY)],
             )
             .await?;
+        transaction.finish("ROLLBACK").await?;
         if found.is_empty() {
             return Ok(());
         }
@@ -116,15 +141,36 @@ impl Pool {
     }
 
     /// Runs `sql` unless `table` exists, so a role without `CREATE` can use existing tables.
-    pub(crate) async fn create_table(&self, table: &str, sql: &str) -> Result<(), PostgresError> {
+    /// Processes that race run it one after the other, so it must use `IF NOT EXISTS`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be reached or `sql` fails.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the table may have been created.
+    pub async fn create_table(&self, table: &str, sql: &str) -> Result<(), PostgresError> {
+        self.create("to_regclass", table, sql).await
+    }
+
+    /// Runs `sql` unless the SQL function `lookup` finds the object `name`.
+    async fn create(&self, lookup: &str, name: &str, sql: &str) -> Result<(), PostgresError> {
         let transaction = self.begin().await?;
         let is_missing = transaction
-            .query_typed_one("SELECT to_regclass($1) IS NULL", &[(&table, Type::TEXT)])
+            .query_typed_one(
+                &format!("SELECT {lookup}($1) IS NULL"),
+                &[(&name, Type::TEXT)],
+            )
             .await?;
         if is_missing.try_get(0)? {
             // Concurrent `CREATE TABLE IF NOT EXISTS` statements can conflict.
             let lock = "SELECT pg_advisory_xact_lock(hashtext('greenroom'))";
-            transaction.batch_execute(&format!("{lock}; {sql}")).await?;
+            // The advisory lock does not refresh the session's catalog cache, which now says that
+            // the object is missing. Locking a table does.
+            let refresh = "SELECT FROM pg_catalog.pg_namespace LIMIT 1";
+            let statements = format!("{lock}; {refresh}; {sql}");
+            transaction.batch_execute(&statements).await?;
         }
         Ok(transaction.finish("COMMIT").await?)
     }
@@ -143,11 +189,20 @@ impl Pool {
 }
 
 /// An open transaction. Dropping it closes the connection, which rolls it back.
-pub(crate) struct Transaction(Option<Object>);
+#[derive(Debug)]
+pub struct Transaction(Option<Object>);
 
 impl Transaction {
     /// Runs `COMMIT`, `ROLLBACK` or `PREPARE TRANSACTION`, and returns the connection to the pool.
-    pub(crate) async fn finish(mut self, statement: &str) -> Result<(), Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the statement does. If the connection was lost, its outcome is unknown.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the outcome is unknown.
+    pub async fn finish(mut self, statement: &str) -> Result<(), Error> {
         self.batch_execute(statement).await?;
         self.0 = None;
         Ok(())
