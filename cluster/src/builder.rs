@@ -16,6 +16,8 @@ use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
 
 use crate::cluster::Cluster;
 use crate::config::{Config, TlsConfig};
+#[cfg(feature = "postgres")]
+use crate::database::Database;
 use crate::embedded::Replicas;
 use crate::error::ClusterError;
 use crate::registry::Registry;
@@ -161,6 +163,14 @@ impl ClusterBuilder {
         self
     }
 
+    /// Sets `postgres.url`, the [PostgreSQL](crate#postgresql) database that stores events and
+    /// journals. Default: none.
+    #[cfg(feature = "postgres")]
+    pub fn postgres(self, url: impl Into<String>) -> Self {
+        let url = crate::config::Value::String(url.into());
+        self.apply(|config| config.set("postgres.url", &url, "`ClusterBuilder::postgres`"))
+    }
+
     /// Sets the timeouts and limits of all replicated logs. Use the same values on all nodes.
     pub fn raft(mut self, config: RaftConfig) -> Self {
         self.config.raft = config;
@@ -214,7 +224,8 @@ impl ClusterBuilder {
     ///
     /// Returns [`ClusterError::Config`] or [`ClusterError::Read`] if a setting is invalid, the
     /// address cannot be bound, or the data directory is unusable, belongs to another node, or
-    /// stays in use for 10 s. Shut `system` down afterwards, to release the port and the files.
+    /// stays in use for 10 s, or the database cannot be reached. Shut `system` down afterwards, to
+    /// release the port and the files.
     ///
     /// # Cancel safety
     ///
@@ -232,11 +243,13 @@ impl ClusterBuilder {
         let node = node.start(system).await.map_err(node_error)?;
         let open_stores = match self.storage {
             Some(custom) => custom,
-            None => storage::files(&config.data_dir).await?,
+            None => storage::files(&config).await?,
         };
         let stores = open_stores(system.clone()).await;
         let stores = stores.map_err(|error| ClusterError::start("the journals", error))?;
         stores.claim(node.name(), &config).await?;
+        #[cfg(feature = "postgres")]
+        let database = Database::open(system, &config).await?;
 
         let mut membership = Membership::builder(&node).seeds(topology.voters.values());
         if let Some(address) = &topology.advertise {
@@ -253,7 +266,10 @@ impl ClusterBuilder {
             registry: Arc::new(Registry::new(system)),
             store: stores.replicated,
             raft: config.raft.clone(),
+            #[cfg(feature = "postgres")]
+            database,
         };
+        replicas.claim_data_location().await?;
         Ok(Cluster::new(replicas, membership, stores.local, config))
     }
 }

@@ -11,12 +11,13 @@ use greenroom::remote::Node;
 use greenroom::{ShutdownPhase, System};
 use greenroom_protocols::Membership;
 use greenroom_protocols::inspect::{ClusterInfo, Inspector};
-use greenroom_protocols::journal::{Journal, JournalStore};
+use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::two_phase::Coordinator;
 use greenroom_resilience::Pipeline;
 use tokio::sync::OnceCell;
 
 use crate::config::Config;
+use crate::data_location::EventStores;
 use crate::embedded::{Replicas, Services};
 use crate::error::ClusterError;
 use crate::registry::Registry;
@@ -36,6 +37,7 @@ pub(crate) struct Inner {
     pub(crate) services: Shared<BoxFuture<'static, Result<Services, ClusterError>>>,
     pub(crate) membership: Membership,
     pub(crate) local: JournalStore,
+    pub(crate) event_stores: EventStores,
     pub(crate) coordinator: OnceCell<Coordinator>,
     /// Set once the node has asked for its share of the shards.
     pub(crate) hosts_entities: OnceCell<()>,
@@ -60,6 +62,10 @@ impl Cluster {
         replicas
             .registry
             .inspect(|inspector| inspector.node(&replicas.node).membership(&membership));
+        #[cfg(feature = "postgres")]
+        if let Some(database) = replicas.database.clone() {
+            replicas.registry.add_check(database.check());
+        }
 
         let replicas = Arc::new(replicas);
         let (starter, flag) = (Arc::clone(&replicas), Arc::clone(&is_shutting_down));
@@ -75,16 +81,20 @@ impl Cluster {
         };
         let services = services.boxed().shared();
         tokio::spawn(services.clone());
-        Self(Arc::new(Inner {
+        let cluster = Self(Arc::new(Inner {
             config,
             replicas,
             services,
             membership,
             local,
+            event_stores: EventStores::default(),
             coordinator: OnceCell::new(),
             hosts_entities: OnceCell::new(),
             is_shutting_down,
-        }))
+        }));
+        let checker = cluster.clone();
+        tokio::spawn(async move { checker.check_data_location().await });
+        cluster
     }
 
     /// Returns the actor system in which the node runs.
@@ -103,13 +113,6 @@ impl Cluster {
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.0.membership
-    }
-
-    /// Returns the node-local journal `name`, which is durable but not replicated. The
-    /// [sagas](Self::sagas) of that name use the same journal.
-    #[must_use]
-    pub fn journal(&self, name: &str) -> Journal {
-        self.0.local.journal(name)
     }
 
     /// Returns this node's view of the members and of all components. Takes at most 1 s.

@@ -7,10 +7,8 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, Entities, SpawnError};
-use greenroom_protocols::event_sourcing::{
-    EventSourced, Journaled, OutboxMessage, OutboxRelay, ReplicatedEventStore,
-};
+use greenroom::{Actor, Entities, Failure, SpawnError};
+use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxMessage, OutboxRelay};
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::{Orchestrator, SagaDefinition};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
@@ -63,16 +61,26 @@ impl Cluster {
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
-        let start = async {
-            let sharding = self.services().await?.sharding;
-            let entities = sharding.entities(name, factory).await?;
-            self.0
-                .hosts_entities
-                .get_or_init(|| self.host_shards(sharding))
-                .await;
-            Ok(entities)
-        };
+        let start = self.start_entities(name, factory);
         self.registry().start_named("entities", name, start).await
+    }
+
+    async fn start_entities<K, A>(
+        &self,
+        name: &str,
+        factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
+    ) -> Result<Entities<K, A::Msg>, Failure>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        A: Actor<Msg: RemoteMessage>,
+    {
+        let sharding = self.services().await?.sharding;
+        let entities = sharding.entities(name, factory).await?;
+        self.0
+            .hosts_entities
+            .get_or_init(|| self.host_shards(sharding))
+            .await;
+        Ok(entities)
     }
 
     async fn host_shards(&self, sharding: Sharding) {
@@ -87,8 +95,9 @@ impl Cluster {
     }
 
     /// Like [`entities`](Self::entities), but passes `factory` the entity's
-    /// [event-sourced](greenroom_protocols::event_sourcing) state, which is stored in the cluster.
-    /// The actor must call [`Journaled::recover`] when it starts.
+    /// [event-sourced](greenroom_protocols::event_sourcing) state, which is stored in the cluster
+    /// or in [PostgreSQL](crate#postgresql). The actor must call [`Journaled::recover`] when it
+    /// starts. Waits until a majority of the voters is running.
     ///
     /// # Errors
     ///
@@ -107,12 +116,12 @@ impl Cluster {
         S: EventSourced,
         A: Actor<Msg: RemoteMessage>,
     {
-        let store = Arc::new(ReplicatedEventStore::new(
-            &self.services().await?.events,
-            name,
-        ));
-        let factory = move |key: &K, lease| factory(key, Journaled::new(&store, key, lease));
-        self.entities(name, factory).await
+        let start = async {
+            let store = self.event_store(name).await?;
+            let factory = move |key: &K, lease| factory(key, Journaled::new(&store, key, lease));
+            self.start_entities(name, factory).await
+        };
+        self.registry().start_named("entities", name, start).await
     }
 
     /// Starts an [`OutboxRelay`], which delivers the outbox messages that are addressed to the
@@ -138,7 +147,7 @@ impl Cluster {
     {
         let start = async {
             let services = self.services().await?;
-            let store = Arc::new(ReplicatedEventStore::new(&services.events, name));
+            let store = self.event_store(name).await?;
             let relay = OutboxRelay::new(&store, entities, convert).sharding(&services.sharding);
             Ok(relay.start(self.system(), format!("outbox-{name}")).await?)
         };

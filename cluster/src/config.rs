@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use greenroom::remote::{IdentityError, TlsIdentity};
+#[cfg(feature = "postgres")]
+use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
@@ -32,6 +34,8 @@ pub(crate) struct Config {
     pub(crate) insecure: bool,
     pub(crate) tls: TlsConfig,
     pub(crate) kubernetes: KubernetesConfig,
+    #[cfg(feature = "postgres")]
+    pub(crate) postgres: Option<Postgres>,
     pub(crate) raft: RaftConfig,
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
@@ -104,6 +108,15 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
             .string()
             .map(|name| config.kubernetes.namespace = Some(name))
     }),
+    #[cfg(feature = "postgres")]
+    ("postgres.url", |config, value| {
+        let postgres = Postgres::new(&value.string()?).map_err(|error| error.to_string());
+        postgres.map(|postgres| config.postgres = Some(postgres))
+    }),
+    #[cfg(not(feature = "postgres"))]
+    ("postgres.url", |_, _| {
+        Err("enable the `postgres` feature of greenroom-cluster".to_owned())
+    }),
     ("raft.heartbeat_interval", |config, value| {
         value
             .duration()
@@ -146,6 +159,8 @@ impl Default for Config {
             insecure: false,
             tls: TlsConfig::default(),
             kubernetes: KubernetesConfig::default(),
+            #[cfg(feature = "postgres")]
+            postgres: None,
             raft: RaftConfig::default(),
             sharding: ShardingConfig::default(),
             weight: 1,
@@ -167,6 +182,14 @@ impl Config {
             None => Err(unknown_key(key)),
         };
         result.map_err(|reason| ClusterError::config(key, format!("{reason} (in {origin})")))
+    }
+
+    /// Returns whether `postgres.url` is set.
+    pub(crate) fn uses_postgres(&self) -> bool {
+        #[cfg(feature = "postgres")]
+        return self.postgres.is_some();
+        #[cfg(not(feature = "postgres"))]
+        false
     }
 
     /// Checks the settings that concern neither addresses nor files.

@@ -38,6 +38,8 @@ pub(crate) struct Replicas {
     pub(crate) registry: Arc<Registry>,
     pub(crate) store: JournalStore,
     pub(crate) raft: RaftConfig,
+    #[cfg(feature = "postgres")]
+    pub(crate) database: Option<Arc<crate::database::Database>>,
 }
 
 /// The services that all components of a node share.

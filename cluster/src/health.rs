@@ -23,7 +23,8 @@ impl Cluster {
     ///
     /// A node is ready if it is not shutting down, sees a majority of the voters as members, has no
     /// component that is still starting, and can make a linearizable read from each of its logs. If
-    /// it has entities, shards must also have been assigned.
+    /// it has entities, shards must also have been assigned. If it uses PostgreSQL, the database
+    /// must respond.
     ///
     /// # Errors
     ///

@@ -1,6 +1,7 @@
 //! One builder for a Greenroom cluster.
 //!
 #![doc = include_str!("../docs/guide.md")]
+#![doc = include_str!("../docs/postgres.md")]
 #![forbid(unsafe_code)]
 
 mod builder;
@@ -8,6 +9,9 @@ mod cluster;
 mod components;
 mod config;
 mod config_sources;
+mod data_location;
+#[cfg(feature = "postgres")]
+mod database;
 mod embedded;
 mod error;
 mod health;

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{SpawnError, System};
 use greenroom_protocols::journal::{
-    JournalError, JournalStore, RedbStorage, Storage, StorageError,
+    JournalError, JournalStore, MemoryStorage, RedbStorage, Storage, StorageError,
 };
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -52,14 +52,19 @@ pub(crate) fn custom(replicated: impl Storage, local: impl Storage) -> OpenStore
     })
 }
 
-/// Opens or creates the files in `directory`.
-pub(crate) async fn files(directory: &Path) -> Result<OpenStores, ClusterError> {
+/// Opens or creates the files in the data directory.
+pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
+    let directory = &config.data_dir;
     fs::create_dir_all(directory).map_err(|error| {
         let directory = directory.display();
         let reason = format!("cannot create {directory}: {error}; choose a writable directory");
         ClusterError::config(DATA_DIR, reason)
     })?;
     let replicated = open_file(&directory.join("replicated.redb")).await?;
+    if config.uses_postgres() {
+        // The node's journals are in the database, so the local store stays empty.
+        return Ok(custom(replicated, MemoryStorage::default()));
+    }
     Ok(custom(
         replicated,
         open_file(&directory.join("local.redb")).await?,
@@ -134,7 +139,7 @@ impl Stores {
 }
 
 /// Claims `journal` for `owner`. Returns the recorded owner if that is another one.
-async fn claim(
+pub(crate) async fn claim(
     store: &JournalStore,
     journal: &str,
     owner: &str,

@@ -29,7 +29,7 @@ impl EventSourced for Count {
     }
 }
 
-pub(crate) struct Counter(Journaled<Count>);
+pub(crate) struct Counter(pub(crate) Journaled<Count>);
 
 #[actor(pub, remote = "shop/counter@1")]
 impl Counter {

@@ -1,0 +1,7 @@
+//! Tests of `greenroom-cluster` against real servers.
+
+#[cfg(unix)]
+mod postgres;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../cluster_builder/shop.rs"]
+mod shop;

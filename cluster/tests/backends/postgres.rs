@@ -1,0 +1,149 @@
+//! Events and journals in PostgreSQL, with embedded Raft.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_protocols::journal::WriteBatch;
+use greenroom_support::postgres::Server;
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use crate::shop::{
+    Counter, CounterCalls as _, CounterMsg, Deployment, VOTERS, add, assert_contains, counters,
+    eventually, refusal, start, stop, wait_until_ready,
+};
+
+/// A name that needs quoting in SQL.
+const NAME: &str = "Tea \"n' cake\"";
+
+fn server() -> Server {
+    Server::start_with_options("-c fsync=off").expect("PostgreSQL is installed")
+}
+
+fn node(dir: &Path, name: &str) -> ClusterBuilder {
+    Cluster::builder().data_dir(dir).cluster_name(name)
+}
+
+/// Appends a record to the node's journal, and returns the number of records.
+async fn count_run(cluster: &Cluster) -> u64 {
+    let journal = cluster.journal("runs");
+    let runs = journal.read_all(0).await.expect("read the journal").len() as u64;
+    let mut batch = WriteBatch::default();
+    batch.put(0, runs, Vec::new());
+    journal.write(batch).await.expect("write the journal");
+    runs + 1
+}
+
+/// Returns the error with which a node that has started is refused its entities.
+async fn late_refusal(builder: ClusterBuilder) -> String {
+    let cluster = start(builder).await;
+    let counters = cluster.event_sourced("counters", |_: &String, count| Counter(count));
+    assert!(counters.await.is_err(), "the entities have started");
+    let failure = timeout(Duration::from_secs(60), cluster.system().failed()).await;
+    let _ = cluster.system().shutdown().await;
+    failure.expect("the system has failed").to_string()
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn data_survives_restarts_and_clusters_do_not_share_it() {
+    let (server, dir) = (server(), TempDir::new().unwrap());
+    for (index, name, run) in [(0, NAME, 1), (1, "other", 1), (0, NAME, 2)] {
+        let data = dir.path().join(index.to_string());
+        let cluster = start(node(&data, name).postgres(server.connection_string())).await;
+        assert_eq!(add(&counters(&cluster).await, "runs", 1).await, run);
+        assert_eq!(count_run(&cluster).await, run);
+        stop(&cluster).await;
+        assert!(!data.join("local.redb").exists());
+    }
+
+    // A cluster with new logs gets the events only after the remedy that the error gives.
+    let new_logs = || node(&dir.path().join("2"), "other").postgres(server.connection_string());
+    let error = late_refusal(new_logs()).await;
+    assert_contains(&error, &["`postgres.url`", "a cluster with other logs"]);
+    let remedy = error.split('`').find(|part| part.starts_with("DELETE"));
+    let url = server.connection_string();
+    let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+    let (client, connection) = connected.unwrap();
+    tokio::spawn(connection);
+    client.batch_execute(remedy.unwrap()).await.unwrap();
+    let cluster = start(new_logs()).await;
+    assert_eq!(add(&counters(&cluster).await, "runs", 1).await, 2);
+    stop(&cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn three_nodes_relay_messages_and_outlast_a_database_restart() {
+    let (server, mut deployment) = (server(), Deployment::default());
+    let url = server.connection_string();
+    // The nodes race to create the schema.
+    let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
+    let handles = join_all(nodes.iter().map(counters)).await;
+    for (node, counters) in nodes.iter().zip(&handles) {
+        let relay = node.outbox_relay("counters", counters, CounterMsg::Receive);
+        relay.await.unwrap();
+        assert_eq!(count_run(node).await, 1, "nodes share a journal");
+    }
+    let ann = handles[0].get(&"ann".to_owned()).unwrap();
+    ann.forward("bob".to_owned(), 5).await.unwrap();
+    eventually("bob has it", async || add(&handles[1], "bob", 0).await == 5).await;
+    wait_until_ready(&nodes).await;
+
+    server.kill();
+    let problem = nodes[0].readiness().await.unwrap_err().to_string();
+    assert_contains(&problem, &["PostgreSQL"]);
+    server.start_process();
+    wait_until_ready(&nodes).await;
+    assert_eq!(add(&handles[2], "bob", 1).await, 6);
+    assert_eq!(count_run(&nodes[0]).await, 2);
+
+    // A new node has no record of its own, and would otherwise host empty entities.
+    let error = late_refusal(deployment.builder("n4")).await;
+    assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
+    join_all(nodes.iter().map(|node| node.system().shutdown())).await;
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn changing_the_storage_is_refused() {
+    let (server, dir) = (server(), TempDir::new().unwrap());
+    let url = server.connection_string();
+    let embedded = || node(&dir.path().join("embedded"), "embedded");
+    stop(&start(embedded()).await).await;
+    assert_contains(
+        &refusal(embedded().postgres(&url)).await,
+        &["the data is in the replicated logs", "first start"],
+    );
+    stop(&start(embedded()).await).await;
+
+    let shop = || node(&dir.path().join("shop"), "shop");
+    stop(&start(shop().postgres(&url)).await).await;
+    let empty_database = url.replace("dbname=postgres", "dbname=template1");
+    for builder in [shop(), shop().postgres(empty_database)] {
+        let error = refusal(builder).await;
+        assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
+    }
+    stop(&start(shop().postgres(&url)).await).await;
+}
+
+#[tokio::test]
+async fn unusable_settings_are_refused_without_the_password() {
+    let dir = TempDir::new().unwrap();
+    let with = |url| node(dir.path(), "shop").env([("GREENROOM__POSTGRES__URL", url)]);
+    for (url, expected) in [
+        ("mysql://ann:secret@db/shop", "must start with postgres://"),
+        ("postgres://ann:secret@db/shop?sslmod=require", "sslmod"),
+        ("postgres://ann:secret@127.0.0.1:1/shop", "the server runs"),
+    ] {
+        assert!(!format!("{:?}", with(url)).contains("secret"));
+        let error = refusal(with(url)).await;
+        assert_contains(&error, &["`postgres.url`", expected]);
+        assert!(!error.contains("secret"), "{error}");
+    }
+    let long_name = node(&dir.path().join("long"), &"n".repeat(54)).postgres("host=db");
+    assert_contains(&refusal(long_name).await, &["`cluster.name`", "53 bytes"]);
+}
