@@ -1,0 +1,110 @@
+//! An HTTP service with sharded counters, a key-value store and locks. The same program runs as one
+//! node or as many: see the guide of `greenroom-cluster` for the configuration keys.
+//!
+//! ```sh
+//! cargo run -p greenroom-cluster-example --example counter_service
+//! curl -X POST -H 'idempotency-key: 1' localhost:8080/counters/visits
+//! ```
+//!
+//! `api.rs` lists the routes. The node also serves `/healthz`, `/readyz`, `/cluster` and `/actors`.
+//! Add `--features dns`, `kubernetes` or `etcd` to use those configuration sections.
+
+#![allow(
+    unreachable_pub,
+    clippy::print_stdout,
+    reason = "this is a command-line program"
+)]
+
+mod api;
+mod counter;
+
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{env, io};
+
+use anyhow::{Context as _, Result};
+use axum::Router;
+use clap::Parser;
+use greenroom::{ShutdownPhase, System};
+use greenroom_cluster::{Cluster, ClusterError};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tracing_subscriber::filter::LevelFilter;
+
+use crate::api::{Api, Components};
+use crate::counter::Counter;
+
+/// How long running requests may take to finish during a shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Serves sharded counters, a key-value store and locks over HTTP.
+#[derive(Parser)]
+struct Args {
+    /// The cluster's TOML file. GREENROOM__ environment variables override it.
+    #[arg(long, env = "COUNTER_CONFIG")]
+    config: Option<PathBuf>,
+    /// The HOST:PORT of the HTTP server. Port 0 selects a free port.
+    #[arg(long, env = "COUNTER_HTTP", default_value = "127.0.0.1:8080")]
+    http: String,
+    /// The most verbose level that is logged to stderr.
+    #[arg(long, env = "COUNTER_LOG", default_value = "info")]
+    log: LevelFilter,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    let logs = tracing_subscriber::fmt().with_max_level(args.log);
+    logs.with_writer(io::stderr).init();
+
+    // The first start waits for the other voters, and a signal must interrupt that too.
+    let system = System::new("counters");
+    tokio::select! {
+        biased;
+        stopped = system.shutdown_on_signal() => Ok(stopped?),
+        Err(error) = start(&system, args) => {
+            system.shutdown().await?;
+            Err(error)
+        }
+    }
+}
+
+async fn start(system: &System, args: Args) -> Result<()> {
+    let builder = args
+        .config
+        .iter()
+        .fold(Cluster::builder(), |builder, path| builder.file(path));
+    let cluster = builder.env(env::vars_os()).start(system).await?;
+    // The server starts first, so that probes are answered while the components wait.
+    let api = Api::default();
+    serve(system, &args.http, api.routes().merge(cluster.routes())).await?;
+    api.open(start_components(cluster).await?);
+    Ok(())
+}
+
+async fn start_components(cluster: Cluster) -> Result<Components, ClusterError> {
+    let store = cluster.log("kv").await?;
+    let counters = cluster
+        .event_sourced("counters", |_: &String, count| Counter(count))
+        .await?;
+    Ok(Components {
+        cluster,
+        store,
+        counters,
+    })
+}
+
+/// Serves `routes` until `system` shuts down. Running requests finish before the actors stop.
+async fn serve(system: &System, address: &str, routes: Router) -> Result<()> {
+    let listener = TcpListener::bind(address).await;
+    let listener = listener.with_context(|| format!("failed to bind {address} (see --http)"))?;
+    println!("listening on http://{}", listener.local_addr()?);
+    let (close, closing) = oneshot::channel::<()>();
+    let server = axum::serve(listener, routes).with_graceful_shutdown(async { _ = closing.await });
+    let server = tokio::spawn(server.into_future());
+    system.on_shutdown(ShutdownPhase::Drain, "http", DRAIN_TIMEOUT, || async {
+        drop(close);
+        _ = server.await;
+    });
+    Ok(())
+}
