@@ -216,6 +216,28 @@ impl<I: Send + 'static> Orchestrator<I> {
         self.send_input(id.into(), Input::Resume).await
     }
 
+    /// Finishes the saga `id` with `outcome`, without running any more steps or compensations.
+    /// Returns `false` if the saga is not running.
+    ///
+    /// This is for a saga that cannot finish, such as one that was [restored](crate::backup#sagas)
+    /// after it had finished. The caller must make its effects agree with `outcome`.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the saga may or may not be finished.
+    pub async fn force_finish(
+        &self,
+        id: impl Into<String>,
+        outcome: SagaOutcome,
+    ) -> Result<bool, SagaError> {
+        self.send_input(id.into(), Input::ForceFinish(outcome))
+            .await
+    }
+
     async fn send_input(&self, id: String, input: Input<Bytes>) -> Result<bool, SagaError> {
         let result = self
             .actor

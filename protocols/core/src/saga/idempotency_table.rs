@@ -91,10 +91,12 @@ impl<R: Clone> IdempotencyTable<R> {
         }
         state.epoch = key.epoch;
         if key.watermark > state.watermark {
-            (state.watermark, state.open_below_watermark) = (
-                key.watermark,
-                key.open_below_watermark.iter().copied().collect(),
-            );
+            // An executor that was restored from a backup can list sagas that have finished. Their
+            // outcomes are gone, so reopening them would execute their steps again.
+            let open = key.open_below_watermark.iter().copied().filter(|saga| {
+                *saga >= state.watermark || state.open_below_watermark.contains(saga)
+            });
+            (state.watermark, state.open_below_watermark) = (key.watermark, open.collect());
             let ExecutorState {
                 watermark,
                 open_below_watermark: open,

@@ -23,6 +23,8 @@ pub enum Input<R> {
     Cancel,
     /// Retries all stuck compensations, after an operator has fixed the cause.
     Resume,
+    /// Finishes the saga with this outcome, without running any more steps or compensations.
+    ForceFinish(SagaOutcome),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -179,10 +181,22 @@ impl<R: Clone> Saga<R> {
             false => all_completed.then_some(SagaOutcome::Completed),
         };
         if let Some(outcome) = outcome {
-            self.timers = Timers::new();
-            self.outcome = Some(outcome);
-            self.outputs.write(SagaLogRecord::Finished(outcome));
-            self.outputs.emit_after_persist(Output::Finished(outcome));
+            self.finish(outcome);
+        }
+    }
+
+    fn finish(&mut self, outcome: SagaOutcome) {
+        self.timers = Timers::new();
+        self.outcome = Some(outcome);
+        self.outputs.write(SagaLogRecord::Finished(outcome));
+        self.outputs.emit_after_persist(Output::Finished(outcome));
+    }
+
+    fn force_finish(&mut self, outcome: SagaOutcome) {
+        if self.outcome.is_none() {
+            // Responses to the attempts in flight must be ignored.
+            self.steps.fill(StepState::Pending);
+            self.finish(outcome);
         }
     }
 
@@ -339,6 +353,7 @@ impl<R: Clone> Machine for Saga<R> {
             Input::Persisted(seq) => self.outputs.handle_persisted(seq),
             Input::Cancel => self.cancel(),
             Input::Resume => self.resume(),
+            Input::ForceFinish(outcome) => self.force_finish(outcome),
         }
     }
 
