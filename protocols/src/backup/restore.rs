@@ -157,11 +157,14 @@ impl Restore {
                 (Contents::Logs, false, _) | (Contents::LocalJournals, true, _) => {
                     store.stage_deletion(id)?;
                 }
-                (_, true, Some((name, _))) => {
-                    let replica = read_replica(store, name, self.cluster_id)?;
-                    logs.push(describe(&replica));
-                    store.stage_batch(id, replica.recover(self.cluster_id, &self.node, members)?);
-                }
+                (_, true, Some((name, _))) => match read_replica(store, name, self.cluster_id)? {
+                    Some(replica) => {
+                        logs.push(describe(&replica));
+                        let batch = replica.recover(self.cluster_id, &self.node, members)?;
+                        store.stage_batch(id, batch);
+                    }
+                    None => store.stage_deletion(id)?,
+                },
                 (Contents::All, ..) if members.len() > 1 => {
                     return invalid(
                         "the backup has local journals, which must not run on several members; \
@@ -218,8 +221,9 @@ pub fn force_new_cluster(
     let (mut logs, mut id) = (Vec::new(), 0);
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
-        if let Some((name, _)) = journal.claim.filter(|(_, owner)| is_log_owner(owner)) {
-            let replica = read_replica(&mut store, &name, cluster_id)?;
+        if let Some((name, _)) = journal.claim.filter(|(_, owner)| is_log_owner(owner))
+            && let Some(replica) = read_replica(&mut store, &name, cluster_id)?
+        {
             let node = replica.node().clone();
             let members = BTreeMap::from([(node.clone(), MemberKind::Voter)]);
             logs.push(describe(&replica));
@@ -234,24 +238,29 @@ pub fn force_new_cluster(
 }
 
 /// Reads the replica in `journal`, and checks that it can start the cluster with ID `cluster_id`.
+/// Returns `None` if the log never started on this node, such as one that a rolling upgrade adds.
 fn read_replica(
     store: &mut OfflineStore<'_>,
     journal: &str,
     cluster_id: u8,
-) -> Result<StoppedReplica, BackupError> {
+) -> Result<Option<StoppedReplica>, BackupError> {
     let replica =
         StoppedReplica::read(store, journal).map_err(|error| BackupError::DamagedLog {
             journal: journal.to_owned(),
             source: Box::new(error),
         })?;
-    let Some(replica) = replica.filter(|replica| !replica.lacks_state()) else {
+    let Some(replica) = replica else {
+        tracing::warn!(journal, "skipping a log that never started on this node");
+        return Ok(None);
+    };
+    if replica.lacks_state() {
         return invalid(format!(
             "journal {journal:?} does not have the state of its log, because the node was a \
              witness or had not joined yet; recover from another node"
         ));
-    };
+    }
     check_cluster_id(cluster_id, replica.cluster_id())?;
-    Ok(replica)
+    Ok(Some(replica))
 }
 
 fn describe(replica: &StoppedReplica) -> RecoveredLog {

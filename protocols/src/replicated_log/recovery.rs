@@ -83,13 +83,12 @@ pub(super) fn with_original_scope(event: Event) -> Event {
 pub(crate) struct StoppedReplica(StoredReplica);
 
 impl StoppedReplica {
-    /// Reads the journal `name`. Returns `None` if the replica has never had an entry.
+    /// Reads the journal `name`. Returns `None` if its first start was still waiting for peers.
     pub(crate) fn read(
         store: &mut OfflineStore<'_>,
         name: &str,
     ) -> Result<Option<Self>, StartError> {
-        let stored = StoredReplica::read(store, name)?;
-        Ok(stored.filter(|it| it.last_entry().index > 0).map(Self))
+        Ok(StoredReplica::read(store, name)?.map(Self))
     }
 
     pub(crate) fn log(&self) -> &str {
@@ -108,10 +107,11 @@ impl StoppedReplica {
         cluster_id_of(self.0.state.hard_state.term)
     }
 
-    /// Returns whether entries were compacted into a snapshot without data, as on a witness.
+    /// Returns whether the replica has not received its first entry, or entries were compacted into
+    /// a snapshot without data, as on a witness.
     pub(crate) fn lacks_state(&self) -> bool {
         let snapshot = self.0.state.snapshot.as_ref();
-        snapshot.is_some_and(|snapshot| snapshot.digest.is_none())
+        self.last_index() == 0 || snapshot.is_some_and(|snapshot| snapshot.digest.is_none())
     }
 
     /// Returns the write that makes this the replica on `node` of a new group of `members`.
