@@ -63,6 +63,7 @@ pub(super) async fn bootstrap(
     log: &str,
     local: ReplicaId,
     members: &BTreeMap<NodeName, MemberKind>,
+    may_create: bool,
     resolver: &Resolver,
 ) -> Result<PersistentState<Bytes>, StartError> {
     let others: Vec<_> = members
@@ -95,7 +96,7 @@ pub(super) async fn bootstrap(
                 }
             }
         }
-        if creator == Some(&local.node) && uninitialized.len() == members.len() {
+        if may_create && creator == Some(&local.node) && uninitialized.len() == members.len() {
             let voters = members.values().filter(|kind| kind.is_voting()).count();
             if voters.is_multiple_of(2) {
                 return Err(StartError::EvenVoterCount(voters));
@@ -110,7 +111,9 @@ pub(super) async fn bootstrap(
         }
         if Instant::now() >= next_warning {
             next_warning = Instant::now() + WARNING_INTERVAL;
-            if missing.is_empty() {
+            if !may_create {
+                missing.push("a member that has the log, such as a restored node".to_owned());
+            } else if missing.is_empty() {
                 missing.extend(
                     creator.map(|name| format!("{name} (it creates the log; see its warnings)")),
                 );

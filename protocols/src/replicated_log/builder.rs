@@ -26,6 +26,7 @@ use super::handle::ReplicatedLog;
 use super::journal::ReplicaJournal;
 use super::leader_lease::LeaderLease;
 use super::leader_tasks::KillOnDrop;
+use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::PendingRequests;
 use super::raft_handle::RaftHandle;
 use super::recovery::{log_owner, set_backup_barrier};
@@ -52,6 +53,8 @@ pub struct ReplicatedLogBuilder<A> {
     initial_members: Vec<(NodeName, MemberKind, String)>,
     config: RaftConfig,
     snapshot_every: u64,
+    learner_timeout: Option<Duration>,
+    may_create: bool,
     state_machine: PhantomData<fn() -> A>,
 }
 
@@ -63,6 +66,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             initial_members: Vec::new(),
             config: RaftConfig::default(),
             snapshot_every: 10_000,
+            learner_timeout: None,
+            may_create: true,
             state_machine: PhantomData,
         }
     }
@@ -102,6 +107,24 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// the size of the state.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
         self.snapshot_every = commands.max(1);
+        self
+    }
+
+    /// Makes learners members only while they run. The leader removes a learner to which it has had
+    /// no connection for `timeout`, counted in whole seconds, and a removed learner joins again
+    /// once it can reach the leader. Set it on all replicas.
+    ///
+    /// Default: a learner stays until it is [removed](ReplicatedLog::change_membership), and then
+    /// does not rejoin.
+    pub fn learner_timeout(mut self, timeout: Duration) -> Self {
+        self.learner_timeout = Some(timeout);
+        self
+    }
+
+    /// Keeps this replica from creating the log: with an empty journal, it waits for an initial
+    /// member that has the log, like etcd with `--initial-cluster-state existing`.
+    pub fn join_only(mut self) -> Self {
+        self.may_create = false;
         self
     }
 
@@ -200,7 +223,13 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             .iter()
             .map(|(name, kind, _)| (name.clone(), *kind));
         let members = members.collect();
-        let bootstrap_result = pin!(bootstrap(&self.name, local, &members, resolver));
+        let bootstrap_result = pin!(bootstrap(
+            &self.name,
+            local,
+            &members,
+            self.may_create,
+            resolver
+        ));
         let state = match select(pin!(system.failed()), bootstrap_result).await {
             Either::Left((failure, _)) => Err(StartError::SystemFailed(failure)),
             Either::Right((state, _)) => state,
@@ -259,6 +288,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             read_index_in_flight: false,
             disk_watchdog: DiskWatchdog::default(),
             replacement: StaleJournalDetector::default(),
+            learners: self.learner_timeout.map(LearnerExpiry::new),
             publisher: None,
             logger,
             stats: ReplicaStats::default(),

@@ -12,6 +12,7 @@ mod journal;
 mod kv;
 mod leader_lease;
 mod leader_tasks;
+mod learner_expiry;
 #[cfg(feature = "openraft")]
 pub mod openraft;
 mod pending_requests;

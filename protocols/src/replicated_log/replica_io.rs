@@ -21,6 +21,7 @@ use super::error::{ProposeError, StartError};
 use super::event_logging::ReplicaLogger;
 use super::journal::ReplicaJournal;
 use super::leader_lease::LeaderLease;
+use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
@@ -88,6 +89,8 @@ pub(super) struct ReplicaHost<A: StateMachine> {
     pub(super) read_index_in_flight: bool,
     pub(super) disk_watchdog: DiskWatchdog,
     pub(super) replacement: StaleJournalDetector,
+    /// `None` if learners stay members while they are not running.
+    pub(super) learners: Option<LearnerExpiry>,
     pub(super) publisher: Option<ActorRef<Event>>,
     pub(super) logger: ReplicaLogger,
     pub(super) stats: ReplicaStats,
@@ -316,6 +319,9 @@ impl<A: StateMachine> ReplicaHost<A> {
             ReplicaRpc::Raft(message) => {
                 if message.0.group == self.journal.state().group {
                     self.replacement.observe(&message.0, raft);
+                    if let Some(learners) = &mut self.learners {
+                        learners.has_received = true;
+                    }
                 }
                 Some(Input::Received(*message.0))
             }
@@ -412,6 +418,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
                 }
                 self.resolve_initial_members(ctx)?;
                 self.request_join(raft, ctx)?;
+                return Ok(self.remove_expired_learners(raft));
             }
         }
         Ok(None)
@@ -635,10 +642,23 @@ impl<A: StateMachine> ReplicaHost<A> {
         Some(Input::ChangeMembership { id, members })
     }
 
+    /// Proposes a configuration without the learners that have been disconnected for too long.
+    fn remove_expired_learners(&mut self, raft: &Raft<Bytes>) -> Option<Input<Bytes>> {
+        let is_connected = |name: &NodeName| self.peers.get(name).is_some();
+        let members = self.learners.as_mut()?.tick(raft, is_connected)?;
+        // If the change is refused, the next tick proposes it again.
+        let id = self.pending.add(PendingRequest::Read(Box::new(|_| {})));
+        Some(Input::ChangeMembership { id, members })
+    }
+
     /// Asks to join the group if this replica has never been a member. A removed replica does not
-    /// rejoin.
+    /// rejoin, unless it is a learner that may have expired.
     fn request_join(&mut self, raft: &Raft<Bytes>, ctx: &mut ReplicaContext<A>) -> ActorResult {
-        if raft.is_awaiting_join() {
+        // The leader does not tell a learner that it was removed, but only stops sending to it.
+        let may_have_expired = self.learners.as_mut().is_some_and(|learners| {
+            !std::mem::take(&mut learners.has_received) && self.join_as.0 == MemberKind::Learner
+        });
+        if raft.is_awaiting_join() || may_have_expired {
             for name in self.join_as.1.clone() {
                 let request = Opaque((raft.id().clone(), self.join_as.0));
                 // Some peers may be unreachable. Only the leader needs to receive the request.
