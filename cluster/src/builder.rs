@@ -106,6 +106,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Sets `cluster.id`, the ID of the latest [recovery](crate::backup). Nodes with different IDs
+    /// refuse to connect. Default: 0, for a cluster that was never recovered.
+    pub fn cluster_id(mut self, id: u8) -> Self {
+        self.config.cluster_id = id;
+        self
+    }
+
     /// Sets `cluster.voters`: the name and `HOST:PORT` of each node that votes in the replicated
     /// logs. Use the same odd number of voters on all nodes. Default: this node alone.
     pub fn voters<N, A>(mut self, voters: impl IntoIterator<Item = (N, A)>) -> Self
@@ -268,6 +275,7 @@ impl ClusterBuilder {
             raft: config.raft.clone(),
             #[cfg(feature = "postgres")]
             database,
+            is_recovered: config.cluster_id > 0,
         };
         replicas.claim_data_location().await?;
         Ok(Cluster::new(replicas, membership, stores.local, config))
@@ -275,8 +283,13 @@ impl ClusterBuilder {
 }
 
 fn node_builder(config: &Config, topology: &Topology) -> Result<NodeBuilder, ClusterError> {
+    // Refusing the handshake keeps a node from before a recovery out of every protocol at once.
+    let cluster_name = match config.cluster_id {
+        0 => config.cluster_name.clone(),
+        id => format!("{} with cluster.id {id}", config.cluster_name),
+    };
     let mut node = Node::builder(topology.name.as_str(), &topology.listen)
-        .cluster_name(&config.cluster_name)
+        .cluster_name(cluster_name)
         // Gossip decides for all nodes which members are down.
         .down_after(Duration::MAX);
     if let Some(identity) = config.tls.load()? {

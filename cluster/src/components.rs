@@ -24,7 +24,8 @@ impl Cluster {
     /// `name`. Call it on every voter, and on each other node that uses the log.
     ///
     /// The first start of a log waits until all voters have called this method, so open several
-    /// logs in the same order on all nodes.
+    /// logs in the same order on all nodes. To add a log in a rolling upgrade, use
+    /// [`log_in_background`](Self::log_in_background).
     ///
     /// # Errors
     ///

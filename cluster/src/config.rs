@@ -26,6 +26,7 @@ pub(crate) const MAX_LEASE: Duration = Duration::from_hours(24);
 #[derive(Debug)]
 pub(crate) struct Config {
     pub(crate) cluster_name: String,
+    pub(crate) cluster_id: u8,
     pub(crate) voters: Vec<(String, String)>,
     pub(crate) node_name: Option<String>,
     pub(crate) listen: Option<String>,
@@ -70,6 +71,11 @@ type Setter = fn(&mut Config, &Value) -> Result<(), String>;
 pub(crate) const KEYS: &[(&str, Setter)] = &[
     ("cluster.name", |config, value| {
         value.string().map(|name| config.cluster_name = name)
+    }),
+    ("cluster.id", |config, value| {
+        let id = value.integer().ok().and_then(|id| id.try_into().ok());
+        let id = id.ok_or_else(|| value.mismatch("a number from 0 to 255"));
+        id.map(|id| config.cluster_id = id)
     }),
     ("cluster.voters", |config, value| {
         value.voters().map(|voters| config.voters = voters)
@@ -151,6 +157,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             cluster_name: "greenroom".to_owned(),
+            cluster_id: 0,
             voters: Vec::new(),
             node_name: None,
             listen: None,

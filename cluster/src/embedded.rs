@@ -30,6 +30,9 @@ use crate::topology::Topology;
 /// How long a readiness check waits. Kubernetes gives a probe 1 s by default.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 
+/// How long a learner that is gone stays a member of the logs. A restart usually takes less.
+const LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Starts this node's replicas.
 pub(crate) struct Replicas {
     pub(crate) system: System,
@@ -40,6 +43,8 @@ pub(crate) struct Replicas {
     pub(crate) raft: RaftConfig,
     #[cfg(feature = "postgres")]
     pub(crate) database: Option<Arc<crate::database::Database>>,
+    /// Whether the cluster continues from a backup or from a survivor of another one.
+    pub(crate) is_recovered: bool,
 }
 
 /// The services that all components of a node share.
@@ -70,7 +75,12 @@ impl Replicas {
             };
             builder = builder.initial_member(topology.name.clone(), kind, &topology.listen);
         }
+        // Starting over without the recovered data would issue fencing tokens a second time.
+        if self.is_recovered && name == "greenroom.shards" {
+            builder = builder.join_only();
+        }
         let log = builder
+            .learner_timeout(LEARNER_TIMEOUT)
             .start(&self.system, self.store.journal(name))
             .await?;
         self.warn_if_role_differs(name, &log).await;

@@ -4,6 +4,8 @@
 #![doc = include_str!("../docs/postgres.md")]
 #![forbid(unsafe_code)]
 
+mod background_log;
+pub mod backup;
 mod builder;
 mod cluster;
 mod components;

@@ -1,6 +1,6 @@
 //! [`Registry`]: the components of a node, for unique names, inspection and readiness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -21,6 +21,8 @@ pub(crate) struct Registry {
     system: System,
     /// Whether each component has finished starting, by its kind and name.
     components: Mutex<BTreeMap<String, bool>>,
+    /// The components whose start does not delay readiness.
+    background: Mutex<BTreeSet<String>>,
     checks: Mutex<Vec<Check>>,
     inspector: Mutex<Inspector>,
 }
@@ -33,6 +35,7 @@ impl Registry {
         Self {
             system: system.clone(),
             components: Mutex::default(),
+            background: Mutex::default(),
             checks: Mutex::default(),
             inspector: Mutex::default(),
         }
@@ -100,10 +103,16 @@ impl Registry {
         }
     }
 
-    /// Returns the components that have not finished starting.
+    /// Lets the node be ready while the component `name` of this `kind` is starting.
+    pub(crate) fn start_in_background(&self, kind: &str, name: &str) {
+        self.background.lock().insert(format!("{kind} {name:?}"));
+    }
+
+    /// Returns the components that have not finished starting, except those in the background.
     pub(crate) fn starting(&self) -> Vec<String> {
-        let components = self.components.lock();
-        let starting = components.iter().filter(|(_, has_started)| !**has_started);
+        let (components, background) = (self.components.lock(), self.background.lock());
+        let starting = components.iter();
+        let starting = starting.filter(|(name, started)| !**started && !background.contains(*name));
         starting.map(|(component, _)| component.clone()).collect()
     }
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use greenroom::{SpawnError, System};
+use greenroom::{Failure, SpawnError, System};
 use greenroom_protocols::journal::{
-    JournalError, JournalStore, MemoryStorage, RedbStorage, Storage, StorageError,
+    JournalError, JournalStore, MemoryStorage, RedbStorage, Storage, StorageError, WriteBatch,
 };
+use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +19,12 @@ use crate::config::Config;
 use crate::error::ClusterError;
 
 const DATA_DIR: &str = "node.data_dir";
+
+pub(crate) const REPLICATED_FILE: &str = "replicated.redb";
+pub(crate) const LOCAL_FILE: &str = "local.redb";
+
+/// The journal whose owner is the `cluster.id` of the replicas.
+const CLUSTER_ID: &str = "greenroom/cluster-id";
 
 /// The journal whose owner is the node and the cluster to which a store belongs.
 const IDENTITY: &str = "greenroom/identity";
@@ -60,14 +67,14 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
         let reason = format!("cannot create {directory}: {error}; choose a writable directory");
         ClusterError::config(DATA_DIR, reason)
     })?;
-    let replicated = open_file(&directory.join("replicated.redb")).await?;
+    let replicated = open_file(&directory.join(REPLICATED_FILE)).await?;
     if config.uses_postgres() {
         // The node's journals are in the database, so the local store stays empty.
         return Ok(custom(replicated, MemoryStorage::default()));
     }
     Ok(custom(
         replicated,
-        open_file(&directory.join("local.redb")).await?,
+        open_file(&directory.join(LOCAL_FILE)).await?,
     ))
 }
 
@@ -101,7 +108,7 @@ async fn open_file(path: &Path) -> Result<RedbStorage, ClusterError> {
     Err(ClusterError::config(DATA_DIR, reason))
 }
 
-fn is_locked(error: &StorageError) -> bool {
+pub(crate) fn is_locked(error: &StorageError) -> bool {
     let source = error
         .source()
         .and_then(|source| source.downcast_ref::<redb::Error>());
@@ -127,6 +134,15 @@ impl Stores {
                 return Err(ClusterError::config(DATA_DIR, reason));
             }
         }
+        let id = config.cluster_id.to_string();
+        if let Some(recorded) = claim(&self.replicated, CLUSTER_ID, &id).await? {
+            let reason = format!(
+                "is {id}, but the data is from the cluster with ID {recorded}; if that is the \
+                 latest recovery, correct this key, or else move {REPLICATED_FILE} aside so that \
+                 this node joins the recovered cluster"
+            );
+            return Err(ClusterError::config("cluster.id", reason));
+        }
         let count = config.sharding.shard_count.to_string();
         match claim(&self.replicated, "greenroom/shard-count", &count).await? {
             None => Ok(()),
@@ -136,6 +152,32 @@ impl Stores {
             )),
         }
     }
+}
+
+/// Replaces the node name and the cluster ID that [`Stores::claim`] has recorded in `store`.
+pub(crate) async fn reassign(
+    store: &JournalStore,
+    node: Option<&NodeName>,
+    cluster_id: Option<u8>,
+) -> Result<(), Failure> {
+    let records = store.journal(IDENTITY).read(OWNER_KEYSPACE, 1..=1).await?;
+    let identity = records
+        .first()
+        .map(|(_, owner)| String::from_utf8_lossy(owner));
+    let Some((_, cluster)) = identity.as_ref().and_then(|it| it.split_once(" of ")) else {
+        return Err(Failure::message("the data is not that of a `Cluster` node"));
+    };
+    let owners = [
+        node.map(|node| (IDENTITY, format!("node {node} of {cluster}"))),
+        cluster_id.map(|id| (CLUSTER_ID, id.to_string())),
+    ];
+    for (journal, owner) in owners.into_iter().flatten() {
+        let mut batch = WriteBatch::default();
+        batch.put(OWNER_KEYSPACE, 0, journal.into());
+        batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
+        store.journal(journal).write(batch).await?;
+    }
+    Ok(())
 }
 
 /// Claims `journal` for `owner`. Returns the recorded owner if that is another one.

@@ -1,8 +1,10 @@
 //! Tests of the public API of `greenroom-cluster`.
 
+mod backup;
 mod components;
 mod config;
 mod data_dir;
 mod health;
+mod scaling;
 mod seeds;
 mod shop;

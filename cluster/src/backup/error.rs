@@ -1,0 +1,37 @@
+//! [`Error`].
+
+use std::path::{Path, PathBuf};
+
+use greenroom::Failure;
+use greenroom_protocols::backup::BackupError;
+
+/// An error from taking or restoring a backup, or from forcing a new cluster.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The request does not fit the node or the data. Contains the reason and the remedy. Nothing
+    /// was changed.
+    #[error("{0}")]
+    Refused(String),
+    /// A file in the data directory is unusable.
+    #[error("cannot use {}: {failure}", path.display())]
+    File {
+        /// The file or the directory.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        failure: Failure,
+    },
+    /// The backup could not be taken or recovered.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+}
+
+impl Error {
+    pub(super) fn file(path: &Path, failure: impl Into<Failure>) -> Self {
+        Self::File {
+            path: path.to_owned(),
+            failure: failure.into(),
+        }
+    }
+}

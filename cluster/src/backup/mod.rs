@@ -1,0 +1,13 @@
+//! Online backups, and disaster recovery from a backup or from one surviving node.
+//!
+#![doc = include_str!("../../docs/backup.md")]
+
+mod error;
+mod offline;
+mod online;
+
+pub use error::Error;
+#[doc(no_inline)]
+pub use greenroom_protocols::backup::{BackupInfo, RecoveredLog, verify};
+pub use offline::{Recovery, force_new_cluster, restore};
+pub use online::Store;

@@ -1,0 +1,165 @@
+//! [`restore`] and [`force_new_cluster`]: prepare the data directory of a stopped node.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use greenroom::{Failure, System};
+use greenroom_protocols::backup::{self, BackupError, RecoveredLog, Restore};
+use greenroom_protocols::journal::{JournalStore, RedbStorage};
+use greenroom_protocols::replicated_log::NodeName;
+use serde::Serialize;
+use tokio::task::spawn_blocking;
+
+use super::error::Error;
+use crate::storage::{self, LOCAL_FILE, REPLICATED_FILE};
+
+/// The file that holds a restore until it is complete.
+const PARTIAL_FILE: &str = "restore.partial";
+
+/// The result of [`restore`] or [`force_new_cluster`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The file that was written.
+    pub file: PathBuf,
+    /// The value for `cluster.id` on all nodes.
+    pub cluster_id: u8,
+    /// The recovered logs. Empty for a backup of node-local journals.
+    pub logs: Vec<RecoveredLog>,
+}
+
+/// Verifies `backup` and restores it into `data_dir`, for the node named `node` in the new cluster
+/// with ID `cluster_id`. The node must not be running.
+///
+/// Restore the logs on **one** voter only. The other nodes copy them when they start with empty
+/// data directories. `cluster_id` must be higher than that of every earlier recovery.
+///
+/// # Errors
+///
+/// Returns [`Error::Backup`] if the backup is damaged or `cluster_id` is too low for it,
+/// [`Error::Refused`] if `data_dir` already has the file to restore, and [`Error::File`] if it is
+/// not writable. Existing files are never changed.
+///
+/// # Cancel safety
+///
+/// If cancelled, the file is either complete or absent. The next call deletes a partial one.
+pub async fn restore(
+    backup: impl Read + Send + 'static,
+    data_dir: impl AsRef<Path>,
+    node: &NodeName,
+    cluster_id: u8,
+) -> Result<Recovery, Error> {
+    let data_dir = data_dir.as_ref();
+    fs::create_dir_all(data_dir).map_err(|error| Error::file(data_dir, error))?;
+    let partial = data_dir.join(PARTIAL_FILE);
+    remove_if_present(&partial)?;
+    let restore = Restore::new(cluster_id, node.clone());
+    let run = move |storage: &mut _| restore.run(backup, storage);
+    let result = async {
+        let logs = recover(&partial, Some(node), cluster_id, run).await?;
+        let file = data_dir.join(match logs.is_empty() {
+            true => LOCAL_FILE,
+            false => REPLICATED_FILE,
+        });
+        publish(&partial, &file, data_dir)?;
+        Ok(Recovery {
+            file,
+            cluster_id,
+            logs,
+        })
+    };
+    let result = result.await;
+    remove_if_present(&partial)?;
+    result
+}
+
+/// Makes the stopped node that owns `data_dir` the only voter of a new cluster with ID
+/// `cluster_id`. The other nodes join it when they start with empty data directories.
+///
+/// Use it when a majority of the voters is lost for good. **Writes that had not reached this node
+/// are lost.** `cluster_id` must be higher than that of every earlier recovery.
+///
+/// # Errors
+///
+/// Returns [`Error::Refused`] if `data_dir` has no logs or the node is running, and
+/// [`Error::Backup`] if `cluster_id` is too low or a log is damaged. The data is then unchanged.
+///
+/// # Cancel safety
+///
+/// If cancelled or interrupted by a crash, call it again with the next higher ID.
+pub async fn force_new_cluster(
+    data_dir: impl AsRef<Path>,
+    cluster_id: u8,
+) -> Result<Recovery, Error> {
+    let file = data_dir.as_ref().join(REPLICATED_FILE);
+    if !file.exists() {
+        return Err(Error::Refused(format!(
+            "{} does not exist; give the survivor's `node.data_dir`. A cluster on etcd has no such \
+             file: recover it with `etcd --force-new-cluster`",
+            file.display()
+        )));
+    }
+    let run = move |storage: &mut _| backup::force_new_cluster(cluster_id, storage);
+    let logs = recover(&file, None, cluster_id, run).await?;
+    Ok(Recovery {
+        file,
+        cluster_id,
+        logs,
+    })
+}
+
+/// Runs `run` on the storage in `path`, and then records the new owner of that storage.
+async fn recover(
+    path: &Path,
+    node: Option<&NodeName>,
+    cluster_id: u8,
+    run: impl FnOnce(&mut RedbStorage) -> Result<Vec<RecoveredLog>, BackupError> + Send + 'static,
+) -> Result<Vec<RecoveredLog>, Error> {
+    let file = path.to_owned();
+    let task = spawn_blocking(move || {
+        let mut storage = RedbStorage::open(&file).map_err(|error| match error {
+            _ if storage::is_locked(&error) => {
+                Error::Refused(format!("{} is in use; stop its node first", file.display()))
+            }
+            error => Error::file(&file, error),
+        })?;
+        Ok::<_, Error>((run(&mut storage)?, storage))
+    });
+    let (logs, storage) = task.await.map_err(|error| Error::file(path, error))??;
+    let system = System::new("recovery");
+    let reassign = async {
+        let store = JournalStore::open(&system, "journals", storage).await?;
+        storage::reassign(&store, node, (!logs.is_empty()).then_some(cluster_id)).await
+    };
+    let reassigned = reassign.await;
+    // This closes the file.
+    let closed = system.shutdown().await.map_err(Failure::from);
+    reassigned
+        .and(closed)
+        .map_err(|error| Error::file(path, error))?;
+    Ok(logs)
+}
+
+/// Durably renames `partial` to `file`, which must not exist. Both are in `directory`.
+fn publish(partial: &Path, file: &Path, directory: &Path) -> Result<(), Error> {
+    if file.exists() {
+        return Err(Error::Refused(format!(
+            "{} already exists; stop the node and move that file aside",
+            file.display()
+        )));
+    }
+    fs::rename(partial, file).map_err(|error| Error::file(file, error))?;
+    if cfg!(unix) {
+        let synced = File::open(directory).and_then(|directory| directory.sync_all());
+        synced.map_err(|error| Error::file(directory, error))?;
+    }
+    Ok(())
+}
+
+fn remove_if_present(path: &Path) -> Result<(), Error> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file(path, error)),
+        _ => Ok(()),
+    }
+}

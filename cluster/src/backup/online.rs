@@ -1,0 +1,50 @@
+//! [`Cluster::backup`]: backs up a running node.
+
+use greenroom_protocols::backup::{self, BackupInfo};
+use greenroom_protocols::journal::JournalStore;
+use tokio::io::AsyncWrite;
+
+use super::error::Error;
+use crate::cluster::Cluster;
+
+/// The part of a node's data that a backup contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Store {
+    /// All replicated logs, which hold the state of the cluster.
+    Replicated,
+    /// The [node-local journals](Cluster::journal), which only this node has.
+    Local,
+}
+
+impl Cluster {
+    /// Streams a [backup](crate::backup) of `store` to `writer`, while the node keeps serving. It
+    /// has every write that was acknowledged before the call.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Refused`] if the node is still starting or the data is in etcd or
+    /// PostgreSQL, and [`Error::Backup`] if a log has no leader for 5 s or `writer` fails.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the node is not affected, and the incomplete output fails verification.
+    pub async fn backup(&self, store: Store, writer: impl AsyncWrite) -> Result<BackupInfo, Error> {
+        Ok(backup::write(self.store_to_back_up(store)?, writer).await?)
+    }
+
+    fn store_to_back_up(&self, store: Store) -> Result<&JournalStore, Error> {
+        let has_started = matches!(self.0.services.peek(), Some(Ok(_)));
+        match store {
+            Store::Local if self.0.config.uses_postgres() => Err(Error::Refused(
+                "this node's journals are in PostgreSQL; back them up with `pg_dump`".to_owned(),
+            )),
+            Store::Local => Ok(&self.0.local),
+            Store::Replicated if has_started && self.registry().starting().is_empty() => {
+                Ok(&self.0.replicas.store)
+            }
+            Store::Replicated => Err(Error::Refused(
+                "cannot back up a node that is still starting; wait until it is ready".to_owned(),
+            )),
+        }
+    }
+}

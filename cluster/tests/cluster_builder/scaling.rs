@@ -1,0 +1,75 @@
+//! Nodes and logs that come and go.
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use greenroom_cluster::Cluster;
+use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
+use tokio::time::sleep;
+
+use crate::shop::{Deployment, VOTERS, add, counters, eventually, stop, wait_until_ready};
+
+async fn open_log(cluster: &Cluster) -> ReplicatedLog<KeyValue> {
+    cluster.log("kv").await.expect("the log starts")
+}
+
+async fn members(log: &ReplicatedLog<KeyValue>) -> Vec<String> {
+    let status = log
+        .raft_handle()
+        .expect("the log is embedded")
+        .status()
+        .await;
+    let members = status.expect("the replica runs").members;
+    members
+        .members()
+        .map(|(replica, _)| replica.node.to_string())
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopped_learner_leaves_the_logs_and_rejoins_with_its_data() {
+    let mut deployment = Deployment::default();
+    let mut nodes = deployment.start_all(&["n1", "n2", "n3", "n4", "n5"]).await;
+    let logs = futures::future::join_all(nodes.iter().map(open_log)).await;
+    wait_until_ready(&nodes).await;
+    // A voter stays a member however long it is away, and so does a learner that runs.
+    for node in [nodes.remove(4), nodes.remove(2)] {
+        stop(&node).await;
+    }
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(members(&logs[0]).await, ["n1", "n2", "n3", "n4"]);
+    let put = KvCommand::Put("tea".to_owned(), vec![1]);
+    logs[0].propose(&put).await.unwrap().unwrap();
+
+    let learner = deployment.start("n5").await;
+    let log = open_log(&learner).await;
+    wait_until_ready(std::slice::from_ref(&learner)).await;
+    assert!(log.read(|kv| kv.get("tea").is_some()).await.unwrap());
+    assert_eq!(add(&counters(&learner).await, "a", 1).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollout_that_adds_a_log_in_the_background_gets_every_node_ready() {
+    let mut deployment = Deployment::default();
+    let mut nodes = deployment.start_all(&VOTERS).await;
+    wait_until_ready(&nodes).await;
+    let mut logs = Vec::new();
+    for (index, name) in VOTERS.into_iter().enumerate() {
+        assert!(
+            logs.iter()
+                .cloned()
+                .all(|log| FutureExt::now_or_never(log).is_none())
+        );
+        stop(&nodes[index]).await;
+        nodes[index] = deployment.start(name).await;
+        logs.push(nodes[index].log_in_background::<KeyValue>("kv"));
+        sleep(Duration::from_secs(1)).await;
+        wait_until_ready(&nodes).await;
+    }
+    let has_started = async || logs.iter().all(|log| log.clone().now_or_never().is_some());
+    eventually("the log has started", has_started).await;
+    let log = logs.remove(0).await.unwrap();
+    let put = KvCommand::Put("tea".to_owned(), vec![1]);
+    log.propose(&put).await.unwrap().unwrap();
+    assert!(nodes[0].log_in_background::<KeyValue>("kv").await.is_err());
+}
