@@ -18,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::config::{Config, TlsConfig};
 #[cfg(feature = "postgres")]
 use crate::database::Database;
+use crate::election_only;
 use crate::embedded::Replicas;
 use crate::error::ClusterError;
 use crate::registry::Registry;
@@ -250,11 +251,14 @@ impl ClusterBuilder {
         let node = node.start(system).await.map_err(node_error)?;
         let open_stores = match self.storage {
             Some(custom) => custom,
+            None if config.is_election_only() => election_only::stores(),
             None => storage::files(&config).await?,
         };
         let stores = open_stores(system.clone()).await;
         let stores = stores.map_err(|error| ClusterError::start("the journals", error))?;
-        stores.claim(node.name(), &config).await?;
+        if !config.is_election_only() {
+            stores.claim(node.name(), &config).await?;
+        }
         #[cfg(feature = "postgres")]
         let database = Database::open(system, &config).await?;
 
@@ -270,7 +274,7 @@ impl ClusterBuilder {
             system: system.clone(),
             node,
             topology,
-            registry: Arc::new(Registry::new(system)),
+            registry: Arc::new(Registry::new(system, config.is_election_only())),
             store: stores.replicated,
             raft: config.raft.clone(),
             #[cfg(feature = "postgres")]
@@ -278,7 +282,7 @@ impl ClusterBuilder {
             is_recovered: config.cluster_id > 0,
         };
         replicas.claim_data_location().await?;
-        Ok(Cluster::new(replicas, membership, stores.local, config))
+        Cluster::new(replicas, membership, stores.local, config)
     }
 }
 

@@ -18,6 +18,8 @@ use tokio::sync::OnceCell;
 
 use crate::config::Config;
 use crate::data_location::EventStores;
+use crate::election::Election;
+use crate::election_only;
 use crate::embedded::{Replicas, Services};
 use crate::error::ClusterError;
 use crate::registry::Registry;
@@ -38,6 +40,8 @@ pub(crate) struct Inner {
     pub(crate) membership: Membership,
     pub(crate) local: JournalStore,
     pub(crate) event_stores: EventStores,
+    /// The election on a Kubernetes Lease, if one is configured.
+    pub(crate) lease_election: Option<Election>,
     pub(crate) coordinator: OnceCell<Coordinator>,
     /// Set once the node has asked for its share of the shards.
     pub(crate) hosts_entities: OnceCell<()>,
@@ -51,7 +55,11 @@ impl Cluster {
         membership: Membership,
         local: JournalStore,
         config: Config,
-    ) -> Self {
+    ) -> Result<Self, ClusterError> {
+        #[cfg(feature = "kubernetes")]
+        let lease_election = config.kubernetes.start_election(&replicas)?;
+        #[cfg(not(feature = "kubernetes"))]
+        let lease_election = None;
         let is_shutting_down = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_shutting_down);
         let announce = async move || flag.store(true, Ordering::Relaxed);
@@ -70,7 +78,11 @@ impl Cluster {
         let replicas = Arc::new(replicas);
         let (starter, flag) = (Arc::clone(&replicas), Arc::clone(&is_shutting_down));
         let (sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
+        let is_election_only = config.is_election_only();
         let services = async move {
+            if is_election_only {
+                return Err(election_only::refusal());
+            }
             let services = starter.start_services(sharding, two_phase).await;
             if let Err(error) = &services
                 && !flag.load(Ordering::Relaxed)
@@ -88,13 +100,14 @@ impl Cluster {
             membership,
             local,
             event_stores: EventStores::default(),
+            lease_election,
             coordinator: OnceCell::new(),
             hosts_entities: OnceCell::new(),
             is_shutting_down,
         }));
         let checker = cluster.clone();
         tokio::spawn(async move { checker.check_data_location().await });
-        cluster
+        Ok(cluster)
     }
 
     /// Returns the actor system in which the node runs.

@@ -157,8 +157,8 @@ impl Cluster {
             .await
     }
 
-    /// Runs the actor that `factory` creates on one voter at a time, and on another one if that
-    /// fails. Call it on every voter; on other nodes it starts no actor.
+    /// Runs the actor that `factory` creates on the [leader](crate::Election), and on the next
+    /// leader if that one fails. Call it on every node that can be elected.
     ///
     /// To receive messages from other nodes, the actor registers with the
     /// [receptionist](greenroom::System::receptionist) under a key that all nodes
@@ -178,7 +178,7 @@ impl Cluster {
         factory: impl Fn(Leadership) -> A + Clone + Send + Sync + 'static,
     ) -> Result<(), ClusterError> {
         let start = async {
-            let log = self.services().await?.locks;
+            let log = self.election().await?.0;
             self.registry()
                 .inspect(|inspector| inspector.singleton(name, &log));
             let (system, actor_name) = (self.system().clone(), format!("singleton-{name}"));

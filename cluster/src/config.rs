@@ -109,6 +109,16 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
             .path()
             .map(|path| config.kubernetes.kubeconfig = Some(path))
     }),
+    ("kubernetes.lease", |config, value| {
+        value
+            .string()
+            .map(|name| config.kubernetes.lease = Some(name))
+    }),
+    ("kubernetes.lease_duration", |config, value| {
+        value
+            .duration()
+            .map(|time| config.kubernetes.lease_duration = time)
+    }),
     ("kubernetes.namespace", |config, value| {
         value
             .string()
@@ -206,6 +216,11 @@ impl Config {
             return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
         }
         self.kubernetes.validate()?;
+        if self.is_election_only() && self.node_name.is_none() {
+            let reason =
+                "not set; give each candidate for the Lease its own name, such as its Pod's";
+            return refuse("node.name", reason.to_owned());
+        }
         if let Err(error) = self.raft.validate() {
             return refuse("raft", error.to_string());
         }

@@ -40,7 +40,8 @@ impl Cluster {
         }
         let starting = self.registry().starting().into_iter();
         let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
-        if reasons.is_empty() && !matches!(self.0.services.peek(), Some(Ok(_))) {
+        let has_services = matches!(self.0.services.peek(), Some(Ok(_)));
+        if reasons.is_empty() && !has_services && !self.0.config.is_election_only() {
             reasons.push("the built-in logs have not started".to_owned());
         }
         let checks = join_all(self.registry().checks().into_iter().map(|check| check()));

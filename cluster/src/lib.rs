@@ -14,6 +14,8 @@ mod config_sources;
 mod data_location;
 #[cfg(feature = "postgres")]
 mod database;
+mod election;
+mod election_only;
 mod embedded;
 mod error;
 mod health;
@@ -25,6 +27,7 @@ mod topology;
 
 pub use builder::ClusterBuilder;
 pub use cluster::Cluster;
+pub use election::Election;
 pub use error::ClusterError;
 pub use health::NotReady;
 pub use lock::Lock;

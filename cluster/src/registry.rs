@@ -9,6 +9,7 @@ use greenroom::{Failure, System};
 use greenroom_protocols::inspect::Inspector;
 use parking_lot::Mutex;
 
+use crate::election_only;
 use crate::error::ClusterError;
 
 /// The longest name of a component, which is the limit of two-phase commit participants.
@@ -19,6 +20,7 @@ pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Sen
 
 pub(crate) struct Registry {
     system: System,
+    is_election_only: bool,
     /// Whether each component has finished starting, by its kind and name.
     components: Mutex<BTreeMap<String, bool>>,
     /// The components whose start does not delay readiness.
@@ -31,9 +33,10 @@ pub(crate) struct Registry {
 struct Reservation<'a>(&'a Registry, &'a str);
 
 impl Registry {
-    pub(crate) fn new(system: &System) -> Self {
+    pub(crate) fn new(system: &System, is_election_only: bool) -> Self {
         Self {
             system: system.clone(),
+            is_election_only,
             components: Mutex::default(),
             background: Mutex::default(),
             checks: Mutex::default(),
@@ -48,6 +51,9 @@ impl Registry {
         name: &str,
         start: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, ClusterError> {
+        if self.is_election_only && kind != "singleton" {
+            return Err(election_only::refusal());
+        }
         let component = format!("{kind} {name:?}");
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
         let reason = if !(1..=MAX_NAME_LEN).contains(&name.len()) || !name.chars().all(is_allowed) {

@@ -1,23 +1,40 @@
 //! [`KubernetesConfig`]: the keys of the `kubernetes` section.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::error::ClusterError;
 
-/// The settings of the Kubernetes client.
-#[derive(Debug, Clone, Default)]
+/// The settings of the Kubernetes client and of the Lease.
+#[derive(Debug, Clone)]
 pub(crate) struct KubernetesConfig {
     /// The kubeconfig file, or `None` for the service account of the Pod.
     pub(crate) kubeconfig: Option<PathBuf>,
     /// The namespace, or `None` for that of the kubeconfig or the Pod.
     pub(crate) namespace: Option<String>,
+    /// The name of the Lease on which the leader is elected.
+    pub(crate) lease: Option<String>,
+    pub(crate) lease_duration: Duration,
+}
+
+impl Default for KubernetesConfig {
+    fn default() -> Self {
+        Self {
+            kubeconfig: None,
+            namespace: None,
+            lease: None,
+            // The default of the Kubernetes control plane.
+            lease_duration: Duration::from_secs(15),
+        }
+    }
 }
 
 impl KubernetesConfig {
-    /// Refuses a missing feature, and a namespace that the API server would refuse.
+    /// Refuses a missing feature, and the values that the API server would refuse.
     pub(crate) fn validate(&self) -> Result<(), ClusterError> {
         let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
         let keys = [
+            ("kubernetes.lease", self.lease.is_some()),
             ("kubernetes.kubeconfig", self.kubeconfig.is_some()),
             ("kubernetes.namespace", self.namespace.is_some()),
         ];
@@ -26,13 +43,20 @@ impl KubernetesConfig {
         {
             return refuse(key, "enable the `kubernetes` feature of greenroom-cluster");
         }
-        if self
-            .namespace
-            .as_deref()
-            .is_some_and(|name| !is_label(name))
-        {
+        if !self.namespace.as_deref().is_none_or(is_label) {
             let reason = "use at most 63 lowercase letters, digits and inner hyphens";
             return refuse("kubernetes.namespace", reason);
+        }
+        let is_subdomain = |name: &str| name.len() <= 253 && name.split('.').all(is_label);
+        if !self.lease.as_deref().is_none_or(is_subdomain) {
+            let reason = "use a lowercase DNS name, such as \"shop-leader\"";
+            return refuse("kubernetes.lease", reason);
+        }
+        // A duration of 1 s marks a released Lease.
+        let duration = self.lease_duration;
+        if !(2..=86_400).contains(&duration.as_secs()) || duration.subsec_nanos() != 0 {
+            let reason = "use a whole number of seconds from 2 s to 24 hours";
+            return refuse("kubernetes.lease_duration", reason);
         }
         Ok(())
     }

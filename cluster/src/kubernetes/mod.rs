@@ -3,5 +3,7 @@
 #[cfg(feature = "kubernetes")]
 mod client;
 mod config;
+#[cfg(feature = "kubernetes")]
+mod lease;
 
 pub(crate) use config::KubernetesConfig;

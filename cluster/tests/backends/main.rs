@@ -1,5 +1,8 @@
 //! Tests of `greenroom-cluster` against real servers.
 
+mod conformance;
+#[cfg(unix)]
+mod lease;
 #[cfg(unix)]
 mod postgres;
 #[allow(dead_code, reason = "shared with another test target")]

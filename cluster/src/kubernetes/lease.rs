@@ -1,0 +1,366 @@
+//! Leader election on a Kubernetes Lease.
+//!
+//! # Design
+//!
+//! Every write is a compare-and-swap on the Lease's UID and resource version. A candidate takes the
+//! Lease once it has seen the same version for a whole lease duration on its own monotonic clock,
+//! as in client-go. The timestamps in the Lease are only for display.
+//!
+//! The fencing token is the resource version that the holder replaced. It is unique, and unlike
+//! `leaseTransitions` it keeps rising after the Lease is deleted. The holder recognizes its Lease
+//! by that token, so two processes with the same name still exclude each other.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
+use greenroom::{Failure, ShutdownPhase, System};
+use greenroom_protocols::Epoch;
+use greenroom_protocols::replicated_log::{
+    ConsensusBackend, GroupId, LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReadFn,
+    ReplicatedLog, StateMachine,
+};
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::PostParams;
+use kube::{Api, ResourceExt};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::config::KubernetesConfig;
+use crate::election::Election;
+use crate::embedded::Replicas;
+use crate::error::ClusterError;
+
+/// The annotation with the fencing token of the latest holder.
+const TOKEN: &str = "greenroom/fencing-token";
+
+/// The `leaseDurationSeconds` of a released Lease, as in client-go. It tells a release from a Lease
+/// whose holder was removed by someone else, and may still be running.
+const RELEASED_SECONDS: i32 = 1;
+
+/// How long the release, and a request that is in flight before it, can each delay a shutdown.
+const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What this node knows about the election. As the backend of a log that accepts no commands, it
+/// shares the leader tasks and singletons of the other backends.
+#[derive(Debug, Clone)]
+struct Status {
+    lease: Arc<LeaderLease>,
+    /// The holder, and when its lease expires unless it is renewed.
+    leader: Arc<Mutex<Option<(LeaderInfo, Instant)>>>,
+    /// Why this node cannot take part in the election.
+    problem: Arc<Mutex<Option<String>>>,
+}
+
+struct Candidate {
+    api: Api<Lease>,
+    name: String,
+    node: String,
+    duration: Duration,
+    scope: GroupId,
+    clock_origin: Instant,
+    status: Status,
+    /// The latest version of the Lease, and when this node first saw it.
+    observed: Option<(Lease, Instant)>,
+    /// The fencing token of this node, while it is the holder of the observed version.
+    token: Option<u64>,
+    /// Keeps tokens rising if resource versions restart, after a restore of the control plane.
+    highest_token: u64,
+}
+
+impl KubernetesConfig {
+    /// Starts to campaign for the Lease, if one is configured.
+    pub(crate) fn start_election(
+        &self,
+        replicas: &Replicas,
+    ) -> Result<Option<Election>, ClusterError> {
+        let Some(name) = self.lease.clone() else {
+            return Ok(None);
+        };
+        let (client, clock_origin) = (self.client()?, Instant::now());
+        let path = format!("{}/{name}", client.default_namespace());
+        let status = Status {
+            lease: LeaderLease::new(clock_origin),
+            leader: Arc::default(),
+            problem: Arc::new(Mutex::new(Some("has not been read yet".to_owned()))),
+        };
+        let candidate = Candidate {
+            api: Api::default_namespaced(client),
+            name,
+            node: replicas.node.name().to_owned(),
+            duration: self.lease_duration,
+            scope: GroupId(crc32c::crc32c(path.as_bytes()).into()),
+            clock_origin,
+            status: status.clone(),
+            observed: None,
+            token: None,
+            highest_token: 0,
+        };
+        let system = &replicas.system;
+        let task = tokio::spawn(candidate.run(system.clone()));
+        let release = async move || drop(task.await);
+        system.on_shutdown(
+            ShutdownPhase::Close,
+            "lease",
+            MAX_REQUEST_TIMEOUT * 3,
+            release,
+        );
+        let problem = Arc::clone(&status.problem);
+        replicas.registry.add_check(Arc::new(move || {
+            let problem = problem.lock().clone();
+            ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
+        }));
+        Ok(Some(Election(ReplicatedLog::from_backend(status))))
+    }
+}
+
+impl Candidate {
+    /// Campaigns until all actors have stopped, and then releases the Lease.
+    async fn run(mut self, system: System) {
+        let request_timeout = MAX_REQUEST_TIMEOUT.min(self.duration / 2);
+        let mut last_error = None;
+        loop {
+            // Not cancelled by a shutdown, because the release needs the outcome of the last write.
+            let result = timeout(request_timeout, self.step()).await;
+            let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            self.report(result.err().as_ref(), &mut last_error);
+            let delay = pin!(sleep(self.duration / 8));
+            if let Either::Left(_) = select(pin!(system.terminated()), delay).await {
+                break;
+            }
+        }
+        self.status.lease.close();
+        self.status.leader.lock().take();
+        let result = timeout(MAX_REQUEST_TIMEOUT, self.release()).await;
+        if let Err(error) = result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            tracing::warn!(
+                lease = self.name, %error,
+                "failed to release the Kubernetes Lease; the next leader waits until it expires"
+            );
+        }
+    }
+
+    /// Logs an `error` that differs from the previous one, and updates the node's readiness.
+    fn report(&self, error: Option<&Failure>, last_error: &mut Option<String>) {
+        let text = error.map(|error| match api_status(error) {
+            Some(status) => status.message.clone(),
+            None => format!("{error:#}"),
+        });
+        if let Some(error) = text.as_ref().filter(|_| text != *last_error) {
+            tracing::warn!(
+                lease = self.name,
+                error,
+                "cannot use the Kubernetes Lease; retrying"
+            );
+        }
+        // An outage of the API server must not take the running Pods out of their Service.
+        let is_refused = error
+            .and_then(api_status)
+            .is_some_and(|status| matches!(status.code, 401 | 403 | 404));
+        if text.is_none() || is_refused || self.observed.is_none() {
+            *self.status.problem.lock() = text.as_ref().map(|text| format!("is unusable: {text}"));
+        }
+        *last_error = text;
+    }
+
+    /// Renews the Lease if this node holds it. Otherwise reads it, and takes it if it is free.
+    async fn step(&mut self) -> Result<(), Failure> {
+        if self.renew().await? {
+            return Ok(());
+        }
+        let lease = self.read().await?;
+        // The conflict can be with an edit of the metadata, or with a renewal that timed out.
+        if self.renew().await? || self.token.is_some() {
+            return Ok(());
+        }
+        let mut observed = self.observed.iter();
+        let has_expired = observed.any(|(lease, since)| since.elapsed() >= self.duration_of(lease));
+        if has_expired || is_released(&lease) {
+            self.acquire(lease).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the Lease, or creates it without a holder. A new Lease has to expire like any other,
+    /// because the holder of a deleted one may still be running.
+    async fn read(&mut self) -> Result<Lease, Failure> {
+        let lease = match self.api.get_opt(&self.name).await? {
+            Some(lease) => lease,
+            None => {
+                let mut lease = Lease::default();
+                lease.metadata.name = Some(self.name.clone());
+                lease.spec.get_or_insert_default().lease_duration_seconds = Some(self.seconds());
+                match self.api.create(&PostParams::default(), &lease).await {
+                    Err(kube::Error::Api(status)) if status.is_already_exists() => {
+                        self.api.get(&self.name).await?
+                    }
+                    result => result?,
+                }
+            }
+        };
+        self.observe(lease.clone());
+        Ok(lease)
+    }
+
+    async fn acquire(&mut self, mut lease: Lease) -> Result<(), Failure> {
+        let version: u64 = lease.resource_version().unwrap_or_default().parse()?;
+        let token = version.max(self.highest_token.saturating_add(1));
+        lease
+            .annotations_mut()
+            .insert(TOKEN.to_owned(), token.to_string());
+        let spec = lease.spec.get_or_insert_default();
+        spec.holder_identity = Some(self.node.clone());
+        spec.acquire_time = Some(MicroTime(Timestamp::now()));
+        spec.lease_transitions = Some(spec.lease_transitions.map_or(0, |n| n.saturating_add(1)));
+        self.hold(lease, token).await.map(drop)
+    }
+
+    /// Returns whether this node holds the Lease and has renewed it.
+    async fn renew(&mut self) -> Result<bool, Failure> {
+        match (&self.observed, self.token) {
+            (Some((lease, _)), Some(token)) => self.hold(lease.clone(), token).await,
+            _ => Ok(false),
+        }
+    }
+
+    /// Writes `lease`, and leads with `token` if no other write came first.
+    async fn hold(&mut self, mut lease: Lease, token: u64) -> Result<bool, Failure> {
+        let spec = lease.spec.get_or_insert_default();
+        spec.lease_duration_seconds = Some(self.seconds());
+        spec.renew_time = Some(MicroTime(Timestamp::now()));
+        let sent_at = self.clock_origin.elapsed();
+        let Some(written) = self.replace(&lease).await? else {
+            return Ok(false);
+        };
+        if self.token.replace(token).is_none() {
+            tracing::info!(lease = self.name, token, "acquired the Kubernetes Lease");
+            self.status.lease.on_elected(Epoch::new(self.scope, token));
+        }
+        self.observe(written);
+        // 10% earlier than the other nodes assume, to allow for clock drift.
+        let validity = self.duration.mul_f64(0.9);
+        self.status.lease.extend(sent_at + validity);
+        Ok(true)
+    }
+
+    async fn release(&mut self) -> Result<(), Failure> {
+        if self.token.is_none() {
+            return Ok(());
+        }
+        // The last renewal may have been applied although it timed out.
+        let mut lease = self.api.get(&self.name).await?;
+        self.observe(lease.clone());
+        self.status.leader.lock().take();
+        if self.token.is_some() {
+            let spec = lease.spec.get_or_insert_default();
+            (spec.holder_identity, spec.lease_duration_seconds) = (None, Some(RELEASED_SECONDS));
+            self.replace(&lease).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the new version, or `None` if the Lease was changed or deleted since it was read.
+    /// `lease` must have its UID, without which the server would recreate a deleted Lease.
+    async fn replace(&self, lease: &Lease) -> Result<Option<Lease>, Failure> {
+        let parameters = PostParams::default();
+        match self.api.replace(&self.name, &parameters, lease).await {
+            // A write that changes nothing keeps the version, so other nodes see no renewal.
+            Ok(written) if written.resource_version() == lease.resource_version() => Ok(None),
+            Ok(written) => Ok(Some(written)),
+            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Records the current version of the Lease, and steps down if it has another holder.
+    fn observe(&mut self, lease: Lease) {
+        let version = |lease: &Lease| (lease.uid(), lease.resource_version());
+        let since = match &self.observed {
+            Some((known, since)) if version(known) == version(&lease) => *since,
+            _ => Instant::now(),
+        };
+        let token = lease.annotations().get(TOKEN);
+        let term = token.and_then(|token| token.parse().ok()).unwrap_or(0);
+        self.highest_token = self.highest_token.max(term);
+        let holder = holder(&lease);
+        let is_held = holder == Some(self.node.as_str()) && self.token == Some(term);
+        if !is_held && self.token.take().is_some() {
+            tracing::info!(lease = self.name, holder, "lost the Kubernetes Lease");
+            self.status.lease.revoke();
+        }
+        let leader = holder.map(str::to_owned);
+        let leader = leader.map(|node| LeaderInfo { node, term });
+        let expires_at = since + self.duration_of(&lease);
+        *self.status.leader.lock() = leader.map(|leader| (leader, expires_at));
+        self.observed = Some((lease, since));
+    }
+
+    /// Returns how long `lease` lasts without a renewal. Its holder may have another setting.
+    fn duration_of(&self, lease: &Lease) -> Duration {
+        let seconds = lease
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.lease_duration_seconds);
+        let seconds = seconds.and_then(|seconds| seconds.try_into().ok());
+        self.duration.max(Duration::from_secs(seconds.unwrap_or(0)))
+    }
+
+    fn seconds(&self) -> i32 {
+        self.duration.as_secs().try_into().unwrap_or(i32::MAX)
+    }
+}
+
+fn holder(lease: &Lease) -> Option<&str> {
+    let holder = lease.spec.as_ref()?.holder_identity.as_deref();
+    holder.filter(|holder| !holder.is_empty())
+}
+
+fn is_released(lease: &Lease) -> bool {
+    let seconds = lease
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.lease_duration_seconds);
+    holder(lease).is_none() && seconds == Some(RELEASED_SECONDS)
+}
+
+fn api_status(error: &Failure) -> Option<&kube::core::Status> {
+    match error.downcast_ref()? {
+        kube::Error::Api(status) => Some(status.as_ref()),
+        _ => None,
+    }
+}
+
+/// [`Election`] makes no proposals, reads or membership changes.
+impl<A: StateMachine> ConsensusBackend<A> for Status {
+    fn propose(&self, _: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
+        ready(Err(ProposeError::Stopped)).boxed()
+    }
+
+    fn read(&self, _: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+        ready(Err(ProposeError::Stopped)).boxed()
+    }
+
+    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
+        let leader = self.leader.lock().clone();
+        let leader = leader.filter(|(_, expires_at)| Instant::now() < *expires_at);
+        ready(Ok(leader.map(|(leader, _)| leader))).boxed()
+    }
+
+    fn lease(&self) -> &Arc<LeaderLease> {
+        &self.lease
+    }
+
+    fn change_membership(
+        &self,
+        _: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        ready(Err(ProposeError::Stopped)).boxed()
+    }
+}
