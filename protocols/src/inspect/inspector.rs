@@ -18,7 +18,7 @@ use crate::replicated_log::stats::ReplicaInfo;
 use crate::replicated_log::{LeaderInfo, ReplicatedLog, StateMachine};
 use crate::saga::Orchestrator;
 use crate::sharding::Sharding;
-use crate::two_phase::{Participant, ResourceManager};
+use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsInfo};
 
 /// How long to wait for each component. It is short because operators poll, and an overloaded
 /// component should be reported as unresponsive.
@@ -55,6 +55,9 @@ pub struct ClusterInfo {
     pub singletons: BTreeMap<String, Option<String>>,
     /// The sagas of each orchestrator.
     pub sagas: BTreeMap<String, SagasInfo>,
+    /// The outcomes of the transactions of each two-phase commit coordinator.
+    #[serde(default)]
+    pub transactions: BTreeMap<String, TransactionsInfo>,
     /// The number of in-doubt transactions (prepared, but awaiting the decision) of each two-phase
     /// commit participant.
     pub in_doubt: BTreeMap<String, usize>,
@@ -217,6 +220,21 @@ impl Inspector {
         self.with_collector("sagas", name, orchestrator, query, |info, name, sagas| {
             info.sagas.extend([(name, sagas)]);
         })
+    }
+
+    /// Reports the outcomes of `coordinator` under `name` in [`ClusterInfo::transactions`].
+    #[must_use]
+    pub fn coordinator(self, name: &str, coordinator: &Coordinator) -> Self {
+        let query = |coordinator: Coordinator| async move { Some(*coordinator.outcomes.lock()) };
+        self.with_collector(
+            "transactions",
+            name,
+            coordinator,
+            query,
+            |info, name, outcomes| {
+                info.transactions.extend([(name, outcomes)]);
+            },
+        )
     }
 
     /// Reports the in-doubt transactions of `participant` under `name` in

@@ -44,6 +44,20 @@ impl Inspector {
     /// # }
     /// ```
     pub async fn report_metrics(&self, system: &System, period: Duration) {
+        Self::report_metrics_with(|| self.clone(), system, period).await;
+    }
+
+    /// Like [`report_metrics`](Self::report_metrics), but calls `current` for the inspector of each
+    /// report, so that components can be registered later.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops the reporting.
+    pub async fn report_metrics_with(
+        current: impl Fn() -> Self,
+        system: &System,
+        period: Duration,
+    ) {
         let mut tick = interval(period.max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut terminated = pin!(system.terminated());
@@ -53,8 +67,9 @@ impl Inspector {
         loop {
             let next = pin!(tick.tick());
             let is_terminated = matches!(select(&mut terminated, next).await, Either::Left(_));
-            let info = self.snapshot().await;
-            for (component, _) in &self.0 {
+            let inspector = current();
+            let info = inspector.snapshot().await;
+            for (component, _) in &inspector.0 {
                 labels.with("component", component).gauge(
                     "greenroom_component_up",
                     "Whether the component answered the latest query.",
@@ -243,6 +258,22 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
 }
 
 fn report_transactions(labels: &Labels, info: &ClusterInfo) {
+    for (name, outcomes) in &info.transactions {
+        for (outcome, count) in [
+            ("committed", outcomes.committed),
+            ("aborted", outcomes.aborted),
+            ("unknown", outcomes.unknown),
+        ] {
+            labels
+                .with("coordinator", name)
+                .with("outcome", outcome)
+                .counter(
+                    "greenroom_transactions_total",
+                    "Transactions of this coordinator, by the outcome that the caller received.",
+                    count,
+                );
+        }
+    }
     for (name, count) in &info.in_doubt {
         labels.with("participant", name).gauge(
             "greenroom_transactions_in_doubt",

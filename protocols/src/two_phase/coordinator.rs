@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::codec::{self, CodecError};
@@ -14,8 +15,9 @@ use greenroom_protocols_core::two_phase::{
     CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, NoVoteReason,
     TwoPhaseConfig,
 };
-use serde::Serialize;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
@@ -43,6 +45,20 @@ pub struct Coordinator {
     system: System,
     /// The time for which a transaction is retried after lock conflicts.
     conflict_retry_timeout: Duration,
+    pub(crate) outcomes: Arc<Mutex<TransactionsInfo>>,
+}
+
+/// The results that [`Transaction::commit`] has returned since a coordinator was opened. Retries
+/// after lock conflicts and transactions with invalid input are not counted.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TransactionsInfo {
+    /// The number of transactions that were committed.
+    pub committed: u64,
+    /// The number of transactions that were aborted or that the coordinator did not start.
+    pub aborted: u64,
+    /// The number of transactions that ended with [`TransactionError::Unknown`].
+    pub unknown: u64,
 }
 
 /// An error returned by [`Transaction::commit`].
@@ -157,6 +173,7 @@ impl Coordinator {
             supervisor: RecoverySupervisor::spawn(system, name, factory).await?,
             system: system.clone(),
             conflict_retry_timeout,
+            outcomes: Arc::default(),
         })
     }
 
@@ -269,6 +286,12 @@ impl Transaction<'_> {
                 matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
             };
             if !outcome.as_ref().is_err_and(is_conflict) || started_at.elapsed() >= *retry_timeout {
+                let mut outcomes = self.coordinator.outcomes.lock();
+                match outcome {
+                    Ok(()) => outcomes.committed += 1,
+                    Err(TransactionError::Unknown) => outcomes.unknown += 1,
+                    Err(_) => outcomes.aborted += 1,
+                }
                 return outcome;
             }
             let jitter = f64::from(system.random() as u32) / f64::from(u32::MAX);

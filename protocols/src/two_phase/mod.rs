@@ -20,7 +20,7 @@ use greenroom_protocols_core::two_phase as core;
 
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
-pub use coordinator::{Coordinator, Transaction, TransactionError};
+pub use coordinator::{Coordinator, Transaction, TransactionError, TransactionsInfo};
 #[doc(inline)]
 pub use core::{CommitError, Decision, NoVoteReason, Presumption, TwoPhaseConfig, Vote};
 pub use decision_log::{CoordinatorState, DecisionLog, DecisionLogCommand};

@@ -17,6 +17,7 @@ use greenroom_protocols::journal::{JournalStore, MemoryStorage, RedbStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use greenroom_protocols::saga::{Orchestrator, SagaConfig, SagaDefinition, StepContext, StepError};
 use greenroom_protocols::sharding::Sharding;
+use greenroom_protocols::two_phase::{Coordinator, TwoPhaseConfig};
 use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline};
 use metrics::set_default_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
@@ -206,12 +207,15 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let log = log.start(&system, store.journal("shards")).await?;
     let sharding = Sharding::builder(node, "shop").coordinator_log(&log);
     let (_, participant) = open_accounts(&system, &NORTH, store.journal("north")).await?;
+    let (journal, config) = (store.journal("teller"), TwoPhaseConfig::default());
+    let coordinator = Coordinator::open(&system, "teller", journal, config).await?;
     let inspector = Inspector::default()
         .node(node)
         .membership(&Membership::builder(node).start(&system).await?)
         .log("shards", &log)
         .sharding("shop", &sharding.start(&system).await?)
         .sagas("trips", &open_sagas(&system, &store).await)
+        .coordinator("teller", &coordinator)
         .participant("north", &participant);
     Pipeline::builder("bank")
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
@@ -279,7 +283,9 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
     let (alerted, documented) = (metric_names(&rules), metric_names(&table));
     assert!(!alerted.is_empty());
     for name in alerted.union(&documented) {
-        assert!(reported.contains(name), "{name} is not reported");
+        // Only a `Cluster` has durable timers. The tests of `counter_service` check their metrics.
+        let is_reported = reported.contains(name) || name.starts_with("greenroom_timer");
+        assert!(is_reported, "{name} is not reported");
     }
     // The metrics of actors and pipelines have their own pages.
     let other_pages = [
