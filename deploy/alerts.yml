@@ -105,6 +105,23 @@ groups:
           summary: "A transaction of {{ $labels.participant }} has been in doubt for over a minute."
           description: It holds its locks until it is decided. Restart or reconnect its coordinator.
 
+      - alert: GreenroomTimerOverdue
+        expr: max by (job) (greenroom_timers_max_overdue_seconds) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A durable timer of {{ $labels.job }} has been due for over five minutes."
+          description: Look for "did not acknowledge" in the logs, or a missing call to deliver_timers.
+
+      - alert: GreenroomTimersNearLimit
+        expr: max by (job) (greenroom_timers_utilization_ratio) > 0.8
+        labels:
+          severity: warning
+        annotations:
+          summary: "The durable timers of {{ $labels.job }} use over 80% of their space."
+          description: New timers are refused at 100%. Cancel unused ones, or use smaller payloads.
+
       # Relative to the lifetime, which may be an hour or a year. By default, SPIRE renews a
       # certificate when half of it is left, and cert-manager when a third is left.
       - alert: GreenroomCertificateExpiring

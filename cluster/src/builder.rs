@@ -42,7 +42,7 @@ use crate::topology::Topology;
 /// ```
 #[must_use = "the node does not start until `start` is called"]
 pub struct ClusterBuilder {
-    config: Config,
+    pub(crate) config: Config,
     /// The first error from a file or an environment variable.
     error: Option<ClusterError>,
     storage: Option<OpenStores>,

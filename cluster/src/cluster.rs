@@ -137,17 +137,16 @@ impl Cluster {
         self.inspector().snapshot().await
     }
 
-    /// Returns an inspector of the components that have started so far. To export their metrics,
-    /// start all components and then run `Inspector::report_metrics`, which needs the `metrics`
-    /// feature of `greenroom-protocols`.
+    /// Returns an inspector of the components that have started so far.
     #[must_use]
     pub fn inspector(&self) -> Inspector {
         self.registry().inspector()
     }
 
-    /// Adds the circuit breaker of `pipeline` to [`inspect`](Self::inspect). Call it once for each
-    /// pipeline.
+    /// Adds the circuit breaker of `pipeline` to [`inspect`](Self::inspect), and the pipeline to
+    /// the node's metrics. Call it once for each pipeline.
     pub fn register_pipeline(&self, pipeline: &Pipeline) {
+        self.registry().pipelines.lock().push(pipeline.clone());
         self.registry()
             .inspect(|inspector| inspector.pipeline(pipeline));
     }

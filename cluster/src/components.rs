@@ -243,7 +243,11 @@ impl Cluster {
             // The name must be unique in the cluster, and is shorter than a node's name can be.
             let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));
             let config = self.0.config.two_phase.clone();
-            Ok(Coordinator::open_replicated(self.system(), &name, &log, config).await?)
+            let coordinator =
+                Coordinator::open_replicated(self.system(), &name, &log, config).await?;
+            self.registry()
+                .inspect(|inspector| inspector.coordinator("default", &coordinator));
+            Ok(coordinator)
         };
         let start = || {
             self.registry()

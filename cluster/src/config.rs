@@ -12,6 +12,7 @@ use greenroom_protocols::two_phase::TwoPhaseConfig;
 
 use crate::error::ClusterError;
 use crate::kubernetes::KubernetesConfig;
+use crate::timers::Clock;
 
 /// The most shards: four for each node of the largest cluster.
 const MAX_SHARDS: u32 = 4_096;
@@ -40,6 +41,7 @@ pub(crate) struct Config {
     pub(crate) raft: RaftConfig,
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
+    pub(crate) clock: Clock,
     pub(crate) two_phase: TwoPhaseConfig,
 }
 
@@ -181,6 +183,7 @@ impl Default for Config {
             raft: RaftConfig::default(),
             sharding: ShardingConfig::default(),
             weight: 1,
+            clock: Clock::default(),
             two_phase: TwoPhaseConfig::default(),
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::try_join4;
+use futures::future::try_join5;
 use greenroom::remote::Node;
 use greenroom::{Failure, System};
 use greenroom_protocols::event_sourcing::EventStoreState;
@@ -25,6 +25,7 @@ use tokio::time::timeout;
 
 use crate::error::ClusterError;
 use crate::registry::Registry;
+use crate::timers::TimerTable;
 use crate::topology::Topology;
 
 /// How long a readiness check waits. Kubernetes gives a probe 1 s by default.
@@ -55,6 +56,7 @@ pub(crate) struct Services {
     /// The lock table. Its leader also runs the singletons.
     pub(crate) locks: ReplicatedLog<Sessions<Locks>>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
+    pub(crate) timers: ReplicatedLog<TimerTable>,
 }
 
 impl Replicas {
@@ -125,11 +127,12 @@ impl Replicas {
         sharding: ShardingConfig,
         two_phase: TwoPhaseConfig,
     ) -> Result<Services, ClusterError> {
-        let (shards, events, locks, decisions) = try_join4(
+        let (shards, events, locks, decisions, timers) = try_join5(
             self.start_built_in("greenroom.shards"),
             self.start_built_in("greenroom.events"),
             self.start_built_in("greenroom.locks"),
             self.start_built_in("greenroom.decisions"),
+            self.start_built_in("greenroom.timers"),
         )
         .await?;
         // The node must not receive shards until it has entities to host in them.
@@ -147,6 +150,7 @@ impl Replicas {
             events,
             locks,
             decisions,
+            timers,
         })
     }
 }

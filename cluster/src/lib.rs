@@ -11,6 +11,8 @@ mod cluster;
 mod components;
 mod config;
 mod config_sources;
+#[cfg(feature = "axum")]
+mod dashboard;
 mod data_location;
 #[cfg(feature = "postgres")]
 mod database;
@@ -21,8 +23,11 @@ mod error;
 mod health;
 mod kubernetes;
 mod lock;
+#[cfg(feature = "metrics")]
+mod metrics;
 mod registry;
 mod storage;
+pub mod timers;
 mod topology;
 
 pub use builder::ClusterBuilder;

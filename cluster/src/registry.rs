@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Failure, System};
 use greenroom_protocols::inspect::Inspector;
+use greenroom_resilience::Pipeline;
 use parking_lot::Mutex;
 
 use crate::election_only;
@@ -27,6 +28,7 @@ pub(crate) struct Registry {
     background: Mutex<BTreeSet<String>>,
     checks: Mutex<Vec<Check>>,
     inspector: Mutex<Inspector>,
+    pub(crate) pipelines: Mutex<Vec<Pipeline>>,
 }
 
 /// Frees the name of a component whose start failed or was cancelled.
@@ -41,6 +43,7 @@ impl Registry {
             background: Mutex::default(),
             checks: Mutex::default(),
             inspector: Mutex::default(),
+            pipelines: Mutex::default(),
         }
     }
 
@@ -54,16 +57,7 @@ impl Registry {
         if self.is_election_only && kind != "singleton" {
             return Err(election_only::refusal());
         }
-        let component = format!("{kind} {name:?}");
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        let reason = if !(1..=MAX_NAME_LEN).contains(&name.len()) || !name.chars().all(is_allowed) {
-            "use a name of 1 to 30 ASCII letters, digits, hyphens, dots or underscores"
-        } else if name.starts_with("greenroom.") {
-            "names that start with `greenroom.` are reserved; choose another name"
-        } else {
-            return self.start(&component, start).await;
-        };
-        Err(ClusterError::Name { component, reason })
+        self.start(&validate_name(kind, name)?, start).await
     }
 
     /// Reserves the name `component` and runs `start`. The node is not ready in the meantime.
@@ -139,6 +133,20 @@ impl Registry {
     pub(crate) fn inspector(&self) -> Inspector {
         self.inspector.lock().clone()
     }
+}
+
+/// Validates a name that the application chose. Returns the kind and the name as one text.
+pub(crate) fn validate_name(kind: &str, name: &str) -> Result<String, ClusterError> {
+    let component = format!("{kind} {name:?}");
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let reason = if !(1..=MAX_NAME_LEN).contains(&name.len()) || !name.chars().all(is_allowed) {
+        "use a name of 1 to 30 ASCII letters, digits, hyphens, dots or underscores"
+    } else if name.starts_with("greenroom.") {
+        "names that start with `greenroom.` are reserved; choose another name"
+    } else {
+        return Ok(component);
+    };
+    Err(ClusterError::Name { component, reason })
 }
 
 impl Drop for Reservation<'_> {

@@ -213,7 +213,7 @@ async fn lock_excludes_other_nodes() {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Deposit(i64);
+pub(crate) struct Deposit(pub(crate) i64);
 
 impl TableOperation for Deposit {
     type Row = i64;
@@ -264,7 +264,7 @@ async fn transactions_span_nodes_and_lost_coordinators_are_replaced() {
     eventually("a voter runs a replacement", is_replaced).await;
 }
 
-fn order(is_bank_up: bool) -> SagaDefinition<u32> {
+pub(crate) fn order(is_bank_up: bool) -> SagaDefinition<u32> {
     let pay = move |_| async move {
         match is_bank_up {
             true => Ok(()),

@@ -5,6 +5,8 @@ mod components;
 mod config;
 mod data_dir;
 mod health;
+mod metrics;
 mod scaling;
 mod seeds;
 mod shop;
+mod timers;

@@ -1,0 +1,56 @@
+//! [`Clock`]: the wall clock, in milliseconds since the Unix epoch.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::builder::ClusterBuilder;
+
+/// The end of the year 9999, which `SystemTime` can represent on every platform.
+pub(super) const MAX_MILLIS: u64 = 253_402_300_799_999;
+
+#[derive(Clone)]
+pub(crate) struct Clock(Arc<dyn Fn() -> SystemTime + Send + Sync>);
+
+impl ClusterBuilder {
+    /// Replaces the wall clock of the [durable timers](crate::timers#testing), for tests in virtual
+    /// time. Default: [`SystemTime::now`].
+    pub fn clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+        self.config.clock = Clock(Arc::new(now));
+        self
+    }
+}
+
+impl Clock {
+    pub(super) fn now(&self) -> u64 {
+        unix_millis(self.0()).min(MAX_MILLIS)
+    }
+}
+
+impl Default for Clock {
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "only the wall clock continues across restarts"
+    )]
+    fn default() -> Self {
+        Self(Arc::new(SystemTime::now))
+    }
+}
+
+impl fmt::Debug for Clock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Clock").finish_non_exhaustive()
+    }
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn unix_millis(time: SystemTime) -> u64 {
+    millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+pub(super) fn system_time(unix_millis: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_millis.min(MAX_MILLIS))
+}

@@ -1,0 +1,65 @@
+//! Tests of `Cluster::report_metrics`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom_protocols::two_phase::{ParticipantKey, TransactionalTable};
+use greenroom_resilience::Pipeline;
+use metrics_exporter_prometheus::PrometheusBuilder;
+use tokio::time::{sleep, timeout};
+
+use crate::components::{Deposit, order};
+use crate::shop::{Deployment, assert_contains, start, stop, wait_until_ready};
+
+#[tokio::test(start_paused = true)]
+async fn metrics_cover_components_that_start_later() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _guard = metrics::set_default_local_recorder(&recorder);
+    let node = start(
+        Deployment::default()
+            .builder("n1")
+            .voters([("n1", "n1:7000")]),
+    )
+    .await;
+    let reporter = tokio::spawn(node.report_metrics(Duration::from_secs(1)));
+    wait_until_ready(std::slice::from_ref(&node)).await;
+    sleep(Duration::from_secs(3)).await;
+
+    let bank = Pipeline::builder("bank").build().unwrap();
+    node.register_pipeline(&bank);
+    let orders = node.sagas("orders", order(true)).await.unwrap();
+    orders.run("order-1", 7).await.unwrap();
+    let [north, missing] = ["north", "missing"].map(ParticipantKey::<Deposit>::from_static);
+    let table = Arc::new(TransactionalTable::new(node.journal("wallet")));
+    node.participant(&north, table).await.unwrap();
+    let coordinator = node.coordinator().await.unwrap();
+    let deposit = || coordinator.begin().enlist(&north, &Deposit(5));
+    deposit().commit().await.unwrap();
+    deposit().commit().await.unwrap();
+    deposit()
+        .enlist(&missing, &Deposit(5))
+        .commit()
+        .await
+        .unwrap_err();
+    sleep(Duration::from_secs(3)).await;
+
+    let transactions = r#"greenroom_transactions_total{system="shop",coordinator="default""#;
+    assert_contains(
+        &recorder.handle().render(),
+        &[
+            &format!("{transactions},outcome=\"committed\"}} 2\n"),
+            &format!("{transactions},outcome=\"aborted\"}} 1\n"),
+            &format!("{transactions},outcome=\"unknown\"}} 0\n"),
+            r#"greenroom_transactions_in_doubt{system="shop",participant="north"}"#,
+            r#"orchestrator="orders",outcome="completed"} 1"#,
+            r#"greenroom_pipeline_calls_total{pipeline="bank""#,
+            r#"greenroom_raft_has_leader{system="shop",group="greenroom.timers"} 1"#,
+            "greenroom_mailbox_max_utilization_ratio{",
+        ],
+    );
+    stop(&node).await;
+    timeout(Duration::from_secs(10), reporter)
+        .await
+        .unwrap()
+        .unwrap();
+}
