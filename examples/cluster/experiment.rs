@@ -207,17 +207,12 @@ impl Experiment {
             let states = others.filter_map(|status| status.cluster.members.get(&process.name));
             let (seen_by, suspected_by): (Vec<_>, Vec<_>) =
                 states.partition(|member_state| *member_state == "alive");
-            let shards = self
-                .deployment
-                .statuses()
-                .map(|node_status| node_status.shard_count(&process.name));
             NodeView {
                 name: process.name.clone(),
                 fault: process.fault_label().to_owned(),
                 seen_by: seen_by.len(),
                 suspected_by: suspected_by.len(),
                 is_leader: leader == Some(node),
-                shards: shards.max().unwrap_or_default(),
                 status: process.status.clone(),
             }
         });

@@ -5,8 +5,8 @@
 //! cargo run --release -p greenroom-cluster-example --example cluster
 //! ```
 //!
-//! The program replays orders from a CSV file and serves a dashboard that shows members, the Raft
-//! leader, shard placement, throughput and latency. With `--token TOKEN`, the dashboard can inject
+//! The program replays orders from a CSV file and serves a dashboard that shows throughput,
+//! latency and the `Cluster::dashboard` of each node. With `--token TOKEN`, the dashboard can inject
 //! faults, such as killing, pausing or isolating a node.
 //!
 //! After each fault the program drains the in-flight orders and checks its invariants: reserved
@@ -47,6 +47,8 @@ mod inventory;
 mod load;
 mod node;
 mod order;
+#[path = "counter_service/prometheus.rs"]
+mod prometheus;
 mod recovery;
 mod saga;
 mod status;

@@ -3,25 +3,20 @@
 use std::error::Error;
 use std::fs;
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::routing::get;
 use greenroom::prelude::*;
 use greenroom::remote::ReconnectingRef;
 use greenroom_cluster::{Cluster, ClusterBuilder};
 use greenroom_protocols::two_phase::TransactionalTable;
-use greenroom_resilience::Pipeline;
 use greenroom_support::processes::NodeSpec;
-use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::time::interval;
 
 use crate::gateway::{GATEWAY, Gateway};
 use crate::inventory::Inventory;
 use crate::saga::{bank_pipeline, order_saga};
 use crate::status::StatusReporter;
-use crate::wallet;
+use crate::{prometheus, wallet};
 
 /// Initial funds of each customer and initial stock of each article.
 const INITIAL_CUSTOMER_CENTS: u64 = 5_000_000;
@@ -79,7 +74,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let gateway = system.spawn("gateway", move || gateway.clone()).await?;
     cluster.node().publish(GATEWAY, &gateway);
     let reporter = StatusReporter {
-        http_address: serve_http(&cluster, &pipeline).await?,
+        http_address: serve_http(&cluster).await?,
         cluster,
         is_upgraded,
     };
@@ -116,31 +111,11 @@ fn configure(spec: &NodeSpec) -> ClusterBuilder {
     cluster.configure_node(|node| node.map_address(links))
 }
 
-/// Serves the cluster's routes and Prometheus `/metrics` on a free port. Returns the server's
-/// address.
-async fn serve_http(cluster: &Cluster, pipeline: &Pipeline) -> Result<String, Box<dyn Error>> {
-    let metrics = PrometheusBuilder::new().install_recorder()?;
-    let (pipeline, recorder) = (pipeline.clone(), metrics.clone());
-    tokio::spawn(async move {
-        let mut ticks = interval(Duration::from_secs(1));
-        loop {
-            ticks.tick().await;
-            pipeline.report_metrics();
-            // Without this, histogram samples accumulate until the next scrape.
-            recorder.run_upkeep();
-        }
-    });
-    let system = cluster.system().clone();
-    tokio::spawn(async move { system.report_metrics(Duration::from_secs(1)).await });
-    let (system, inspector) = (cluster.system().clone(), cluster.inspector());
-    tokio::spawn(async move {
-        inspector
-            .report_metrics(&system, Duration::from_secs(1))
-            .await
-    });
-    let routes = cluster
-        .routes()
-        .route("/metrics", get(async move || metrics.render()));
+/// Serves the cluster's routes, its dashboard and Prometheus `/metrics` on a free port. Returns the
+/// server's address.
+async fn serve_http(cluster: &Cluster) -> Result<String, Box<dyn Error>> {
+    let routes = cluster.routes().nest("/admin", cluster.dashboard());
+    let routes = routes.merge(prometheus::install(cluster)?);
     let listener = TcpListener::bind((cluster.node().address().ip(), 0)).await?;
     let address = listener.local_addr()?.to_string();
     tokio::spawn(async move { axum::serve(listener, routes).await });

@@ -31,13 +31,6 @@ impl NodeStatus {
         self.cluster.members.len() == member_count && owners.all(Option::is_some) && has_leaders
     }
 
-    pub fn shard_count(&self, node: &str) -> usize {
-        let owners = self.cluster.shards.values().flatten();
-        owners
-            .filter(|owner| owner.as_deref() == Some(node))
-            .count()
-    }
-
     /// Returns whether the node has no sagas in flight and no transactions in doubt.
     pub fn is_idle(&self) -> bool {
         let mut orders = self.cluster.sagas.values();

@@ -4,6 +4,8 @@
 //! | --- | --- |
 //! | `POST /counters/{name}` | The value after adding 1, once per `idempotency-key` header |
 //! | `GET /counters/{name}` | The value |
+//! | `PUT /counters/{name}/timer?seconds=N` | The ID of a durable timer that adds 1 every `N` s |
+//! | `DELETE /counters/{name}/timer` | Whether the timer existed |
 //! | `PUT /kv/{key}` | The new version |
 //! | `PUT /kv/{key}?version=N` | The same if the version is `N` (0: absent), or else 409 |
 //! | `GET /kv/{key}` | The value and an `x-version` header, or 404 |
@@ -21,10 +23,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get, post, put};
 use greenroom::prelude::*;
 use greenroom::{Entities, EntityError};
 use greenroom_cluster::Cluster;
+use greenroom_cluster::timers::{DurableTimers, Schedule, TimerError};
 use greenroom_protocols::lock::LockLease;
 use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ProposeError, ReplicatedLog};
 use serde::Deserialize;
@@ -39,6 +42,7 @@ pub struct Components {
     pub cluster: Cluster,
     pub store: ReplicatedLog<KeyValue>,
     pub counters: Entities<String, CounterMsg>,
+    pub timers: DurableTimers<String>,
 }
 
 /// The API, which answers 503 until it is [opened](Self::open).
@@ -52,6 +56,10 @@ impl Api {
     pub fn routes(&self) -> Router {
         Router::new()
             .route("/counters/{name}", get(value).post(increment))
+            .route(
+                "/counters/{name}/timer",
+                put(set_timer).delete(cancel_timer),
+            )
             .route("/kv/{key}", get(read).put(write))
             .route("/locks/{name}", post(fencing_token))
             .with_state(self.clone())
@@ -101,6 +109,29 @@ async fn increment(State(api): State<Api>, Path(name): Path<String>, headers: He
         .to_string())
 }
 
+#[derive(Deserialize)]
+struct Period {
+    seconds: u64,
+}
+
+async fn set_timer(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    Query(period): Query<Period>,
+) -> Result {
+    let period = Duration::from_secs(period.seconds);
+    let id =
+        api.components()?
+            .timers
+            .set(&name, "increment", Schedule::after(period).every(period));
+    Ok(id.await.map_err(timer_error)?.to_string())
+}
+
+async fn cancel_timer(State(api): State<Api>, Path(name): Path<String>) -> Result {
+    let existed = api.components()?.timers.cancel(&name, "increment");
+    Ok(existed.await.map_err(timer_error)?.to_string())
+}
+
 async fn read(State(api): State<Api>, Path(key): Path<String>) -> Result<Response> {
     let entry = api
         .components()?
@@ -145,6 +176,13 @@ async fn fencing_token(State(api): State<Api>, Path(name): Path<String>) -> Resu
         .map_err(retry)?;
     let fenced = fenced.ok_or_else(|| retry("the lease has expired"))?;
     Ok(fenced.epoch().number().to_string())
+}
+
+fn timer_error(error: TimerError) -> Rejection {
+    match error {
+        TimerError::Log(_) | TimerError::Full => retry(error),
+        _ => invalid(error),
+    }
 }
 
 fn invalid(error: impl Display) -> Rejection {

@@ -1,9 +1,11 @@
 //! An event-sourced counter that ignores repeated increments.
 
 use std::collections::VecDeque;
+use std::time::UNIX_EPOCH;
 
 use greenroom::prelude::*;
-use greenroom_protocols::event_sourcing::{EventSourced, Journaled};
+use greenroom_cluster::timers::Tick;
+use greenroom_protocols::event_sourcing::{EventError, EventSourced, Journaled};
 use serde::{Deserialize, Serialize};
 
 /// How many idempotency keys each counter remembers. A retry must arrive within that many
@@ -37,6 +39,17 @@ impl EventSourced for Count {
 /// There is one such actor per counter, on one node at a time.
 pub struct Counter(pub Journaled<Count>);
 
+impl Counter {
+    /// Adds 1 and returns the new value. A repeated key gets the result of its first use.
+    async fn add_once(&mut self, idempotency_key: Option<String>) -> Result<u64, EventError> {
+        let mut recent = self.0.state()?.recent.iter();
+        match recent.find(|(key, _)| Some(key) == idempotency_key.as_ref()) {
+            Some(&(_, value)) => Ok(value),
+            None => Ok(self.0.append(Incremented { idempotency_key }).await?.value),
+        }
+    }
+}
+
 #[actor(pub, remote = "counter-service/counter@1")]
 impl Counter {
     #[started]
@@ -44,19 +57,19 @@ impl Counter {
         Ok(self.0.recover().await?)
     }
 
-    /// Adds 1 and replies with the new value. A repeated key gets the reply of its first use.
     #[message]
-    async fn increment(
-        &mut self,
-        idempotency_key: Option<String>,
-        reply: Reply<u64>,
-    ) -> ActorResult {
-        let mut recent = self.0.state()?.recent.iter();
-        let earlier = recent.find(|(key, _)| Some(key) == idempotency_key.as_ref());
-        reply.send(match earlier {
-            Some(&(_, value)) => value,
-            None => self.0.append(Incremented { idempotency_key }).await?.value,
-        });
+    async fn increment(&mut self, key: Option<String>, reply: Reply<u64>) -> ActorResult {
+        reply.send(self.add_once(key).await?);
+        Ok(())
+    }
+
+    /// Adds 1 when a timer fires. A tick can arrive twice, so it needs an idempotency key too.
+    #[message]
+    async fn tick(&mut self, tick: Tick, done: Reply<()>) -> ActorResult {
+        let due = tick.due.duration_since(UNIX_EPOCH)?.as_millis();
+        self.add_once(Some(format!("timer {} at {due}", tick.id)))
+            .await?;
+        done.send(());
         Ok(())
     }
 

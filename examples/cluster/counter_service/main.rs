@@ -6,8 +6,8 @@
 //! curl -X POST -H 'idempotency-key: 1' localhost:8080/counters/visits
 //! ```
 //!
-//! `api.rs` lists the routes. The node also serves `/healthz`, `/readyz`, `/cluster` and `/actors`.
-//! Add `--features dns`, `kubernetes` or `etcd` to use those configuration sections.
+//! `api.rs` lists the routes. The node also serves `/healthz`, `/readyz`, `/metrics` and
+//! `/dashboard`. Add `--features dns`, `kubernetes` or `etcd` to use those configuration sections.
 
 #![allow(
     unreachable_pub,
@@ -17,6 +17,7 @@
 
 mod api;
 mod counter;
+mod prometheus;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,7 +33,7 @@ use tokio::sync::oneshot;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::api::{Api, Components};
-use crate::counter::Counter;
+use crate::counter::{Counter, CounterMsg};
 
 /// How long running requests may take to finish during a shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,7 +78,16 @@ async fn start(system: &System, args: Args) -> Result<()> {
     let cluster = builder.env(env::vars_os()).start(system).await?;
     // The server starts first, so that probes are answered while the components wait.
     let api = Api::default();
-    serve(system, &args.http, api.routes().merge(cluster.routes())).await?;
+    let routes = api
+        .routes()
+        .merge(cluster.routes())
+        .merge(cluster.dashboard());
+    serve(
+        system,
+        &args.http,
+        routes.merge(prometheus::install(&cluster)?),
+    )
+    .await?;
     api.open(start_components(cluster).await?);
     Ok(())
 }
@@ -87,10 +97,15 @@ async fn start_components(cluster: Cluster) -> Result<Components, ClusterError> 
     let counters = cluster
         .event_sourced("counters", |_: &String, count| Counter(count))
         .await?;
+    let timers = cluster.timers("counters").await?;
+    cluster
+        .deliver_timers(&timers, &counters, CounterMsg::Tick)
+        .await?;
     Ok(Components {
         cluster,
         store,
         counters,
+        timers,
     })
 }
 

@@ -1,4 +1,5 @@
-//! The web dashboard: streams the cluster state to the browser and accepts fault requests.
+//! The web dashboard: streams the load and the faults to the browser and accepts fault requests. It
+//! embeds the `Cluster::dashboard` of the selected node.
 //!
 //! Charts use a vendored copy of [uPlot](https://github.com/leeoniya/uPlot) 1.6, which redraws
 //! hundreds of points twice a second, takes 50 kB and needs no build step.
@@ -9,7 +10,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse};
@@ -17,7 +18,6 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::Stream;
 use futures::stream::unfold;
-use greenroom_support::http::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
 pub use state::{DashboardState, NodeView};
@@ -74,14 +74,16 @@ impl Dashboard {
         );
         let style = (
             [(header::CONTENT_TYPE, "text/css")],
-            include_str!("uplot.css"),
+            concat!(
+                include_str!("../../../cluster/assets/dashboard.css"),
+                include_str!("uplot.css")
+            ),
         );
         let routes = Router::new()
             .route("/", get(async || Html(include_str!("index.html"))))
             .route("/uplot.js", get(async move || script))
-            .route("/uplot.css", get(async move || style))
+            .route("/style.css", get(async move || style))
             .route("/state", get(state_events))
-            .route("/actors/{node}", get(actors))
             .route("/targets", get(targets))
             .route("/faults", post(set_fault))
             .with_state(app);
@@ -109,24 +111,6 @@ async fn state_events(
         Some((Ok(event.unwrap_or_default()), state))
     });
     Sse::new(events).keep_alive(KeepAlive::default())
-}
-
-/// Proxies `/actors` of the node with index `node`, limited to 30 children per actor. Returns
-/// `null` rather than an error if the node does not respond, because it may have just been killed.
-async fn actors(State(app): State<AppState>, Path(node): Path<usize>) -> Json<Option<Value>> {
-    let address = app
-        .state
-        .borrow()
-        .nodes
-        .get(node)
-        .and_then(|view| Some(view.status.as_ref()?.http_address.clone()));
-    let Some(address) = address.and_then(|text| text.parse().ok()) else {
-        return Json(None);
-    };
-    let result = Client::new(address)
-        .request("/actors?max_children=30", None)
-        .await;
-    Json(result.ok().map(|response| response.body))
 }
 
 /// Lists the nodes' metrics endpoints in the format of Prometheus's `http_sd_configs`.

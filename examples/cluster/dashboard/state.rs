@@ -34,7 +34,6 @@ pub struct NodeView {
     /// Number of other nodes that suspect this node.
     pub suspected_by: usize,
     pub is_leader: bool,
-    pub shards: usize,
     /// The node's latest status report, if it is running.
     pub status: Option<NodeStatus>,
 }

@@ -41,7 +41,7 @@ async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
         "--disable-component-update",
         "--disable-sync",
         "--no-first-run",
-        "--window-size=1280,1000",
+        "--window-size=1280,1150",
     ] {
         chromium.add_arg(argument)?;
     }
@@ -97,6 +97,49 @@ const LOW_CONTRAST_SCRIPT: &str = r#"
     });
 "#;
 
+async fn assert_high_contrast(browser: &WebDriver) -> Result<(), Box<dyn Error>> {
+    for theme in ["light", "dark"] {
+        let feature = json!({ "name": "prefers-color-scheme", "value": theme });
+        let media = json!({ "features": [feature] });
+        let devtools = browser.cdp();
+        devtools
+            .send_raw("Emulation.setEmulatedMedia", media)
+            .await?;
+        let low_contrast = browser.execute(LOW_CONTRAST_SCRIPT, Vec::new()).await?;
+        assert_eq!(low_contrast.json(), &json!([]), "{theme}");
+    }
+    Ok(())
+}
+
+async fn assert_no_errors(browser: &WebDriver) -> WebDriverResult<()> {
+    let log = browser.browser_log().await?;
+    let errors: Vec<_> = log.iter().filter(|entry| entry.level == "SEVERE").collect();
+    assert!(errors.is_empty(), "{errors:?}");
+    Ok(())
+}
+
+/// Checks the `Cluster::dashboard` of a restarted node, which is nested under a prefix.
+async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
+    click(browser, "#nodes tr:nth-child(2) button").await?;
+    wait_for_text(browser, "#selected-node", "The dashboard of node-2").await?;
+    browser.enter_frame(0).await?;
+    for (selector, text) in [
+        ("#title", "node-2"),
+        ("#status", "✓ ready"),
+        ("#members", "node-5"),
+        ("#logs", "greenroom.shards"),
+        ("#shards", "node-3"),
+        ("#sagas", "orders"),
+        ("#transactions", "default"),
+        ("#participants", "wallet-node-2"),
+        ("#breakers", "bank"),
+        ("#actors", "gateway"),
+    ] {
+        wait_for_text(browser, selector, text).await?;
+    }
+    browser.enter_default_frame().await
+}
+
 /// Sends an HTTP request from the page and returns the response's status and body.
 async fn http_request(
     browser: &WebDriver,
@@ -151,7 +194,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
     );
 
     browser.goto(format!("{address}?token=sesame")).await?;
-    wait_for_text(&browser, "#members", "★").await?;
+    wait_for_text(&browser, "#nodes", "★").await?;
     wait_for_text(&browser, "#latency", "p50 ").await?;
     if let Some(file) = env::var_os("GREENROOM_SCREENSHOT") {
         take_screenshot(&browser, Path::new(&file)).await?;
@@ -160,19 +203,9 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
     // No state is conveyed by color alone.
     wait_for_text(&browser, "#kill-3[aria-pressed=true]", "").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✗ node-3").await?;
-    wait_for_text(&browser, "#members", "✗ node-3").await?;
-    wait_for_text(&browser, "#members", "seen by 0").await?;
+    wait_for_text(&browser, "#nodes tr:nth-child(3)", "seen by 0").await?;
     wait_for_text(&browser, "#events", "fault injected: kill node-3").await?;
-    for theme in ["light", "dark"] {
-        let feature = json!({ "name": "prefers-color-scheme", "value": theme });
-        let media = json!({ "features": [feature] });
-        let devtools = browser.cdp();
-        devtools
-            .send_raw("Emulation.setEmulatedMedia", media)
-            .await?;
-        let low_contrast = browser.execute(LOW_CONTRAST_SCRIPT, Vec::new()).await?;
-        assert_eq!(low_contrast.json(), &json!([]), "{theme}");
-    }
+    assert_high_contrast(&browser).await?;
     // Overlapping faults on one node, cleared in the order of injection rather than in reverse.
     for pressed in [true, false] {
         for fault in ["pause-2", "upgrade-2", "kill-2"] {
@@ -181,18 +214,16 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         }
     }
     click(&browser, "#nodes tr:nth-child(3) button").await?;
-    wait_for_text(&browser, "#actors", "The node is not responding.").await?;
+    wait_for_text(&browser, "#selected-node", "node-3 is not responding").await?;
+    click(&browser, "#nodes tr:nth-child(1) button").await?;
     click(&browser, "#kill-3").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(2)", "✓ node-2").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✓ node-3").await?;
     wait_for_text(&browser, "#invariants", "invariants hold").await?;
 
-    click(&browser, "#nodes tr:nth-child(2) button").await?;
-    wait_for_text(&browser, "#actors", "gateway").await?;
+    check_embedded_dashboard(&browser).await?;
 
-    let log = browser.browser_log().await?;
-    let errors: Vec<_> = log.iter().filter(|entry| entry.level == "SEVERE").collect();
-    assert!(errors.is_empty(), "{errors:?}");
+    assert_no_errors(&browser).await?;
 
     let kill = r#"{ "fault": "kill", "node": 1, "active": true }"#;
     assert_eq!(
@@ -207,5 +238,49 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         .ok_or("expected five targets")?;
     browser.goto(format!("http://{node}/metrics")).await?;
     wait_for_text(&browser, "pre", "greenroom_mailbox_max_utilization_ratio").await?;
+    Ok(browser.quit().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires Chromium and chromedriver"]
+async fn node_dashboard_shows_names_as_text_and_notices_outages() -> Result<(), Box<dyn Error>> {
+    let (_driver, browser) = start_browser().await?;
+    let data = tempfile::tempdir()?;
+    let start = |voters: &str, name: &str| {
+        let mut service = programs::example("counter_service");
+        service.args(["--http", "127.0.0.1:0", "--log", "error"]);
+        service.env("GREENROOM__NODE__DATA_DIR", data.path().join(name));
+        service.env("GREENROOM__NODE__NAME", name);
+        if !voters.is_empty() {
+            service.env("GREENROOM__NODE__LISTEN", "127.0.0.1:0");
+            service.env("GREENROOM__CLUSTER__VOTERS", voters);
+        }
+        ProcessGuard::start(&mut service, "listening on ")
+    };
+
+    let (_waiting, address) = start("a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "a")?;
+    browser.goto(format!("{address}/dashboard/")).await?;
+    wait_for_text(&browser, "#status", "✗ not ready").await?;
+    wait_for_text(&browser, "#problems", "b at 127.0.0.1:2").await?;
+    assert_high_contrast(&browser).await?;
+
+    let (service, address) = start("", "alone")?;
+    browser.goto(format!("{address}/dashboard")).await?;
+    wait_for_text(&browser, "#status", "✓ ready").await?;
+    let timer = "/counters/%3Cimg%20src=x%20onerror=alert(1)%3E/timer?seconds=1";
+    assert_eq!(http_request(&browser, "PUT", timer, "").await?.0, 200);
+    wait_for_text(&browser, "#actors", "<img src=x onerror=alert(1)>").await?;
+    wait_for_text(&browser, "#timers", "Space used").await?;
+    assert_high_contrast(&browser).await?;
+    assert_no_errors(&browser).await?;
+    assert_eq!(
+        http_request(&browser, "POST", "/dashboard/state", "")
+            .await?
+            .0,
+        405
+    );
+
+    drop(service);
+    wait_for_text(&browser, "#status", "the node does not respond").await?;
     Ok(browser.quit().await?)
 }
