@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::sleep;
 
+use super::TransactionId;
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
 use super::discovery::EndpointName;
 use crate::driver::{Driver, DriverMsg};
@@ -56,6 +57,17 @@ pub enum DecisionLogCommand {
 }
 
 impl DecisionLog {
+    /// Returns the final decision that is recorded for the transaction `id`. Returns `None` if it
+    /// is undecided, has the presumed outcome, or is known to all of its participants.
+    #[must_use]
+    pub fn decision(&self, id: &TransactionId) -> Option<Decision> {
+        let (name, _) = id.coordinator.rsplit_once('.')?;
+        let state = self.0.get(name)?;
+        // Under presumed commit, an abort is recorded before voting and may still be withdrawn.
+        let is_final = |decision: &_| *decision == Decision::Commit || id.epoch < state.epoch;
+        state.log.decision(id).filter(is_final)
+    }
+
     /// Returns the name of every coordinator that has ever started, without and with its journal ID
     /// suffix.
     pub(super) fn coordinators(&self) -> impl Iterator<Item = (EndpointName, EndpointName)> {

@@ -29,6 +29,11 @@ impl<N: Ord> Default for CoordinatorLog<N> {
 }
 
 impl<N: Ord + Clone> CoordinatorLog<N> {
+    /// Returns the logged decision for `transaction`, unless it has ended.
+    pub fn decision(&self, transaction: &TransactionId<N>) -> Option<Decision> {
+        self.0.get(transaction).map(|(decision, _)| *decision)
+    }
+
     /// Updates the coordinator's pending decisions with the log record `record`.
     pub fn apply(&mut self, record: &CoordinatorRecord<N>) {
         match record {
