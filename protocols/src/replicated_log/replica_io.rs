@@ -654,6 +654,10 @@ impl<A: StateMachine> ReplicaHost<A> {
     /// Asks to join the group if this replica has never been a member. A removed replica does not
     /// rejoin, unless it is a learner that may have expired.
     fn request_join(&mut self, raft: &Raft<Bytes>, ctx: &mut ReplicaContext<A>) -> ActorResult {
+        // A voter that was demoted can expire too, and must then rejoin as a learner.
+        if raft.configuration().kind_of(raft.id()) == Some(MemberKind::Learner) {
+            self.join_as.0 = MemberKind::Learner;
+        }
         // The leader does not tell a learner that it was removed, but only stops sending to it.
         let may_have_expired = self.learners.as_mut().is_some_and(|learners| {
             !std::mem::take(&mut learners.has_received) && self.join_as.0 == MemberKind::Learner
