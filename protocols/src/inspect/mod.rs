@@ -4,7 +4,8 @@
 //! result is a serializable [`ClusterInfo`]. With the `axum` feature, `Inspector::routes` serves it
 //! as JSON from a router that you can merge into your own. With the `metrics` feature,
 //! `Inspector::report_metrics` reports it through the `metrics` facade. To inspect the node's
-//! actors, use [`System::inspect`](greenroom::System::inspect).
+//! actors, use [`System::inspect`](greenroom::System::inspect). To read the journals of a stopped
+//! node, use [`list_journals`] and [`dump_journal`].
 //!
 //! ```
 //! use greenroom::System;
@@ -27,5 +28,8 @@ mod inspector;
 #[cfg(feature = "metrics")]
 mod metrics;
 
+pub use crate::replicated_log::dump::{
+    DumpError, JournalInfo, JournalItem, dump_journal, list_journals,
+};
 pub use crate::replicated_log::stats::{LatencyBucket, ReplicaInfo};
 pub use inspector::{CertificateInfo, ClusterInfo, Inspector, SagasInfo};

@@ -192,6 +192,23 @@ impl StoredReplica {
         Ok(Some(this))
     }
 
+    /// Reads the encoded state in the latest snapshot. It is empty if there is none.
+    pub(super) fn read_snapshot(
+        &self,
+        store: &mut OfflineStore<'_>,
+        name: &str,
+    ) -> Result<Vec<u8>, JournalError> {
+        let mut state = Vec::new();
+        if let Some(snapshot) = &self.state.snapshot {
+            let index = snapshot.last_included.index;
+            let chunks = chunk_index(index, 0)..=chunk_index(index + 1, 0) - 1;
+            store.for_each(name, SNAPSHOTS_KEYSPACE, chunks, |_, chunk| {
+                state.extend(chunk);
+            })?;
+        }
+        Ok(state)
+    }
+
     /// Returns the write that makes this journal that of `replica`, an initial member of the new
     /// Raft `group`. It appends a configuration of `members` as the only entry of `term`.
     pub(super) fn move_to_group(

@@ -5,6 +5,7 @@
 mod backend;
 mod bootstrap;
 mod builder;
+pub(crate) mod dump;
 mod error;
 mod event_logging;
 mod handle;
