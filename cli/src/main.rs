@@ -1,3 +1,83 @@
-//! The `greenroom` command.
+//! The `greenroom` command, which operates a cluster through the admin API of any of its nodes.
 
-fn main() {}
+mod actors;
+mod cbor;
+mod certs;
+mod client;
+mod drain;
+mod journal;
+mod members;
+mod output;
+mod status;
+mod transactions;
+
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+
+use crate::client::Connection;
+use crate::output::Output;
+
+/// Inspects and operates a Greenroom cluster.
+///
+/// Exits with 0 on success, 1 if the command failed, and 2 if its arguments are invalid.
+#[derive(Parser)]
+#[command(name = "greenroom", version)]
+struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+    /// Print JSON instead of tables
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Show whether a node is ready, and the state of its logs
+    Status(status::Status),
+    /// List the nodes, or remove one that is gone for good
+    Members(members::Members),
+    /// Show the actors of a node
+    Actors(actors::Actors),
+    /// Move a node's shards, leaderships and singletons to other nodes
+    Drain(drain::Drain),
+    /// Make a voter the leader of the logs
+    TransferLeader(members::TransferLeader),
+    /// Add or remove a voter
+    #[command(subcommand)]
+    Voter(members::Voter),
+    /// List or resolve in-doubt transactions
+    #[command(subcommand)]
+    Transactions(transactions::Transactions),
+    /// Read the journals of a stopped node
+    #[command(subcommand)]
+    Journal(journal::Journal),
+    /// Create a CA and node certificates for development
+    Certs(certs::Certs),
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let (connection, output) = (&arguments.connection, Output::new(arguments.json));
+    let result = match arguments.command {
+        Command::Status(command) => command.run(connection, &output).await,
+        Command::Members(command) => command.run(connection, &output).await,
+        Command::Actors(command) => command.run(connection, &output).await,
+        Command::Drain(command) => command.run(connection, &output).await,
+        Command::TransferLeader(command) => command.run(connection, &output).await,
+        Command::Voter(command) => command.run(connection, &output).await,
+        Command::Transactions(command) => command.run(connection, &output).await,
+        Command::Journal(command) => command.run(&output),
+        Command::Certs(command) => command.run(&output),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            output.error(&error);
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -249,6 +249,8 @@ impl ClusterBuilder {
         // The node starts before the data is claimed, so that a name for which the certificate is
         // invalid is not recorded.
         let node = node.start(system).await.map_err(node_error)?;
+        #[cfg(feature = "axum")]
+        let admin = crate::admin::Server::bind(&config).await?;
         let open_stores = match self.storage {
             Some(custom) => custom,
             None if config.is_election_only() => election_only::stores(),
@@ -282,7 +284,10 @@ impl ClusterBuilder {
             is_recovered: config.cluster_id > 0,
         };
         replicas.claim_data_location().await?;
-        Cluster::new(replicas, membership, stores.local, config)
+        let cluster = Cluster::new(replicas, membership, stores.local, config)?;
+        #[cfg(feature = "axum")]
+        crate::admin::start(&cluster, admin).await?;
+        Ok(cluster)
     }
 }
 

@@ -277,6 +277,10 @@ impl Cluster {
             let participant = key.open(self.system(), resource, config).await?;
             self.registry()
                 .inspect(|inspector| inspector.participant(key.name(), &participant));
+            #[cfg(feature = "axum")]
+            self.registry()
+                .admin
+                .add_participant(key.name(), &participant);
             Ok(participant)
         };
         self.registry()

@@ -10,6 +10,7 @@ use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
 
+use crate::admin_config::AdminConfig;
 use crate::error::ClusterError;
 use crate::kubernetes::KubernetesConfig;
 use crate::timers::Clock;
@@ -26,6 +27,7 @@ pub(crate) const MAX_LEASE: Duration = Duration::from_hours(24);
 /// All settings of a node, not yet validated.
 #[derive(Debug)]
 pub(crate) struct Config {
+    pub(crate) admin: AdminConfig,
     pub(crate) cluster_name: String,
     pub(crate) cluster_id: u8,
     pub(crate) voters: Vec<(String, String)>,
@@ -135,6 +137,18 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
     ("postgres.url", |_, _| {
         Err("enable the `postgres` feature of greenroom-cluster".to_owned())
     }),
+    ("admin.listen", |config, value| {
+        config.admin.set_listen(value.string()?)
+    }),
+    ("admin.token", |config, value| config.admin.set_token(value)),
+    ("admin.token_file", |config, value| {
+        value
+            .path()
+            .map(|path| config.admin.token_file = Some(path))
+    }),
+    ("admin.allow_writes", |config, value| {
+        value.bool().map(|flag| config.admin.allow_writes = flag)
+    }),
     ("raft.heartbeat_interval", |config, value| {
         value
             .duration()
@@ -168,6 +182,7 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
 impl Default for Config {
     fn default() -> Self {
         Self {
+            admin: AdminConfig::default(),
             cluster_name: "greenroom".to_owned(),
             cluster_id: 0,
             voters: Vec::new(),

@@ -86,6 +86,8 @@ impl Replicas {
             .start(&self.system, self.store.journal(name))
             .await?;
         self.warn_if_role_differs(name, &log).await;
+        #[cfg(feature = "axum")]
+        self.registry.admin.add_log(name, &log);
         self.registry.inspect(|inspector| inspector.log(name, &log));
         let (name, checked) = (name.to_owned(), log.clone());
         let check = move || check_log(name.clone(), checked.clone()).boxed();
@@ -107,8 +109,8 @@ impl Replicas {
         {
             tracing::warn!(
                 log = name, node = %self.topology.name, role = ?kind,
-                "this node's role in the log differs from `cluster.voters`; to change it, restart \
-                 the node without its replicated.redb"
+                "this node's role in the log differs from `cluster.voters`; update that key, or \
+                 change the role with `greenroom voter`"
             );
         }
     }

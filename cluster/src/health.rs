@@ -21,7 +21,7 @@ pub struct NotReady {
 impl Cluster {
     /// Checks whether this node can serve requests. Takes at most 0.8 s.
     ///
-    /// A node is ready if it is not shutting down, sees a majority of the voters as members, has no
+    /// A node is ready if it is not shutting down or drained, is a member of the cluster, has no
     /// component that is still starting, and can make a linearizable read from each of its logs. If
     /// it has entities, shards must also have been assigned. If it uses PostgreSQL, the database
     /// must respond.
@@ -46,18 +46,23 @@ impl Cluster {
         }
         let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
         let (membership, checks) = join(self.check_membership(), checks).await;
-        reasons.extend(membership.into_iter().chain(checks.into_iter().flatten()));
+        let checks: Vec<_> = checks.into_iter().flatten().collect();
+        // The voters may have been changed in the logs, so a working log outranks the configuration.
+        let has_quorum = has_services && checks.is_empty();
+        reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
+        reasons.extend(checks);
         match reasons.is_empty() {
             true => Ok(()),
             false => Err(NotReady { reasons }),
         }
     }
 
-    async fn check_membership(&self) -> Option<String> {
+    /// Returns the configured voters that are missing, if those are too many.
+    async fn check_membership(&self) -> Result<Option<String>, String> {
         let members = match timeout(CHECK_TIMEOUT, self.membership().members()).await {
             Ok(Ok(members)) => members,
-            Ok(Err(error)) => return Some(error.to_string()),
-            Err(_) => return Some("membership does not respond".to_owned()),
+            Ok(Err(error)) => return Err(error.to_string()),
+            Err(_) => return Err("membership does not respond".to_owned()),
         };
         let voters = &self.0.replicas.topology.voters;
         let missing: Vec<_> = voters
@@ -68,7 +73,8 @@ impl Cluster {
         // The first start needs all voters, and afterwards a majority suffices.
         let is_starting = self.0.services.peek().is_none();
         let tolerated = if is_starting { 0 } else { voters.len() / 2 };
-        (missing.len() > tolerated).then(|| format!("voters are missing: {}", missing.join(", ")))
+        let reason = || format!("voters are missing: {}", missing.join(", "));
+        Ok((missing.len() > tolerated).then(reason))
     }
 
     /// Returns a router with the routes below. They have no authentication, so expose them only to

@@ -4,6 +4,9 @@
 #![doc = include_str!("../docs/postgres.md")]
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "axum")]
+pub mod admin;
+mod admin_config;
 mod background_log;
 pub mod backup;
 mod builder;

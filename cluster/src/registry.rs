@@ -29,6 +29,8 @@ pub(crate) struct Registry {
     checks: Mutex<Vec<Check>>,
     inspector: Mutex<Inspector>,
     pub(crate) pipelines: Mutex<Vec<Pipeline>>,
+    #[cfg(feature = "axum")]
+    pub(crate) admin: crate::admin::AdminState,
 }
 
 /// Frees the name of a component whose start failed or was cancelled.
@@ -44,6 +46,8 @@ impl Registry {
             checks: Mutex::default(),
             inspector: Mutex::default(),
             pipelines: Mutex::default(),
+            #[cfg(feature = "axum")]
+            admin: crate::admin::AdminState::default(),
         }
     }
 

@@ -1,0 +1,128 @@
+//! Converts stored records to JSON without knowing their types.
+
+use std::fmt::Write;
+
+use greenroom::codec::MAX_DEPTH;
+use minicbor::Decoder;
+use minicbor::data::{IanaTag, Type};
+use serde_json::{Map, Value, json};
+
+/// The start of a record of Greenroom's codec, which is the CBOR array `["g1", version, value]`.
+const HEADER: &[u8] = b"\x83\x62g1";
+
+/// The deepest nesting that is converted. One level of the codec is at most two of CBOR.
+const MAX_LEVELS: usize = 2 * MAX_DEPTH;
+
+/// The most places at which a record of another format is searched for values.
+const MAX_ATTEMPTS: usize = 1_000;
+
+/// Converts a record of the codec to `{"version", "value"}`. Any other record becomes `{"hex"}`,
+/// with the records of the codec that it contains in `"values"`.
+pub(crate) fn record(bytes: &[u8]) -> Value {
+    if let Some(value) = whole_record(bytes, MAX_LEVELS) {
+        return value;
+    }
+    let (mut values, mut rest) = (Vec::new(), bytes);
+    for _ in 0..MAX_ATTEMPTS {
+        let Some(start) = rest.windows(HEADER.len()).position(|it| it == HEADER) else {
+            break;
+        };
+        let found = leading_record(&rest[start..], MAX_LEVELS);
+        rest = &rest[start + found.as_ref().map_or(1, |(_, length)| *length)..];
+        values.extend(found.map(|(value, _)| value));
+    }
+    json!({ "hex": hex(bytes), "values": values })
+}
+
+fn whole_record(bytes: &[u8], levels: usize) -> Option<Value> {
+    let (value, length) = leading_record(bytes, levels)?;
+    (length == bytes.len()).then_some(value)
+}
+
+/// Returns the record at the start of `bytes`, and its length.
+fn leading_record(bytes: &[u8], levels: usize) -> Option<(Value, usize)> {
+    let mut decoder = Decoder::new(bytes.strip_prefix(HEADER)?);
+    let version = decoder.u32().ok()?;
+    let mut record = json!({ "version": version });
+    record["value"] = item(&mut decoder, levels)?;
+    Some((record, HEADER.len() + decoder.position()))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+/// Converts the next data item. Numbers that JSON cannot hold become strings.
+fn item(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
+    let levels = levels.checked_sub(1)?;
+    Some(match decoder.datatype().ok()? {
+        Type::Null => decoder.null().map(|()| Value::Null).ok()?,
+        Type::Bool => decoder.bool().ok()?.into(),
+        Type::U8 | Type::U16 | Type::U32 | Type::U64 => decoder.u64().ok()?.into(),
+        Type::I8 | Type::I16 | Type::I32 | Type::I64 | Type::Int => {
+            let number = i128::from(decoder.int().ok()?);
+            i64::try_from(number).map_or_else(|_| number.to_string().into(), Value::from)
+        }
+        Type::F32 | Type::F64 => match decoder.f64().ok()? {
+            number if number.is_finite() => number.into(),
+            number => number.to_string().into(),
+        },
+        Type::String => decoder.str().ok()?.into(),
+        Type::Bytes => {
+            let bytes = decoder.bytes().ok()?;
+            whole_record(bytes, levels).unwrap_or_else(|| json!({ "hex": hex(bytes) }))
+        }
+        Type::Array | Type::ArrayIndef => {
+            let (mut length, mut items) = (decoder.array().ok()?, Vec::new());
+            while has_next(decoder, &mut length)? {
+                items.push(item(decoder, levels)?);
+            }
+            items.into()
+        }
+        Type::Map | Type::MapIndef => map(decoder, levels)?,
+        Type::Tag => match IanaTag::try_from(decoder.tag().ok()?) {
+            Ok(IanaTag::PosBignum) => bignum(decoder)?.to_string().into(),
+            Ok(IanaTag::NegBignum) => format!("-{}", bignum(decoder)?.checked_add(1)?).into(),
+            _ => item(decoder, levels)?,
+        },
+        _ => return None,
+    })
+}
+
+/// Converts a map to an object, or to an array of pairs if it has a key that is not a string.
+fn map(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
+    let (mut length, mut pairs) = (decoder.map().ok()?, Vec::new());
+    while has_next(decoder, &mut length)? {
+        pairs.push([item(decoder, levels)?, item(decoder, levels)?]);
+    }
+    if !pairs.iter().all(|[key, _]| key.is_string()) {
+        return Some(pairs.into_iter().map(Vec::from).collect());
+    }
+    let fields = pairs.into_iter();
+    let fields = fields.map(|[key, value]| Some((key.as_str()?.to_owned(), value)));
+    fields.collect::<Option<Map<_, _>>>().map(Value::Object)
+}
+
+/// Returns whether a collection has another element. `length` is `None` if a break ends it.
+fn has_next(decoder: &mut Decoder<'_>, length: &mut Option<u64>) -> Option<bool> {
+    match length {
+        Some(0) => return Some(false),
+        Some(left) => *left -= 1,
+        None if decoder.datatype().ok()? == Type::Break => {
+            decoder.set_position(decoder.position() + 1);
+            return Some(false);
+        }
+        None => {}
+    }
+    Some(true)
+}
+
+fn bignum(decoder: &mut Decoder<'_>) -> Option<u128> {
+    let mut bytes = decoder.bytes().ok()?.iter();
+    bytes.try_fold(0_u128, |number, byte| {
+        Some(number.checked_mul(256)? + u128::from(*byte))
+    })
+}

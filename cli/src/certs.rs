@@ -1,0 +1,124 @@
+//! `greenroom certs`, which creates certificates for development.
+
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use greenroom_protocols::replicated_log::NodeName;
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+use serde_json::json;
+
+use crate::output::Output;
+
+#[derive(Args)]
+pub(crate) struct Certs {
+    /// The names of the nodes; each gets NAME.pem and NAME.key
+    #[arg(required = true)]
+    nodes: Vec<NodeName>,
+    /// The directory; its ca.pem and ca.key are used if they exist, and created otherwise
+    #[arg(long, default_value = "certs")]
+    dir: PathBuf,
+    /// The further host names or IP addresses at which clients reach the admin API
+    #[arg(long = "host", value_name = "HOST", default_values = ["localhost", "127.0.0.1", "::1"])]
+    hosts: Vec<String>,
+}
+
+impl Certs {
+    pub(crate) fn run(self, output: &Output) -> Result<()> {
+        let path = |name: &str, extension: &str| self.dir.join(format!("{name}.{extension}"));
+        let mut files = Vec::new();
+        let ca_key = match path("ca", "pem").exists() {
+            true => read_ca_key(&path("ca", "key"))?,
+            false => {
+                let key = KeyPair::generate()?;
+                files.push((
+                    path("ca", "key"),
+                    CA_KEY_COMMENT.to_owned() + &key.serialize_pem(),
+                ));
+                files.push((path("ca", "pem"), ca_params().self_signed(&key)?.pem()));
+                key
+            }
+        };
+        let issuer = Issuer::new(ca_params(), ca_key);
+        for node in self.nodes.iter().collect::<BTreeSet<_>>() {
+            ensure!(
+                node.as_str() != "ca",
+                "ca.pem is the CA's file; choose another node name"
+            );
+            let key = KeyPair::generate()?;
+            let certificate = node_params(node, &self.hosts)?.signed_by(&key, &issuer)?;
+            files.push((path(node.as_str(), "key"), key.serialize_pem()));
+            files.push((path(node.as_str(), "pem"), certificate.pem()));
+        }
+        for (file, _) in &files {
+            let exists = file.symlink_metadata().is_ok();
+            ensure!(
+                !exists,
+                "{} exists; remove it, or use another --dir",
+                file.display()
+            );
+        }
+        let created = fs::create_dir_all(&self.dir);
+        created.with_context(|| format!("cannot create {}", self.dir.display()))?;
+        for (file, text) in &files {
+            write_new(file, text).with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        let files: Vec<_> = files.iter().map(|it| it.0.display().to_string()).collect();
+        output.print(&json!({ "files": files }), || files.join("\n"))
+    }
+}
+
+/// The first line of `ca.key`. Certificates from the key of another CA would name the wrong issuer.
+const CA_KEY_COMMENT: &str = "Greenroom development CA\n";
+
+fn read_ca_key(path: &Path) -> Result<KeyPair> {
+    let text = fs::read_to_string(path);
+    let text = text.with_context(|| format!("cannot read the CA's key {}", path.display()))?;
+    let pem = text.strip_prefix(CA_KEY_COMMENT).with_context(|| {
+        format!(
+            "{} is not from this command; use another --dir",
+            path.display()
+        )
+    })?;
+    KeyPair::from_pem(pem).with_context(|| format!("{} is not a valid key", path.display()))
+}
+
+fn ca_params() -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params
+        .distinguished_name
+        .push(DnType::CommonName, CA_KEY_COMMENT.trim());
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params
+}
+
+fn node_params(node: &NodeName, hosts: &[String]) -> Result<CertificateParams> {
+    let names = [&[node.to_string()], hosts].concat();
+    let mut params = CertificateParams::new(names).context("invalid --host")?;
+    params
+        .distinguished_name
+        .push(DnType::CommonName, node.as_str());
+    params.use_authority_key_identifier_extension = true;
+    params.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ServerAuth,
+        ExtendedKeyUsagePurpose::ClientAuth,
+    ];
+    Ok(params)
+}
+
+fn write_new(path: &Path, text: &str) -> Result<()> {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    if path.extension().is_some_and(|extension| extension == "key") {
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    }
+    let mut file = options.write(true).create_new(true).open(path)?;
+    Ok(file.write_all(text.as_bytes())?)
+}

@@ -1,0 +1,209 @@
+//! [`Client`]: requests to the admin API, with errors that say what to correct.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, fs};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Args;
+use greenroom_cluster::admin::ErrorBody;
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::{Certificate, Method, Response, StatusCode, Url, redirect};
+use serde::de::DeserializeOwned;
+
+/// The variable for the token. There is no such option, because other users can see arguments.
+const TOKEN_VARIABLE: &str = "GREENROOM_TOKEN";
+
+/// How long the TCP and TLS handshakes may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time between requests while a command waits for a condition.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The options that select a node.
+#[derive(Args)]
+#[command(next_help_heading = "Connection")]
+pub(crate) struct Connection {
+    /// The admin API of any node, such as `https://shop-1:7100`
+    #[arg(long, global = true, env = "GREENROOM_ENDPOINT", value_name = "URL")]
+    endpoint: Option<String>,
+    /// A file with the admin token [default: the token in GREENROOM_TOKEN]
+    #[arg(long, global = true, env = "GREENROOM_TOKEN_FILE", value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// The cluster's CA certificate [default: the CAs of the system]
+    #[arg(long, global = true, env = "GREENROOM_CA", value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Accept any certificate from the CA, whatever its host names
+    #[arg(long, global = true)]
+    no_verify_hostname: bool,
+    /// Allow sending the token to another host without TLS
+    #[arg(long, global = true)]
+    insecure: bool,
+    /// How long to wait for a response, or for a node to become drained or ready
+    #[arg(long, global = true, default_value = "2m", value_name = "DURATION")]
+    #[arg(value_parser = parse_timeout)]
+    pub(crate) timeout: Duration,
+}
+
+pub(crate) struct Client {
+    http: reqwest::Client,
+    endpoint: Url,
+}
+
+/// The error for a wrong token, which waiting cannot correct.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unauthorized(String);
+
+fn parse_timeout(text: &str) -> Result<Duration> {
+    let timeout = humantime::parse_duration(text)?;
+    let is_valid = !timeout.is_zero() && timeout <= Duration::from_hours(24);
+    ensure!(is_valid, "use a duration above 0 and up to 24 hours");
+    Ok(timeout)
+}
+
+fn read(what: &str, path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read the {what} {}", path.display()))
+}
+
+impl Connection {
+    pub(crate) fn client(&self) -> Result<Client> {
+        let endpoint = self.endpoint()?;
+        let mut http = reqwest::Client::builder()
+            .default_headers(HeaderMap::from_iter([(
+                AUTHORIZATION,
+                self.authorization()?,
+            )]))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .read_timeout(self.timeout)
+            // The token must reach only the endpoint.
+            .no_proxy()
+            .redirect(redirect::Policy::none());
+        if let Some(path) = &self.ca {
+            let certificates = Certificate::from_pem_bundle(read("CA file", path)?.as_bytes());
+            let certificates = certificates.unwrap_or_default();
+            ensure!(
+                !certificates.is_empty(),
+                "{} has no PEM certificate; give the file in the nodes' `tls.ca`",
+                path.display()
+            );
+            http = http.tls_certs_only(certificates);
+            http = http.tls_danger_accept_invalid_hostnames(self.no_verify_hostname);
+        } else if endpoint.scheme() == "http" {
+            // Loading the CAs of the system fails in an image that has none.
+            http = http.tls_certs_only([]);
+        } else {
+            ensure!(!self.no_verify_hostname, "--no-verify-hostname needs --ca");
+        }
+        let http = http.build().context("cannot set up TLS; check --ca")?;
+        Ok(Client { http, endpoint })
+    }
+
+    fn endpoint(&self) -> Result<Url> {
+        let Some(text) = &self.endpoint else {
+            bail!("no endpoint; give a node's `admin.listen` in --endpoint or GREENROOM_ENDPOINT");
+        };
+        let url = Url::parse(text).ok();
+        let Some(url) = url.filter(|url| matches!(url.scheme(), "http" | "https")) else {
+            bail!("invalid endpoint {text:?}; use https://HOST:PORT, or http:// without TLS");
+        };
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        ensure!(
+            url.scheme() == "https" || is_loopback || self.insecure,
+            "{url} would receive the token unencrypted; use https://, or --insecure on a network \
+             that is secured otherwise"
+        );
+        Ok(url)
+    }
+
+    fn authorization(&self) -> Result<HeaderValue> {
+        let token = match (&self.token_file, env::var(TOKEN_VARIABLE)) {
+            (Some(path), _) => read("token file", path)?,
+            (None, Ok(token)) => token,
+            (None, Err(_)) => bail!("no token; use --token-file, or set {TOKEN_VARIABLE}"),
+        };
+        let header = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
+        let mut header = header.context("the token must be one line of ASCII text")?;
+        header.set_sensitive(true);
+        Ok(header)
+    }
+}
+
+/// Returns the path of `route` on `node`, or on the endpoint itself without one.
+pub(crate) fn on_node<'a>(node: Option<&'a str>, route: &'a str) -> Vec<&'a str> {
+    node.map_or_else(|| vec![route], |node| vec!["nodes", node, route])
+}
+
+impl Client {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &[&str]) -> Result<T> {
+        self.call(Method::GET, path, &[]).await
+    }
+
+    /// Sends a request, and decodes its JSON response.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+    ) -> Result<T> {
+        let response = self.send(method, path, query).await?;
+        let body = response.json().await;
+        body.with_context(|| {
+            format!(
+                "{} sent an invalid response; is it the admin API?",
+                self.endpoint
+            )
+        })
+    }
+
+    /// Sends a request for the segments of `path` below `/v1`. Fails unless it succeeds.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, &str)],
+    ) -> Result<Response> {
+        let mut url = self.endpoint.clone();
+        let mut segments = url.path_segments_mut().expect("an HTTP URL has a path");
+        segments.pop_if_empty().push("v1").extend(path);
+        drop(segments);
+        if !query.is_empty() {
+            url.query_pairs_mut().extend_pairs(query);
+        }
+        let response = self.http.request(method, url).send().await;
+        let response = response.map_err(|error| self.explain(error))?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        match response.json::<ErrorBody>().await {
+            Ok(body) if status == StatusCode::UNAUTHORIZED => bail!(Unauthorized(body.error)),
+            Ok(body) => bail!(body.error),
+            Err(_) => bail!(
+                "{} responded with {status}; check that it is a node's `admin.listen`",
+                self.endpoint
+            ),
+        }
+    }
+
+    fn explain(&self, error: reqwest::Error) -> anyhow::Error {
+        let is_response_late = error.is_timeout() && !error.is_connect();
+        let error = anyhow::Error::new(error);
+        // The TLS errors are wrapped in a way that leaves only their text.
+        let cause = error.root_cause().to_string();
+        let remedy = if is_response_late {
+            "a change may still take effect; raise --timeout to wait longer"
+        } else if cause.contains("not valid for name") {
+            "use one of those names, or --no-verify-hostname"
+        } else if cause.contains("certificate") {
+            "give the file in the nodes' `tls.ca` as --ca"
+        } else {
+            "check that the node is running, that this is its `admin.listen`, and that the URL \
+             has https:// if and only if the node has a certificate"
+        };
+        anyhow!("request to {} failed: {cause}; {remedy}", self.endpoint)
+    }
+}

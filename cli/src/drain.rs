@@ -1,0 +1,76 @@
+//! `greenroom drain`.
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use greenroom_cluster::admin::NodeStatus;
+use reqwest::Method;
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Connection, POLL_INTERVAL};
+use crate::output::Output;
+
+#[derive(Args)]
+pub(crate) struct Drain {
+    /// The name of the node
+    node: String,
+    /// Let the node become ready and receive shards again, as a restart does
+    #[arg(long)]
+    undo: bool,
+}
+
+/// Returns the numbers of shards and of leaderships that have yet to arrive at another node.
+fn remaining(status: &NodeStatus) -> (usize, usize) {
+    let embedded = status.logs.values().filter(|log| log.is_embedded);
+    let led = embedded.filter(|log| log.leader.as_ref().is_none_or(|it| *it == status.node));
+    (status.shards, led.count())
+}
+
+impl Drain {
+    pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
+        let (client, node) = (connection.client()?, self.node.as_str());
+        let path = ["nodes", node, "drain"];
+        if self.undo {
+            let status: NodeStatus = client.call(Method::DELETE, &path, &[]).await?;
+            return output.print(&status, || format!("{node} is no longer drained"));
+        }
+        let deadline = Instant::now() + connection.timeout;
+        let (shards, logs) = remaining(&client.call(Method::PUT, &path, &[]).await?);
+        let total = shards + logs;
+        let bar = output.progress(String::new(), Some(total as u64));
+        loop {
+            let status: NodeStatus = client.get(&["nodes", node, "status"]).await?;
+            ensure!(
+                status.is_draining,
+                "{node} was restarted, or the drain was undone"
+            );
+            let (shards, logs) = remaining(&status);
+            if shards + logs == 0 {
+                break;
+            }
+            let left = format!("{shards} shards and {logs} leaderships have not moved");
+            ensure!(
+                Instant::now() < deadline,
+                "timed out while {left}; {node} keeps draining, so check the other nodes and \
+                 repeat the command, or use --undo"
+            );
+            bar.set_position(total.saturating_sub(shards + logs) as u64);
+            bar.set_message(left);
+            sleep(POLL_INTERVAL).await;
+        }
+        drop(bar);
+        // The previous status may have collected the singletons just before the last transfer.
+        let status: NodeStatus = client.get(&["nodes", node, "status"]).await?;
+        let singletons = status.singletons.iter();
+        let singletons = singletons.filter(|(_, host)| host.as_deref() == Some(node));
+        let kept = status.led_logs().map(|(name, _)| name.as_str());
+        let kept: Vec<_> = kept.chain(singletons.map(|(name, _)| &**name)).collect();
+        if !kept.is_empty() {
+            output.warn(&format!(
+                "{node} still leads {}; an election on etcd or a Kubernetes Lease moves only when \
+                 its node stops",
+                kept.join(", ")
+            ));
+        }
+        output.print(&status, || format!("{node} is drained"))
+    }
+}

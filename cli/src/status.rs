@@ -1,0 +1,90 @@
+//! `greenroom status`.
+
+use anyhow::{Result, bail};
+use clap::Args;
+use greenroom_cluster::admin::{NodeStatus, Role};
+use tokio::time::{Instant, sleep};
+
+use crate::client::{Connection, POLL_INTERVAL, Unauthorized, on_node};
+use crate::output::{Output, or_dash, table};
+
+#[derive(Args)]
+pub(crate) struct Status {
+    /// The node [default: the endpoint]
+    node: Option<String>,
+    /// Wait until the node responds and is ready, and fail after --timeout
+    #[arg(long)]
+    wait: bool,
+}
+
+impl Status {
+    pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
+        let (client, path) = (
+            connection.client()?,
+            on_node(self.node.as_deref(), "status"),
+        );
+        let deadline = Instant::now() + connection.timeout;
+        let spinner = output.progress(String::new(), None);
+        let status = loop {
+            let problem = match client.get::<NodeStatus>(&path).await {
+                result if !self.wait => break result?,
+                Ok(status) if status.not_ready.is_empty() => break status,
+                Ok(status) => status.not_ready.join("; "),
+                Err(error) if error.is::<Unauthorized>() => return Err(error),
+                Err(error) => error.to_string(),
+            };
+            if Instant::now() >= deadline {
+                bail!("the node did not become ready in time: {problem}");
+            }
+            spinner.set_message(problem);
+            sleep(POLL_INTERVAL).await;
+        };
+        drop(spinner);
+        output.print(&status, || describe(&status))
+    }
+}
+
+/// Returns one word for the state of a node that responds.
+pub(crate) fn state(status: &NodeStatus) -> &'static str {
+    match status.not_ready.is_empty() {
+        _ if status.is_draining => "drained",
+        true => "ready",
+        false => "not ready",
+    }
+}
+
+fn describe(status: &NodeStatus) -> String {
+    let (node, cluster, state) = (&status.node, &status.cluster, state(status));
+    let mut lines = vec![format!("{node} of cluster {cluster:?} is {state}")];
+    lines.extend(status.not_ready.iter().map(|reason| format!("- {reason}")));
+    lines.push(format!(
+        "shards: {} on this node, {} without an owner\n",
+        status.shards, status.unassigned_shards
+    ));
+    let logs = status.logs.iter().map(|(name, log)| {
+        let names = |is_voter: bool| {
+            let members = log.members.iter();
+            let members = members.filter(|(_, role)| (**role == Role::Voter) == is_voter);
+            let names: Vec<_> = members.map(|(name, _)| name.as_str()).collect();
+            or_dash((!names.is_empty()).then(|| names.join(",")))
+        };
+        [
+            name.clone(),
+            or_dash(log.leader.as_ref()),
+            log.term.to_string(),
+            or_dash(log.is_embedded.then_some(log.commit_index)),
+            names(true),
+            names(false),
+        ]
+    });
+    lines.push(table(
+        ["LOG", "LEADER", "TERM", "COMMIT", "VOTERS", "LEARNERS"],
+        logs,
+    ));
+    if !status.singletons.is_empty() {
+        let singletons = status.singletons.iter();
+        let singletons = singletons.map(|(name, node)| [name.clone(), or_dash(node.as_ref())]);
+        lines.extend([String::new(), table(["SINGLETON", "NODE"], singletons)]);
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,10 @@
+//! Tests of the `greenroom` command against real nodes.
+
+#![cfg(unix)]
+
+mod access;
+mod in_process;
+mod journal;
+mod members;
+mod rig;
+mod transactions;

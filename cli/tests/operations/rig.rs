@@ -1,0 +1,272 @@
+//! [`Rig`]: `counter_service` processes, and [`Cli`]: the `greenroom` command.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use greenroom_support::programs::example;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep, timeout};
+
+pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+/// How long any condition may take on a starved machine.
+const DEADLINE: Duration = Duration::from_secs(120);
+
+/// The `greenroom` command with its environment.
+#[derive(Clone, Default)]
+pub(crate) struct Cli(Vec<(&'static str, String)>);
+
+impl Cli {
+    pub(crate) fn at(endpoint: &str) -> Self {
+        let cli = Self::default().env("GREENROOM_ENDPOINT", endpoint);
+        cli.env("GREENROOM_TOKEN", TOKEN)
+    }
+
+    pub(crate) fn env(mut self, name: &'static str, value: &str) -> Self {
+        self.0.push((name, value.to_owned()));
+        self
+    }
+
+    /// Returns the command for `line`, whose arguments are separated by spaces.
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_greenroom"));
+        command.env_clear().envs(self.0.clone());
+        command.args(line.split(' ')).kill_on_drop(true);
+        command
+    }
+
+    /// Returns stdout if the command succeeds, and stderr if it exits with 1.
+    pub(crate) async fn run(&self, line: &str) -> Result<String, String> {
+        let output = self.command(line).output().await.expect("run greenroom");
+        let [stdout, stderr] = [output.stdout, output.stderr].map(String::from_utf8);
+        let (stdout, stderr) = (stdout.expect("UTF-8"), stderr.expect("UTF-8"));
+        assert!(
+            !stdout.contains(TOKEN) && !stderr.contains(TOKEN),
+            "the token was printed"
+        );
+        match output.status.code() {
+            Some(0) => Ok(stdout),
+            Some(1) => Err(stderr),
+            _ => panic!("`{line}` ended with {}: {stderr}", output.status),
+        }
+    }
+
+    pub(crate) async fn ok(&self, line: &str) -> String {
+        let result = self.run(line).await;
+        result.unwrap_or_else(|error| panic!("`{line}` failed: {error}"))
+    }
+
+    pub(crate) async fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(&format!("{line} --json")).await).expect("stdout is JSON")
+    }
+
+    /// Checks that the command fails with a message that has all `parts`.
+    pub(crate) async fn fails(&self, line: &str, parts: &[&str]) {
+        match self.run(line).await {
+            Ok(stdout) => panic!("`{line}` succeeded: {stdout}"),
+            Err(stderr) => assert_contains(&stderr, parts),
+        }
+    }
+}
+
+#[track_caller]
+pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "expected {part:?} in {text}");
+    }
+}
+
+pub(crate) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !condition().await {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// One node, whose addresses stay the same across restarts.
+pub(crate) struct Node {
+    pub(crate) address: SocketAddr,
+    pub(crate) http: SocketAddr,
+    pub(crate) admin: SocketAddr,
+    process: Option<Child>,
+}
+
+/// Nodes named `n1`, `n2` and so on, which are killed when the rig is dropped. If a test fails, the
+/// end of each node's log is printed.
+pub(crate) struct Rig {
+    pub(crate) dir: TempDir,
+    pub(crate) nodes: BTreeMap<String, Node>,
+    /// The configuration keys for the nodes that start from now on.
+    pub(crate) settings: BTreeMap<&'static str, String>,
+    client: reqwest::Client,
+}
+
+/// Returns a loopback address that no other rig uses, so that nothing takes the ports of a stopped
+/// node. Systems other than Linux may have only one.
+fn private_ip() -> Ipv4Addr {
+    static NEXT: AtomicU8 = AtomicU8::new(2);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let ip = Ipv4Addr::new(127, high, low, NEXT.fetch_add(1, Ordering::Relaxed));
+    TcpListener::bind((ip, 0)).map_or(Ipv4Addr::LOCALHOST, |_| ip)
+}
+
+impl Rig {
+    /// Prepares `count` nodes with writable admin APIs, of which the first `voters` are voters.
+    pub(crate) fn new(count: usize, voters: usize) -> Self {
+        let (ip, mut listeners) = (private_ip(), Vec::new());
+        let mut address = || {
+            let listener = TcpListener::bind((ip, 0)).expect("bind a free port");
+            let address = listener.local_addr().expect("a bound address");
+            listeners.push(listener);
+            address
+        };
+        let nodes = (1..=count).map(|number| {
+            let node = Node {
+                address: address(),
+                http: address(),
+                admin: address(),
+                process: None,
+            };
+            (format!("n{number}"), node)
+        });
+        let settings = [
+            ("admin.token", TOKEN),
+            ("admin.allow_writes", "true"),
+            ("sharding.shard_count", "16"),
+        ];
+        let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+        let mut rig = Self {
+            dir: TempDir::new().expect("create a directory"),
+            nodes: nodes.collect(),
+            settings: settings.map(|(key, value)| (key, value.to_owned())).into(),
+            client: client.timeout(DEADLINE).build().expect("an HTTP client"),
+        };
+        let voters: Vec<_> = (1..=voters).map(|number| format!("n{number}")).collect();
+        rig.set_voters(&voters);
+        rig
+    }
+
+    /// Sets `cluster.voters`, or removes the key if there are no `names`.
+    pub(crate) fn set_voters(&mut self, names: &[impl AsRef<str>]) {
+        let entry = |name: &str| format!("{name}={}", self.nodes[name].address);
+        let voters: Vec<_> = names.iter().map(|name| entry(name.as_ref())).collect();
+        match voters.is_empty() {
+            true => self.settings.remove("cluster.voters"),
+            false => self.settings.insert("cluster.voters", voters.join(",")),
+        };
+    }
+
+    pub(crate) fn data_dir(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Returns what all runs of the node have logged.
+    pub(crate) fn log(&self, name: &str) -> String {
+        fs::read_to_string(self.dir.path().join(format!("{name}.log"))).unwrap_or_default()
+    }
+
+    /// Starts the process of a node, without waiting for it. `{node}` in a setting is its name.
+    pub(crate) fn spawn(&mut self, name: &str) {
+        let log = self.dir.path().join(format!("{name}.log"));
+        let log = File::options().create(true).append(true).open(log);
+        let node = self.nodes.get_mut(name).expect("a known node");
+        let mut command = Command::from(example("counter_service"));
+        let own = [
+            ("node.name", name.to_owned()),
+            ("node.data_dir", name.to_owned()),
+            ("node.listen", node.address.to_string()),
+            ("admin.listen", node.admin.to_string()),
+        ];
+        for (key, value) in own.into_iter().chain(self.settings.clone()) {
+            let variable = format!("GREENROOM__{}", key.to_uppercase().replace('.', "__"));
+            command.env(variable, value.replace("{node}", name));
+        }
+        command.args(["--http", &node.http.to_string()]);
+        command.current_dir(self.dir.path()).env("NO_COLOR", "1");
+        command
+            .stdout(Stdio::null())
+            .stderr(log.expect("open the log"));
+        node.process = Some(command.kill_on_drop(true).spawn().expect("start a node"));
+    }
+
+    /// Starts nodes, and waits until they are ready and serve requests.
+    pub(crate) async fn start(&mut self, names: &[&str]) {
+        names.iter().for_each(|name| self.spawn(name));
+        for name in names {
+            let is_serving = async || {
+                self.get(name, "/counters/probe").await.0 == 200
+                    && self.get(name, "/readyz").await.0 == 200
+            };
+            eventually(&format!("{name} is ready"), is_serving).await;
+        }
+    }
+
+    /// Sends `signal` to a node, and returns whether it then exits with 0.
+    pub(crate) async fn stop(&mut self, name: &str, signal: Signal) -> bool {
+        let node = self.nodes.get_mut(name).expect("a known node");
+        let mut process = node.process.take().expect("the node was started");
+        let pid = process
+            .id()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        kill_process(pid.expect("a process ID"), signal).expect("send the signal");
+        let status = timeout(DEADLINE, process.wait()).await;
+        status.expect("the node exits").expect("a status").success()
+    }
+
+    pub(crate) async fn kill(&mut self, name: &str) {
+        self.stop(name, Signal::KILL).await;
+    }
+
+    /// Returns the command with the node as its endpoint.
+    pub(crate) fn cli(&self, name: &str) -> Cli {
+        Cli::at(&format!("http://{}", self.nodes[name].admin))
+    }
+
+    pub(crate) async fn get(&self, name: &str, path: &str) -> (u16, String) {
+        let url = format!("http://{}{path}", self.nodes[name].http);
+        send(self.client.get(url)).await
+    }
+
+    /// Adds 1 to `counter` exactly once, and returns its value. `key` identifies the increment.
+    pub(crate) async fn increment(&self, name: &str, counter: &str, key: &str) -> u64 {
+        let url = format!("http://{}/counters/{counter}", self.nodes[name].http);
+        let mut value = None;
+        let is_acknowledged = async || {
+            let (status, body) = send(self.client.post(&url).header("idempotency-key", key)).await;
+            value = body.parse().ok().filter(|_| status == 200);
+            value.is_some()
+        };
+        eventually("the increment is acknowledged", is_acknowledged).await;
+        value.expect("the increment was acknowledged")
+    }
+}
+
+/// Returns the status and the body of the response, or 0 and the error if there is none.
+pub(crate) async fn send(request: reqwest::RequestBuilder) -> (u16, String) {
+    let exchange = async {
+        let response = request.send().await?;
+        Ok((response.status().as_u16(), response.text().await?))
+    };
+    let result: reqwest::Result<_> = exchange.await;
+    result.unwrap_or_else(|error| (0, error.to_string()))
+}
+
+impl Drop for Rig {
+    fn drop(&mut self) {
+        for name in self.nodes.keys().filter(|_| std::thread::panicking()) {
+            let log = self.log(name);
+            let lines: Vec<_> = log.lines().collect();
+            let end = &lines[lines.len().saturating_sub(25)..];
+            eprintln!("--- {name}\n{}", end.join("\n"));
+        }
+    }
+}

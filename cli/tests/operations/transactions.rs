@@ -1,0 +1,161 @@
+//! Listing and resolving in-doubt transactions.
+
+use std::future::pending;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use greenroom::Failure;
+use greenroom_protocols::two_phase::{
+    ParticipantKey, ParticipantLog, ParticipantRecord, ResourceManager, TransactionId,
+    TwoPhaseConfig, Vote,
+};
+
+use crate::in_process;
+use crate::rig::{Cli, assert_contains, eventually};
+
+/// A resource that keeps its records, and never completes a commit or an abort.
+#[derive(Default)]
+struct Resource(Mutex<Vec<ParticipantRecord>>);
+
+impl Resource {
+    fn records(&self) -> Vec<ParticipantRecord> {
+        self.0.lock().expect("no panic").clone()
+    }
+}
+
+impl ResourceManager for Resource {
+    type Operation = ();
+
+    async fn recover(&self, _: &str) -> Result<ParticipantLog, Failure> {
+        let mut log = ParticipantLog::default();
+        self.records().iter().for_each(|record| log.apply(record));
+        Ok(log)
+    }
+
+    async fn prepare(
+        self: Arc<Self>,
+        record: ParticipantRecord,
+        _: Vec<()>,
+    ) -> Result<Vote, Failure> {
+        self.0.lock().expect("no panic").push(record);
+        Ok(Vote::Yes)
+    }
+
+    async fn finish(self: Arc<Self>, record: ParticipantRecord, _: bool) -> Result<(), Failure> {
+        self.0.lock().expect("no panic").push(record);
+        pending().await
+    }
+
+    async fn locks(&self, _: &TransactionId) -> Vec<String> {
+        vec!["row \u{1b}[2Jann".to_owned()]
+    }
+}
+
+/// Starts two nodes. On the second, the participant `west` is in doubt about a transaction that is
+/// recorded as committed, and about one whose coordinator is unknown.
+async fn in_doubt() -> (Cli, Arc<Resource>, [TransactionId; 2]) {
+    // Participants never ask for a decision, so they stay in doubt.
+    let config = TwoPhaseConfig {
+        resend_interval: Duration::from_hours(1),
+        prepare_timeout: Duration::from_hours(2),
+        ..TwoPhaseConfig::default()
+    };
+    let [first, second] = in_process::start_two(|node| node.two_phase(config.clone())).await;
+    let [north, south, west] = ["north", "south", "west"].map(ParticipantKey::<()>::from_static);
+    let (coordinator, resource) = (
+        first.coordinator().await.expect("it starts"),
+        Arc::default(),
+    );
+    first
+        .participant::<Resource>(&north, Arc::clone(&resource))
+        .await
+        .expect("it starts");
+    first
+        .participant::<Resource>(&south, Arc::default())
+        .await
+        .expect("it starts");
+    // Nothing is resent, so a transaction is lost if it starts before the participants are known.
+    let commit = async || {
+        let transaction = coordinator.begin().enlist(&north, &()).enlist(&south, &());
+        let _ = tokio::time::timeout(Duration::from_secs(1), transaction.commit()).await;
+        let mut records = resource.records().into_iter();
+        records.any(|record| matches!(record, ParticipantRecord::Finished(..)))
+    };
+    eventually("a transaction commits", commit).await;
+
+    let records = resource.records();
+    let finished = records
+        .iter()
+        .find(|it| matches!(it, ParticipantRecord::Finished(..)));
+    let id = finished.expect("a commit").id().clone();
+    let ParticipantRecord::Prepared(_, info) = &records[0] else {
+        panic!("the first record is a vote");
+    };
+    let mut orphan = id.clone();
+    orphan.coordinator = "lost.1".into();
+    let prepared = [&id, &orphan].map(|id| ParticipantRecord::Prepared(id.clone(), info.clone()));
+    let resource = Arc::new(Resource(Mutex::new(prepared.into())));
+    second
+        .participant(&west, Arc::clone(&resource))
+        .await
+        .expect("it starts");
+
+    (in_process::cli(&first), resource, [id, orphan])
+}
+
+#[tokio::test]
+async fn only_the_recorded_decision_resolves_a_transaction_without_force() {
+    let (cli, resource, [id, orphan]) = in_doubt().await;
+    let list = cli.ok("transactions list").await;
+    assert_contains(
+        &list,
+        &[
+            &id.to_string(),
+            "lost.1/",
+            "west",
+            "n2",
+            "commit",
+            "\\u{1b}[2Jann",
+        ],
+    );
+    let resolve = format!("transactions resolve {id}");
+    cli.fails(
+        &format!("{resolve} abort --force"),
+        &["is Commit", "atomicity"],
+    )
+    .await;
+    cli.fails(
+        &format!("transactions resolve {orphan} abort"),
+        &["no decision", "force"],
+    )
+    .await;
+    cli.fails(
+        "transactions resolve 7 abort",
+        &["COORDINATOR/EPOCH/NUMBER"],
+    )
+    .await;
+    cli.fails(
+        "transactions resolve lost.1/9/9 abort --force",
+        &["not in doubt"],
+    )
+    .await;
+    assert_eq!(resource.records().len(), 2);
+
+    assert_contains(
+        &cli.ok(&format!("{resolve} commit")).await,
+        &["committed", "at west"],
+    );
+    cli.ok(&format!("transactions resolve {orphan} abort --force"))
+        .await;
+    eventually("west has both decisions", async || {
+        resource.records().len() == 4
+    })
+    .await;
+    let records = format!("{:?}", &resource.records()[2..]);
+    let expected = [
+        format!("{id:?}, Decided(Commit)"),
+        format!("{orphan:?}, Decided(Abort)"),
+    ];
+    assert_contains(&records, &[&expected[0], &expected[1]]);
+    assert!(!cli.ok("transactions list").await.contains("west"));
+}

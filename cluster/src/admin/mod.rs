@@ -1,0 +1,22 @@
+//! The admin API, which the `greenroom` command uses, and the types of its responses.
+//!
+#![doc = include_str!("../../docs/admin.md")]
+
+mod auth;
+mod drain;
+mod error;
+mod peers;
+mod reconfigure;
+mod responses;
+mod routes;
+mod server;
+mod state;
+mod status;
+mod tls;
+mod transactions;
+
+pub use responses::{
+    Changed, ErrorBody, InDoubtTransaction, Listing, LogStatus, MemberStatus, NodeStatus, Role,
+};
+pub(crate) use server::{Server, start};
+pub(crate) use state::AdminState;

@@ -1,0 +1,194 @@
+//! Requests to the admin routes of other nodes.
+//!
+//! # Design
+//!
+//! Nodes send each other HTTP requests as actor messages, over their authenticated connections.
+//! Each operation is thus written once, as a route, and any node can be the endpoint even if the
+//! others have no `admin.listen`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::{Path, Request, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use greenroom::prelude::*;
+use greenroom::remote::ReconnectingRef;
+use greenroom::{Failure, SpawnError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tower::Service;
+
+use super::error::ApiError;
+use super::responses::ErrorBody;
+use crate::cluster::Cluster;
+
+/// The name under which each node publishes its [`Agent`].
+const AGENT: &str = "greenroom-admin";
+
+/// How long a node has to answer a query. Its own checks take up to 1 s.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a node has to make a change, which may involve a query of all nodes.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The largest response, which must fit into a remote message.
+const MAX_RESPONSE_SIZE: usize = 3 << 20;
+
+/// The most nodes that are queried at the same time.
+const MAX_CONCURRENT_QUERIES: usize = 128;
+
+/// The status code and the body of a response, or the reason why there is none.
+type PeerResponse = Result<(u16, Bytes), String>;
+
+/// Serves the requests of other nodes.
+struct Agent(Router);
+
+#[actor(pub(super), remote = "greenroom/admin@1")]
+impl Agent {
+    #[message]
+    fn request(&mut self, method: String, uri: String, body: Bytes, reply: Reply<PeerResponse>) {
+        let mut routes = self.0.clone();
+        let request = Request::builder().method(method.as_str()).uri(uri);
+        let request = request.header(CONTENT_TYPE, "application/json");
+        let respond = async move {
+            let Ok(response) = routes.call(request.body(Body::from(body))?).await;
+            let status = response.status().as_u16();
+            Ok((
+                status,
+                to_bytes(response.into_body(), MAX_RESPONSE_SIZE).await?,
+            ))
+        };
+        tokio::spawn(async move {
+            let response: Result<_, Failure> = timeout(CHANGE_TIMEOUT, respond)
+                .await
+                .unwrap_or_else(|late| Err(late.into()));
+            reply.send(response.map_err(|error| error.to_string()));
+        });
+    }
+}
+
+pub(super) async fn publish(cluster: &Cluster, routes: Router) -> Result<(), SpawnError> {
+    let agent = cluster.system().spawn(AGENT, move || Agent(routes.clone()));
+    let agent = agent.await?;
+    cluster.node().publish(AGENT, &agent);
+    cluster.registry().admin.agent.get_or_init(|| agent);
+    Ok(())
+}
+
+/// The nodes that gossip considers running, including this one, and their addresses.
+pub(super) struct Peers<'a> {
+    cluster: &'a Cluster,
+    pub(super) addresses: BTreeMap<String, String>,
+}
+
+impl<'a> Peers<'a> {
+    pub(super) async fn of(cluster: &'a Cluster) -> Self {
+        let members = cluster.membership().members().await.unwrap_or_default();
+        let mut addresses: BTreeMap<_, _> = members
+            .iter()
+            .map(|member| (member.id.name().to_owned(), member.address.clone()))
+            .collect();
+        let node = cluster.node();
+        let own = addresses.entry(node.name().to_owned());
+        own.or_insert_with(|| node.address().to_string());
+        Self { cluster, addresses }
+    }
+
+    async fn send(
+        &self,
+        node: &str,
+        method: Method,
+        uri: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), ApiError> {
+        let Some(address) = self.addresses.get(node) else {
+            return Err(ApiError::not_found(format!(
+                "no running node is named {node:?}; list the members to see their names"
+            )));
+        };
+        let limit = match method == Method::GET {
+            true => QUERY_TIMEOUT,
+            false => CHANGE_TIMEOUT,
+        };
+        let exchange = async {
+            let (local, own_agent) = (self.cluster.node(), &self.cluster.registry().admin.agent);
+            let agent = match own_agent.get().filter(|_| node == local.name()) {
+                Some(agent) => agent.clone(),
+                None => {
+                    let agent = ReconnectingRef::<AgentMsg>::new(local, node, AGENT);
+                    agent.address(address).resolve().await?
+                }
+            };
+            let request = agent.request(method.to_string(), uri.to_owned(), body);
+            let (status, body) = request.timeout(limit).await?.map_err(Failure::message)?;
+            Ok::<_, Failure>((StatusCode::from_u16(status)?, body))
+        };
+        let result = timeout(limit, exchange).await;
+        let result = result.unwrap_or_else(|late| Err(late.into()));
+        result.map_err(|error| ApiError::unavailable(format!("{node} did not respond: {error}")))
+    }
+
+    /// Sends `body` to the route `uri` of `node`, and decodes the response.
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        node: &str,
+        method: Method,
+        uri: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ApiError> {
+        let body = serde_json::to_vec(body).map_err(ApiError::unavailable)?;
+        let (status, body) = self.send(node, method, uri, body.into()).await?;
+        let invalid = |error| ApiError::unavailable(format!("invalid response of {node}: {error}"));
+        match status.is_success() {
+            true => serde_json::from_slice(&body).map_err(invalid),
+            false => {
+                let body: ErrorBody = serde_json::from_slice(&body).map_err(invalid)?;
+                Err(ApiError(status, body.error))
+            }
+        }
+    }
+
+    /// Sends `GET uri` to all nodes, and returns the responses and the errors by node name.
+    pub(super) async fn query_all<T: DeserializeOwned>(
+        &self,
+        uri: &str,
+    ) -> (BTreeMap<String, T>, Vec<String>) {
+        let nodes: Vec<_> = self.addresses.keys().cloned().collect();
+        let query = |node: String| async move {
+            let response = self.call(&node, Method::GET, uri, &()).await;
+            (node, response)
+        };
+        let mut results = stream::iter(nodes)
+            .map(query)
+            .buffer_unordered(MAX_CONCURRENT_QUERIES);
+        let (mut responses, mut errors) = (BTreeMap::new(), Vec::new());
+        while let Some((node, result)) = results.next().await {
+            match result {
+                Ok(response) => drop(responses.insert(node, response)),
+                Err(error) => errors.push(error.1),
+            }
+        }
+        (responses, errors)
+    }
+}
+
+/// Serves `/v1/nodes/{node}/{path}` as `/v1/{path}` of that node.
+pub(super) async fn forward(
+    State(cluster): State<Cluster>,
+    Path((node, path)): Path<(String, String)>,
+    method: Method,
+    uri: Uri,
+    body: Bytes,
+) -> Result<Response, ApiError> {
+    let uri = format!("/v1/{path}?{}", uri.query().unwrap_or_default());
+    let peers = Peers::of(&cluster).await;
+    let (status, body) = peers.send(&node, method, &uri, body).await?;
+    Ok((status, [(CONTENT_TYPE, "application/json")], body).into_response())
+}

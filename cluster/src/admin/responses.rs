@@ -1,0 +1,144 @@
+//! The JSON bodies of the admin API.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use greenroom_protocols::two_phase::Decision;
+use serde::{Deserialize, Serialize};
+
+/// The body of an error response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ErrorBody {
+    /// What went wrong, and how to correct it.
+    pub error: String,
+}
+
+/// The state of one node, as seen by that node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeStatus {
+    /// The name of the cluster.
+    pub cluster: String,
+    /// The name of the node.
+    pub node: String,
+    /// The reasons why the node is not ready. Empty if it is ready.
+    pub not_ready: Vec<String>,
+    /// Whether the node is being drained, or has been.
+    pub is_draining: bool,
+    /// Whether the node hosts entities, and would accept more shards.
+    pub accepts_shards: bool,
+    /// The number of shards that the node owns.
+    pub shards: usize,
+    /// The number of shards without a known owner, for example because they are moving.
+    pub unassigned_shards: usize,
+    /// The logs that the node has started, by name.
+    pub logs: BTreeMap<String, LogStatus>,
+    /// The node that is elected to run each singleton, if any.
+    pub singletons: BTreeMap<String, Option<String>>,
+}
+
+/// One node's view of a replicated log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogStatus {
+    /// Whether the log runs on the embedded Raft. Otherwise it has only a leader and a term.
+    pub is_embedded: bool,
+    /// The node that is the leader, if one is known.
+    pub leader: Option<String>,
+    /// The current term.
+    pub term: u64,
+    /// The index of the last entry that is known to be committed.
+    pub commit_index: u64,
+    /// The role of each member, by node name.
+    pub members: BTreeMap<String, Role>,
+    /// Whether a membership change is in progress.
+    pub is_reconfiguring: bool,
+}
+
+/// The role of a node in a replicated log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Counts toward the quorum, and can become the leader.
+    Voter,
+    /// Counts toward the quorum, but has no state machine.
+    Witness,
+    /// Becomes a voter once it has caught up.
+    Staging,
+    /// Has a copy of the log, but does not vote.
+    Learner,
+}
+
+/// A node that is running, or is a member of a log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// The name of the node.
+    pub name: String,
+    /// The address that the node advertises, unless it is down.
+    pub address: Option<String>,
+    /// The node's role in each log of which it is a member.
+    pub roles: BTreeMap<String, Role>,
+    /// The node's own report, or `None` if it is down or did not respond.
+    pub status: Option<NodeStatus>,
+}
+
+/// Items that were collected from all nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Listing<T> {
+    /// The items.
+    pub items: Vec<T>,
+    /// The reasons why items may be missing, such as nodes that did not respond.
+    pub warnings: Vec<String>,
+}
+
+/// The result of a change to the members or leaders of the logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Changed {
+    /// The logs that needed the change. Empty if all had it already.
+    pub logs: Vec<String>,
+    /// The nodes that are now voters in any log.
+    pub voters: Vec<String>,
+}
+
+/// A transaction for which a participant has voted yes and awaits the decision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct InDoubtTransaction {
+    /// The ID, as `COORDINATOR/EPOCH/NUMBER`.
+    pub id: String,
+    /// The name of the participant.
+    pub participant: String,
+    /// The node that runs the participant.
+    pub node: String,
+    /// How long it has been in doubt since the participant started, in seconds.
+    pub age_seconds: u64,
+    /// The other participants, which may know the decision.
+    pub other_participants: Vec<String>,
+    /// Descriptions of the locks that the transaction holds.
+    pub locks: Vec<String>,
+    /// The decision in the cluster's decision log, if it has one and could be read.
+    pub recorded: Option<Decision>,
+}
+
+impl NodeStatus {
+    /// Returns the logs of which this node considers itself the leader.
+    pub fn led_logs(&self) -> impl Iterator<Item = (&String, &LogStatus)> {
+        let logs = self.logs.iter();
+        logs.filter(|(_, log)| log.leader.as_ref() == Some(&self.node))
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Voter => "voter",
+            Self::Witness => "witness",
+            Self::Staging => "staging",
+            Self::Learner => "learner",
+        })
+    }
+}

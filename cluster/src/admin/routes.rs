@@ -1,0 +1,47 @@
+//! The routes of the admin API. A route that changes something or returns user data must not use
+//! `GET`, which is the only method that a read-only API serves.
+
+use axum::Router;
+use axum::routing::{any, delete, get, post, put};
+
+use super::error::ApiError;
+use super::{drain, peers, reconfigure, status, transactions};
+use crate::cluster::Cluster;
+
+/// Returns the routes that `admin.listen` serves.
+pub(super) fn for_clients(cluster: &Cluster) -> Router {
+    let routes = Router::new()
+        .route("/v1/nodes/{node}/{*path}", any(peers::forward))
+        .route("/v1/members", get(status::members))
+        .route("/v1/members/{node}", delete(reconfigure::remove_member))
+        .route(
+            "/v1/voters/{node}",
+            put(reconfigure::add_voter).delete(reconfigure::remove_voter),
+        )
+        .route("/v1/leader/{node}", put(reconfigure::transfer_leader))
+        .route("/v1/transactions", get(transactions::list))
+        .route("/v1/transactions/resolve", post(transactions::resolve));
+    with_node_routes(routes, cluster)
+}
+
+/// Returns the routes that other nodes can call. Clients cannot reach those outside of `/v1`.
+pub(super) fn for_peers(cluster: &Cluster) -> Router {
+    let routes = Router::new()
+        .route("/peer/step", post(reconfigure::run_step))
+        .route(
+            "/peer/transactions",
+            get(transactions::list_local).post(transactions::resolve_local),
+        );
+    with_node_routes(routes, cluster)
+}
+
+/// Adds the routes that concern one node, which are also served under `/v1/nodes/{node}`.
+fn with_node_routes(routes: Router<Cluster>, cluster: &Cluster) -> Router {
+    let unknown = "unknown admin route; use the same release of the command as of the node";
+    routes
+        .route("/v1/status", get(status::status))
+        .route("/v1/drain", put(drain::start).delete(drain::undo))
+        .with_state(cluster.clone())
+        .nest("/v1", cluster.system().routes())
+        .fallback(async move || ApiError::not_found(unknown))
+}

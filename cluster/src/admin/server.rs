@@ -1,0 +1,158 @@
+//! [`Server`]: the listener of the admin API.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, DefaultBodyLimit};
+use axum::middleware::from_fn_with_state;
+use futures::future::select;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tower::Service;
+
+use super::auth::{Access, guard};
+use super::tls::ServerTls;
+use super::{drain, peers, routes};
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::error::ClusterError;
+
+const LISTEN: &str = "admin.listen";
+
+/// The most open connections. Further ones wait, so they cannot use up the node's descriptors.
+const MAX_CONNECTIONS: usize = 64;
+
+/// How long a client has for the TLS handshake, and then for the headers of its request.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most bytes in the headers of a request, and in its body. No route needs a large one.
+const MAX_REQUEST_SIZE: usize = 64 << 10;
+
+/// The pause after `accept` has failed, usually because the process is out of descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A bound listener that does not accept connections yet.
+pub(crate) struct Server {
+    listener: TcpListener,
+    address: SocketAddr,
+    tls: Option<ServerTls>,
+    access: Arc<Access>,
+}
+
+/// Lets the other nodes operate this one, and serves the API if there is a `server`.
+pub(crate) async fn start(cluster: &Cluster, server: Option<Server>) -> Result<(), ClusterError> {
+    let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
+    agent.map_err(|error| ClusterError::start("the admin agent", error))?;
+    spawn_until_terminated(cluster, drain::run(cluster.clone()));
+    if let Some(server) = server {
+        let (address, tls) = (server.address, server.tls.is_some());
+        cluster.registry().admin.address.get_or_init(|| address);
+        tracing::info!(%address, tls, "admin API listening");
+        spawn_until_terminated(cluster, server.run(routes::for_clients(cluster)));
+    }
+    Ok(())
+}
+
+fn spawn_until_terminated(cluster: &Cluster, task: impl Future<Output = ()> + Send + 'static) {
+    let system = cluster.system().clone();
+    tokio::spawn(async move {
+        select(pin!(system.terminated()), pin!(task)).await;
+    });
+}
+
+impl Cluster {
+    /// Returns the address of the [admin API](crate::admin), or `None` unless `admin.listen` is
+    /// set. Use it to find the port if that key has port 0.
+    #[must_use]
+    pub fn admin_address(&self) -> Option<SocketAddr> {
+        self.registry().admin.address.get().copied()
+    }
+}
+
+impl Server {
+    /// Validates the `admin` keys and binds the address. Returns `None` if there is none.
+    pub(crate) async fn bind(config: &Config) -> Result<Option<Self>, ClusterError> {
+        let Some(listen) = &config.admin.listen else {
+            return Ok(None);
+        };
+        let access = Arc::new(Access::new(&config.admin)?);
+        let tls = ServerTls::new(&config.tls)?;
+        let unusable = |error| {
+            let remedy = "choose the HOST:PORT of this host and a free port";
+            ClusterError::config(LISTEN, format!("cannot bind {listen}: {error}; {remedy}"))
+        };
+        let listener = TcpListener::bind(listen).await.map_err(unusable)?;
+        let address = listener.local_addr().map_err(unusable)?;
+        if tls.is_none() && !address.ip().is_loopback() && !config.insecure {
+            let reason = format!(
+                "{listen} is not a loopback address, so it needs TLS; set `tls.certificate`, \
+                 `tls.key` and `tls.ca`, or `node.insecure` on a network that is secured otherwise"
+            );
+            return Err(ClusterError::config(LISTEN, reason));
+        }
+        Ok(Some(Self {
+            listener,
+            address,
+            tls,
+            access,
+        }))
+    }
+
+    async fn run(mut self, routes: Router) {
+        let routes = routes
+            .layer(DefaultBodyLimit::max(MAX_REQUEST_SIZE))
+            .layer(from_fn_with_state(self.access, guard));
+        let mut connections = JoinSet::new();
+        loop {
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= MAX_CONNECTIONS {
+                connections.join_next().await;
+            }
+            let (stream, client) = match self.listener.accept().await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    tracing::warn!(%error, "admin API failed to accept a connection");
+                    sleep(ACCEPT_RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            let routes = routes.clone();
+            let Some(tls) = &mut self.tls else {
+                connections.spawn(serve(stream, client, routes));
+                continue;
+            };
+            let handshake = timeout(HEADER_TIMEOUT, tls.acceptor().await.accept(stream));
+            connections.spawn(async move {
+                match handshake.await.unwrap_or_else(|late| Err(late.into())) {
+                    Ok(stream) => serve(stream, client, routes).await,
+                    Err(error) => tracing::debug!(%client, %error, "admin TLS handshake failed"),
+                }
+            });
+        }
+    }
+}
+
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, client: SocketAddr, routes: Router) {
+    let service = service_fn(move |mut request: hyper::Request<_>| {
+        request.extensions_mut().insert(ConnectInfo(client));
+        routes.clone().call(request)
+    });
+    // Without keep-alive, a client that has no token cannot hold a connection.
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_REQUEST_SIZE)
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Err(error) = connection.await {
+        tracing::debug!(%client, %error, "admin connection failed");
+    }
+}

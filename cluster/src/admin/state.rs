@@ -1,0 +1,100 @@
+//! [`AdminState`]: the components of a node that an operator can control, without their types.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use greenroom::{ActorRef, AskError};
+use greenroom_protocols::replicated_log::{
+    MemberKind, NodeName, ProposeError, ReplicaId, ReplicatedLog, StateMachine, Status,
+};
+use greenroom_protocols::two_phase::{
+    Decision, InDoubt, Participant, ResourceManager, TransactionId,
+};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::peers::AgentMsg;
+
+#[derive(Default)]
+pub(crate) struct AdminState {
+    pub(super) address: OnceLock<SocketAddr>,
+    pub(super) agent: OnceLock<ActorRef<AgentMsg>>,
+    /// The logs that run on the embedded Raft.
+    pub(super) replicas: Mutex<BTreeMap<String, Arc<dyn AnyReplica>>>,
+    pub(super) participants: Mutex<BTreeMap<String, Arc<dyn AnyParticipant>>>,
+    pub(super) is_draining: AtomicBool,
+    pub(super) drain_changed: Notify,
+}
+
+pub(super) trait AnyReplica: Send + Sync {
+    fn status(&self) -> BoxFuture<'_, Result<Status, ProposeError>>;
+
+    fn transfer_leader(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>>;
+
+    fn set_members(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>>;
+}
+
+pub(super) trait AnyParticipant: Send + Sync {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<InDoubt>, AskError>>;
+
+    fn resolve(&self, id: TransactionId, decision: Decision)
+    -> BoxFuture<'_, Result<(), AskError>>;
+}
+
+impl AdminState {
+    pub(crate) fn add_log<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
+        if log.raft_handle().is_some() {
+            let log = Arc::new(log.clone());
+            self.replicas.lock().insert(name.to_owned(), log);
+        }
+    }
+
+    pub(crate) fn add_participant<P: ResourceManager>(&self, name: &str, handle: &Participant<P>) {
+        let handle = Arc::new(handle.clone());
+        self.participants.lock().insert(name.to_owned(), handle);
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+}
+
+impl<A: StateMachine> AnyReplica for ReplicatedLog<A> {
+    fn status(&self) -> BoxFuture<'_, Result<Status, ProposeError>> {
+        let raft = self.raft_handle().expect("only Raft logs are added");
+        raft.status().boxed()
+    }
+
+    fn transfer_leader(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>> {
+        let raft = self.raft_handle().expect("only Raft logs are added");
+        raft.transfer_leader(to).boxed()
+    }
+
+    fn set_members(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        self.change_membership(members).boxed()
+    }
+}
+
+impl<P: ResourceManager> AnyParticipant for Participant<P> {
+    fn list(&self) -> BoxFuture<'_, Result<Vec<InDoubt>, AskError>> {
+        self.in_doubt().boxed()
+    }
+
+    fn resolve(
+        &self,
+        id: TransactionId,
+        decision: Decision,
+    ) -> BoxFuture<'_, Result<(), AskError>> {
+        self.resolve_heuristically(id, decision).boxed()
+    }
+}

@@ -1,0 +1,190 @@
+//! Lists and resolves the in-doubt transactions of all participants.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode};
+use greenroom::Failure;
+use greenroom_protocols::two_phase::{Decision, DecisionLog, TransactionId};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::error::{ApiError, ApiResult};
+use super::peers::Peers;
+use super::responses::{InDoubtTransaction, Listing};
+use crate::cluster::Cluster;
+
+const PEER_ROUTE: &str = "/peer/transactions";
+
+/// The most transactions that a node lists, so that they fit into one response.
+const MAX_LISTED: usize = 1_000;
+
+/// How long to wait for the decision log. It outlasts an election.
+const READ_TIMEOUT: Duration = Duration::from_secs(6);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Resolution {
+    id: String,
+    decision: Decision,
+    #[serde(default)]
+    force: bool,
+}
+
+fn parse_id(text: &str) -> Result<TransactionId, ApiError> {
+    let parse = || {
+        let mut parts = text.rsplitn(3, '/');
+        Some(TransactionId {
+            number: parts.next()?.parse().ok()?,
+            epoch: parts.next()?.parse().ok()?,
+            coordinator: parts.next()?.into(),
+        })
+    };
+    parse().ok_or_else(|| {
+        let message = format!("expected an ID like COORDINATOR/EPOCH/NUMBER, found {text:?}");
+        ApiError(StatusCode::BAD_REQUEST, message)
+    })
+}
+
+async fn recorded(
+    cluster: &Cluster,
+    ids: Vec<TransactionId>,
+) -> Result<Vec<Option<Decision>>, String> {
+    let read = async {
+        let log = cluster.services().await?.decisions;
+        let query = move |log: &DecisionLog| ids.iter().map(|id| log.decision(id)).collect();
+        Ok::<_, Failure>(log.read(query).await?)
+    };
+    let result = timeout(READ_TIMEOUT, read).await;
+    let result = result.unwrap_or_else(|late| Err(late.into()));
+    result.map_err(|error| format!("the decision log cannot be read: {error}"))
+}
+
+pub(super) async fn list(State(cluster): State<Cluster>) -> ApiResult<Listing<InDoubtTransaction>> {
+    let peers = Peers::of(&cluster).await;
+    let (nodes, mut warnings) = peers
+        .query_all::<Listing<InDoubtTransaction>>(PEER_ROUTE)
+        .await;
+    let mut items = Vec::new();
+    for listing in nodes.into_values() {
+        items.extend(listing.items);
+        warnings.extend(listing.warnings);
+    }
+    if !items.is_empty() {
+        let ids = items.iter().map(|item| parse_id(&item.id));
+        let ids = ids.collect::<Result<_, _>>()?;
+        match recorded(&cluster, ids).await {
+            Ok(decisions) => {
+                let pairs = items.iter_mut().zip(decisions);
+                pairs.for_each(|(item, decision)| item.recorded = decision);
+            }
+            Err(warning) => warnings.push(warning),
+        }
+    }
+    Ok(Json(Listing { items, warnings }))
+}
+
+pub(super) async fn list_local(
+    State(cluster): State<Cluster>,
+) -> Json<Listing<InDoubtTransaction>> {
+    let (node, mut items, mut warnings) = (cluster.node().name(), Vec::new(), Vec::new());
+    let participants = cluster.registry().admin.participants.lock().clone();
+    for (name, participant) in participants {
+        let all = participant.list().await.unwrap_or_else(|error| {
+            warnings.push(format!("participant {name:?} on {node} failed: {error}"));
+            Vec::new()
+        });
+        items.extend(all.into_iter().map(|it| {
+            InDoubtTransaction {
+                id: it.id.to_string(),
+                participant: name.clone(),
+                node: node.to_owned(),
+                age_seconds: it.age.as_secs(),
+                other_participants: it
+                    .other_participants
+                    .iter()
+                    .map(|it| (**it).to_owned())
+                    .collect(),
+                locks: it.locks,
+                recorded: None,
+            }
+        }));
+    }
+    if items.len() > MAX_LISTED {
+        warnings.push(format!("{node} lists {MAX_LISTED} of {}", items.len()));
+        items.truncate(MAX_LISTED);
+    }
+    Json(Listing { items, warnings })
+}
+
+/// Applies a decision to all participants at which the transaction is in doubt, and lists them.
+pub(super) async fn resolve(
+    State(cluster): State<Cluster>,
+    Query(request): Query<Resolution>,
+) -> ApiResult<Listing<String>> {
+    let (id, decision) = (parse_id(&request.id)?, request.decision);
+    let doubt = match recorded(&cluster, vec![id.clone()]).await.as_deref() {
+        Ok([Some(recorded)]) if *recorded == decision => None,
+        Ok([Some(recorded)]) => {
+            return Err(ApiError::refused(format!(
+                "the recorded decision for {id} is {recorded:?}, and any other would break \
+                 atomicity; resolve it with that decision"
+            )));
+        }
+        Ok(_) => Some("no decision is recorded".to_owned()),
+        Err(error) => Some(error.clone()),
+    };
+    if let Some(doubt) = doubt {
+        if !request.force {
+            return Err(ApiError::refused(format!(
+                "cannot verify {decision:?} for {id}: {doubt}; its coordinator or another \
+                 participant may decide otherwise, which would break atomicity; make sure that \
+                 none has or will, and repeat with `force`"
+            )));
+        }
+        tracing::warn!(transaction = %id, ?decision, doubt, "forcing a heuristic decision");
+    }
+    let peers = Peers::of(&cluster).await;
+    let nodes: Vec<_> = peers.addresses.keys().cloned().collect();
+    let (peers, request) = (&peers, &request);
+    let calls = nodes.into_iter().map(|node| async move {
+        let call = peers.call::<Listing<String>>(&node, Method::POST, PEER_ROUTE, request);
+        call.await
+    });
+    let (mut items, mut warnings) = (Vec::new(), Vec::new());
+    for result in futures::future::join_all(calls).await {
+        match result {
+            Ok(listing) => {
+                items.extend(listing.items);
+                warnings.extend(listing.warnings);
+            }
+            Err(error) => warnings.push(error.1),
+        }
+    }
+    if items.is_empty() && warnings.is_empty() {
+        let message = format!("{id} is not in doubt at any running participant");
+        return Err(ApiError::not_found(message));
+    }
+    Ok(Json(Listing { items, warnings }))
+}
+
+pub(super) async fn resolve_local(
+    State(cluster): State<Cluster>,
+    Json(request): Json<Resolution>,
+) -> ApiResult<Listing<String>> {
+    let (id, mut items, mut warnings) = (parse_id(&request.id)?, Vec::new(), Vec::new());
+    let participants = cluster.registry().admin.participants.lock().clone();
+    for (name, participant) in participants {
+        let result = match participant.list().await {
+            // A participant would record the decision even for a transaction that it does not know.
+            Ok(all) if all.iter().all(|it| it.id != id) => continue,
+            Ok(_) => participant.resolve(id.clone(), request.decision).await,
+            Err(error) => Err(error),
+        };
+        match result {
+            Ok(()) => items.push(name),
+            Err(error) => warnings.push(format!("participant {name:?} failed: {error}")),
+        }
+    }
+    Ok(Json(Listing { items, warnings }))
+}
