@@ -90,6 +90,9 @@ pub trait Host: Sized + Send + 'static {
     fn before_outputs(&mut self, machine: &Self::Machine) {
         let _ = machine;
     }
+
+    /// Runs once all pending outputs have been handled. Default: does nothing.
+    fn after_outputs(&mut self) {}
 }
 
 /// A closure that reads a state machine. Its second argument is the current time on the machine's
@@ -212,6 +215,7 @@ impl<H: Host> Driver<H> {
         while let Some(output) = self.machine.poll_output() {
             self.host.handle_output(output, ctx).await?;
         }
+        self.host.after_outputs();
         // Most messages postpone the deadline. Firing early is harmless, so the timer is rearmed
         // only for an earlier deadline.
         if let Some(deadline) = self.machine.poll_timeout()

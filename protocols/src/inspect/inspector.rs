@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
@@ -16,7 +17,7 @@ use tokio::time::timeout;
 use crate::membership::{MemberState, Membership};
 use crate::replicated_log::stats::ReplicaInfo;
 use crate::replicated_log::{LeaderInfo, ReplicatedLog, StateMachine};
-use crate::saga::Orchestrator;
+use crate::saga::{ActiveSaga, AnySagas, Orchestrator, OutcomeCounts, Sagas};
 use crate::sharding::Sharding;
 use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsInfo};
 
@@ -88,12 +89,26 @@ pub struct CertificateInfo {
 pub struct SagasInfo {
     /// The number of unfinished sagas.
     pub in_flight: usize,
-    /// The IDs of the sagas that need an operator because a compensation has failed.
+    /// The IDs of the sagas that need an operator: a compensation failed, or they are suspended.
     pub stuck: Vec<String>,
     /// The number of sagas that have completed since the orchestrator was opened.
     pub completed: u64,
     /// The number of sagas that have been compensated since the orchestrator was opened.
     pub compensated: u64,
+}
+
+impl SagasInfo {
+    fn new(active: &[ActiveSaga], counts: &OutcomeCounts) -> Self {
+        let stuck = active
+            .iter()
+            .filter(|saga| !saga.failed_compensations.is_empty() || saga.suspended.is_some());
+        Self {
+            in_flight: active.len(),
+            stuck: stuck.map(|saga| saga.id.clone()).collect(),
+            completed: counts.completed.load(Ordering::Relaxed),
+            compensated: counts.compensated.load(Ordering::Relaxed),
+        }
+    }
 }
 
 /// Queries one component. If it responds, returns a closure that adds the result to a
@@ -206,16 +221,7 @@ impl Inspector {
     {
         let query = |orchestrator: Orchestrator<I>| async move {
             let active = orchestrator.in_flight().await.ok()?;
-            let (completed, compensated) = orchestrator.outcome_counts().await.ok()?;
-            let stuck = active
-                .iter()
-                .filter(|saga| !saga.failed_compensations.is_empty());
-            Some(SagasInfo {
-                in_flight: active.len(),
-                stuck: stuck.map(|saga| saga.id.clone()).collect(),
-                completed,
-                compensated,
-            })
+            Some(SagasInfo::new(&active, &orchestrator.counts))
         };
         self.with_collector("sagas", name, orchestrator, query, |info, name, sagas| {
             info.sagas.extend([(name, sagas)]);
@@ -235,6 +241,18 @@ impl Inspector {
                 info.transactions.extend([(name, outcomes)]);
             },
         )
+    }
+
+    /// Reports those of `sagas` that this node runs under `name` in [`ClusterInfo::sagas`].
+    #[must_use]
+    pub fn sharded_sagas<I>(self, name: &str, sagas: &Sagas<I>) -> Self {
+        let query = |sagas: AnySagas| async move {
+            let active = sagas.in_flight_locally().await.ok()?;
+            Some(SagasInfo::new(&active, sagas.outcome_counts()))
+        };
+        self.with_collector("sagas", name, &sagas.erase(), query, |info, name, sagas| {
+            info.sagas.extend([(name, sagas)]);
+        })
     }
 
     /// Reports the in-doubt transactions of `participant` under `name` in

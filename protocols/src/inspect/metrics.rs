@@ -241,7 +241,7 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
         );
         labels.gauge(
             "greenroom_sagas_stuck",
-            "Sagas that need an operator because a compensation has failed.",
+            "Sagas that need an operator: a compensation failed, or they are suspended.",
             sagas.stuck.len() as f64,
         );
         for (outcome, count) in [

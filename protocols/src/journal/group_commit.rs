@@ -16,7 +16,7 @@ use super::store::JournalError;
 /// When more than this many bytes are pending, they are committed without waiting for more writes.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
-pub(super) type Records = Vec<(RecordKey, Vec<u8>)>;
+pub(crate) type Records = Vec<(RecordKey, Vec<u8>)>;
 
 /// The task or actor that waits to be told whether a journal write is durable or has failed.
 #[derive(Debug)]

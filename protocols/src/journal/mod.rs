@@ -15,6 +15,7 @@ mod record_format;
 #[cfg(feature = "redb")]
 mod redb;
 mod scan;
+mod shared;
 mod storage;
 mod store;
 
@@ -31,6 +32,7 @@ pub use record_format::{CorruptRecord, CorruptionKind};
 #[cfg(feature = "redb")]
 pub use redb::RedbStorage;
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
+pub(crate) use shared::{Claim, LeaseCheck, SharedStorage};
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
 pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE};
 pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
 use super::record_format::verify_and_strip_trailer;
+use super::shared::{Claim, SharedStorage};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::OWNER_KEYSPACE;
 use crate::postgres::{Pool, Postgres, PostgresError, retry};
@@ -67,7 +69,7 @@ const ADVANCE_SEQUENCE: &str = "
 /// an example.
 #[derive(Debug)]
 pub struct PostgresStorage {
-    pool: Pool,
+    pool: Arc<Pool>,
     reconnect_timeout: Duration,
     epoch: i64,
     /// The number of writes to each journal, as far as this storage knows. A write succeeds only if
@@ -89,18 +91,40 @@ impl PostgresStorage {
     ///
     /// If cancelled, the tables may have been created.
     pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
-        let mut pool = Pool::open(postgres, 1, "10s").await?;
+        Self::with_pool(postgres, Pool::open(postgres, 1, "10s").await?).await
+    }
+
+    /// Opens the storage for use as a [`SharedStorage`].
+    pub(crate) async fn open_shared(postgres: &Postgres) -> Result<Self, PostgresError> {
+        let mut pool = Pool::open(postgres, 4, "10s").await?;
+        // A takeover waits for the row locks of a former owner that froze within a transaction.
+        pool.on_begin("SET LOCAL idle_in_transaction_session_timeout = '3s'");
+        Self::with_pool(postgres, pool).await
+    }
+
+    async fn with_pool(postgres: &Postgres, mut pool: Pool) -> Result<Self, PostgresError> {
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
         pool.reject_old_table("greenroom_journal", &["shelf"])
             .await?;
         pool.create_table("greenroom_journal", SCHEMA_SQL).await?;
         Ok(Self {
             epoch: pool.new_epoch().await?,
-            pool,
+            pool: Arc::new(pool),
             reconnect_timeout: postgres.reconnect_timeout,
             sequences: BTreeMap::new(),
             unwritten: BTreeSet::new(),
         })
+    }
+
+    /// Returns a storage with the same connections that writes as the owner with `epoch`.
+    fn with_epoch(&self, epoch: i64) -> Self {
+        Self {
+            pool: Arc::clone(&self.pool),
+            reconnect_timeout: self.reconnect_timeout,
+            epoch,
+            sequences: BTreeMap::new(),
+            unwritten: BTreeSet::new(),
+        }
     }
 
     /// Returns the epoch (fencing token) of the owner of `journal`, and the journal's write
@@ -391,5 +415,40 @@ impl Storage for PostgresStorage {
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
         Ok(block_on(self.read_tracked(&keys, max_bytes))??)
+    }
+}
+
+impl SharedStorage for PostgresStorage {
+    fn claim(&self, journal: u64) -> BoxFuture<'_, Result<Claim, StorageError>> {
+        let claim = move || async move {
+            let owner = self.with_epoch(self.pool.new_epoch().await?);
+            let sequence = owner.take_over(&owner_key(journal)).await?;
+            Ok(Claim {
+                journal,
+                token: owner.epoch.cast_unsigned(),
+                sequence: sequence.cast_unsigned(),
+            })
+        };
+        Box::pin(async move { Ok(retry(self.reconnect_timeout, claim).await?) })
+    }
+
+    fn write(&self, claim: Claim, ops: Vec<WriteOp>) -> BoxFuture<'_, Result<Claim, StorageError>> {
+        let mut owner = self.with_epoch(claim.token.cast_signed());
+        owner.sequences = [(owner_key(claim.journal), claim.sequence.cast_signed())].into();
+        Box::pin(async move {
+            owner.write_ops(&ops).await?;
+            let sequence = claim.sequence + u64::from(!ops.is_empty());
+            Ok(Claim { sequence, ..claim })
+        })
+    }
+
+    fn read(
+        &self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
+        Box::pin(async move {
+            Ok(retry(self.reconnect_timeout, || self.read_range(&keys, max_bytes)).await?)
+        })
     }
 }

@@ -255,6 +255,24 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
 }
 
 impl Journal {
+    /// Creates a handle to the only journal of `writer`.
+    pub(super) fn new(writer: ActorRef<WriterMsg>, name: &str, cluster_id: u8) -> Self {
+        let store = JournalStore {
+            writer,
+            claims: Claims::default(),
+            barriers: Barriers::default(),
+        };
+        Self {
+            cluster_id,
+            ..store.journal(name)
+        }
+    }
+
+    /// Kills the writer of a shared journal. Writes in flight may or may not be applied.
+    pub(crate) fn close(&self) {
+        self.writer.kill();
+    }
+
     /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables
     /// and coordinators call this when they open.
     ///
@@ -297,7 +315,7 @@ impl Journal {
         let records = self.read(OWNER_KEYSPACE, ..=CLUSTER_ID_INDEX).await?;
         let cluster_id = match records.last() {
             Some((CLUSTER_ID_INDEX, id)) => id.first().copied().unwrap_or_default(),
-            _ => 0,
+            _ => self.cluster_id,
         };
         if let [(_, name), (_, current), ..] = &records[..] {
             let current = String::from_utf8_lossy(current).into_owned();

@@ -19,7 +19,7 @@ pub(super) fn unix_millis() -> u64 {
 /// The saga log records of one write, with its time in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct RecordBatch {
-    timestamp_millis: u64,
+    pub(super) timestamp_millis: u64,
     pub(super) records: Vec<SagaLogRecord<Bytes>>,
 }
 
@@ -55,7 +55,7 @@ impl RecordBatch {
 }
 
 /// An entry in the history of a saga.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEvent {
     /// The time of the event, by the wall clock of the node that was running the saga.
     pub timestamp: SystemTime,
@@ -64,7 +64,7 @@ pub struct HistoryEvent {
 }
 
 /// The kind of a [`HistoryEvent`]. Step events contain the name of the step.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum HistoryEventKind {
     /// The step was started and may take effect from this point on.

@@ -10,8 +10,11 @@ mod idempotency_keys;
 mod input;
 mod orchestrator_actor;
 mod orchestrator_handle;
+mod partition;
 mod saga_io;
+mod sharded;
 mod step_context;
+mod store;
 
 pub use choreography::{Choreography, SagaStatus};
 pub use definition::{SagaDefinition, SagaDefinitionBuilder};
@@ -21,6 +24,9 @@ pub use greenroom_protocols_core::saga::{
     SemanticLocks, StepGraphError,
 };
 pub use history::{HistoryEvent, HistoryEventKind};
-pub use orchestrator_actor::ActiveSaga;
+pub(crate) use orchestrator_actor::OutcomeCounts;
+pub use orchestrator_actor::{ActiveSaga, SagaState};
 pub use orchestrator_handle::{Orchestrator, SagaError};
+pub use sharded::{AnySagas, Sagas};
 pub use step_context::{StepContext, StepError};
+pub use store::{SagaStore, SagaStoreCommand, SagaStoreState};

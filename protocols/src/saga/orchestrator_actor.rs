@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
-use greenroom_protocols_core::saga::{Input, Saga, SagaLogRecord, SagaOutcome};
-use serde::Serialize;
+use greenroom_protocols_core::saga::{Saga, SagaLogRecord, SagaOutcome};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::definition::SagaDefinition;
@@ -23,44 +24,92 @@ use super::saga_io::{
 };
 use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg};
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, LeaseCheck, WriteBatch};
 
-/// The number of finished sagas to retain. While a saga is retained, repeating its ID returns its
-/// outcome instead of starting a new saga.
+/// The number of finished sagas that an orchestrator with its own journal retains.
 const MAX_FINISHED_SAGAS: usize = 10_000;
 
-/// A message to the [`OrchestratorActor`].
-pub(super) enum OrchestratorMsg<I> {
+/// A message to the [`OrchestratorActor`]. The first `String` is the ID of a saga.
+pub(super) enum OrchestratorMsg<I: Send + Sync + 'static> {
     /// Runs a saga and replies with its outcome. Carries the input both decoded and encoded.
     Run(String, SagaInput<I>, Vec<u8>, OutcomeReply),
-    /// Asks the saga with the given ID to cancel, or to retry its stuck compensations. The reply is
-    /// whether the saga is running.
-    Control(String, Input<Bytes>, Reply<bool>),
+    /// Like `Run`, but replies at once, like `Host`.
+    Start(String, SagaInput<I>, Vec<u8>, HostReply<I>),
+    /// Requests the actor of a running saga. Callers send to it themselves: it waits for capacity
+    /// in this actor's mailbox, so this actor must not wait for capacity in the saga's.
+    Host(String, HostReply<I>),
+    /// Replies once the saga has finished.
+    Outcome(String, OutcomeReply),
+    Status(String, Reply<Option<SagaState>>),
     /// Lists the unfinished sagas.
     InFlight(Reply<Vec<ActiveSaga>>),
-    /// Requests the numbers of completed and of compensated sagas.
-    OutcomeCounts(Reply<(u64, u64)>),
     /// Reads the history of a saga.
     History(String, Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>),
     Finished(String, SagaOutcome),
     /// A compensation exhausted its retries. Carries the saga ID and the step name.
     CompensationStuck(String, String),
+    /// The saga is retrying its stuck compensations.
+    Resumed(String),
     /// The actor that runs this saga has terminated.
     HostTerminated(String),
 }
 
-/// The reply channel of a request to run a saga. It receives the saga's outcome, or `None` if the
-/// saga ID was used with a different input.
-pub(super) type OutcomeReply = Reply<Option<SagaOutcome>>;
+/// The reply channel for a saga's outcome. It receives `None` if there is no such saga.
+pub(super) type OutcomeReply = Reply<Result<Option<SagaOutcome>, SagaError>>;
+
+/// The actor that runs one saga.
+pub(super) type HostRef<I> = ActorRef<DriverMsg<SagaHost<I>>>;
+
+/// The reply channel for a saga's actor. It receives `None` if the saga is not running.
+pub(super) type HostReply<I> = Reply<Result<Option<HostRef<I>>, SagaError>>;
 
 /// An orchestrated saga that has not finished.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveSaga {
     /// The ID of the saga.
     pub id: String,
     /// The steps whose compensation has exhausted its retries. An operator must fix the cause and
     /// call [`resume`](super::Orchestrator::resume).
     pub failed_compensations: Vec<String>,
+    /// The reason why the saga's node cannot resume it, if it is
+    /// [suspended](SagaError::Suspended).
+    pub suspended: Option<String>,
+}
+
+/// The state of an orchestrated saga.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SagaState {
+    /// The saga has not finished.
+    Active(ActiveSaga),
+    /// The saga has finished with this outcome.
+    Finished(SagaOutcome),
+}
+
+/// The numbers of sagas that have finished in this process, by outcome.
+#[derive(Debug, Default)]
+pub(crate) struct OutcomeCounts {
+    pub(crate) completed: AtomicU64,
+    pub(crate) compensated: AtomicU64,
+}
+
+/// The settings in which a partition of sharded sagas differs from a standalone orchestrator.
+pub(super) struct Hosting {
+    /// The check of the partition's lease.
+    pub(super) has_lease: Option<LeaseCheck>,
+    /// The number of finished sagas to retain. While a saga is retained, repeating its ID returns
+    /// its outcome instead of starting a new saga.
+    pub(super) max_finished: usize,
+    pub(super) counts: Arc<OutcomeCounts>,
+}
+
+impl Default for Hosting {
+    fn default() -> Self {
+        Self {
+            has_lease: None,
+            max_finished: MAX_FINISHED_SAGAS,
+            counts: Arc::default(),
+        }
+    }
 }
 
 /// A saga read from the journal: its number, its header and, if it is unfinished, its log records.
@@ -77,10 +126,7 @@ pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
     sagas: BTreeMap<String, SagaEntry<I>>,
     /// The IDs of the finished sagas, oldest first.
     finished: VecDeque<String>,
-    /// The number of sagas that have completed since this actor started.
-    completed: u64,
-    /// The number of sagas that have been compensated since this actor started.
-    compensated: u64,
+    hosting: Hosting,
 }
 
 struct SagaEntry<I: Send + Sync + 'static> {
@@ -97,8 +143,32 @@ struct SagaEntry<I: Send + Sync + 'static> {
 }
 
 enum State<I: Send + Sync + 'static> {
-    Running(ActorRef<DriverMsg<SagaHost<I>>>),
+    Running(HostRef<I>),
+    /// This process cannot resume the saga, for the given reason. Its records stay unchanged.
+    Suspended(String),
     Finished(SagaOutcome),
+}
+
+impl<I: Send + Sync + 'static> SagaEntry<I> {
+    fn status(&self, id: &str) -> SagaState {
+        let suspended = match &self.state {
+            State::Running(_) => None,
+            State::Suspended(reason) => Some(reason.clone()),
+            State::Finished(outcome) => return SagaState::Finished(*outcome),
+        };
+        SagaState::Active(ActiveSaga {
+            id: id.to_owned(),
+            failed_compensations: self.failed_compensations.iter().cloned().collect(),
+            suspended,
+        })
+    }
+}
+
+fn suspended(id: &str, reason: &str) -> SagaError {
+    SagaError::Suspended {
+        id: id.to_owned(),
+        reason: reason.to_owned(),
+    }
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<I> {
@@ -107,6 +177,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         executor: Arc<Executor>,
         journal: Journal,
         recovered: Vec<RecoveredSaga>,
+        hosting: Hosting,
     ) -> Self {
         Self {
             definitions,
@@ -115,8 +186,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             recovered,
             sagas: BTreeMap::new(),
             finished: VecDeque::new(),
-            completed: 0,
-            compensated: 0,
+            hosting,
         }
     }
 
@@ -134,7 +204,6 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         &mut self,
         (number, header, saved_records): RecoveredSaga,
         input: SagaInput<I>,
-        waiters: Vec<OutcomeReply>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         let age =
@@ -143,7 +212,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         let started_at = started_at.checked_sub(age).unwrap_or(started_at);
         let definition = self
             .definition_for(&header)
-            .expect("`open` checked that every unfinished saga has a definition");
+            .expect("only sagas with a definition are started");
         let id = header.id.clone();
         let mut host = SagaHost {
             definition: Arc::clone(&definition),
@@ -157,6 +226,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             next_record: saved_records.len() as u64,
             outputs: Arc::default(),
             step_writes: BTreeMap::new(),
+            has_lease: self.hosting.has_lease.clone(),
+            is_writing: false,
+            awaiting_write: Vec::new(),
         };
         saved_records
             .iter()
@@ -177,37 +249,59 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             definition: Some(definition),
             input_digest: Some(input.digest),
             state: State::Running(actor),
-            waiters,
+            waiters: Vec::new(),
             failed_compensations: BTreeSet::new(),
         };
         self.sagas.insert(id, entry);
         Ok(())
     }
 
-    async fn run(
+    /// Starts the saga `id` unless it exists. Returns `false` if it has a different input.
+    async fn ensure_started(
         &mut self,
-        id: String,
+        id: &str,
         (input, encoded_input): (SagaInput<I>, Vec<u8>),
-        reply: OutcomeReply,
         ctx: &mut Context<Self>,
-    ) -> ActorResult {
-        let Some(entry) = self.sagas.get_mut(&id) else {
-            let header = SagaHeader {
-                id,
-                fingerprint: self.definitions[0].graph.fingerprint(),
-                input: encoded_input,
-                started_at_millis: history::unix_millis(),
-                outcome: None,
-            };
-            let new_saga = (self.executor.start_saga(), header, Vec::new());
-            return self.start(new_saga, input, vec![reply], ctx).await;
-        };
-        match entry.state {
-            _ if entry.input_digest != Some(input.digest) => reply.send(None),
-            State::Finished(outcome) => reply.send(Some(outcome)),
-            State::Running(_) => entry.waiters.push(reply),
+    ) -> Result<bool, Failure> {
+        if let Some(entry) = self.sagas.get(id) {
+            let is_suspended = matches!(entry.state, State::Suspended(_));
+            return Ok(is_suspended || entry.input_digest == Some(input.digest));
         }
-        Ok(())
+        let header = SagaHeader {
+            id: id.to_owned(),
+            fingerprint: self.definitions[0].graph.fingerprint(),
+            input: encoded_input,
+            started_at_millis: history::unix_millis(),
+            outcome: None,
+        };
+        let new_saga = (self.executor.start_saga(), header, Vec::new());
+        self.start(new_saga, input, ctx).await?;
+        Ok(true)
+    }
+
+    fn wait_for_outcome(&mut self, id: &str, reply: OutcomeReply) {
+        let Some(entry) = self.sagas.get_mut(id) else {
+            return reply.send(Ok(None));
+        };
+        match &entry.state {
+            State::Finished(outcome) => reply.send(Ok(Some(*outcome))),
+            State::Suspended(reason) => reply.send(Err(suspended(id, reason))),
+            State::Running(_) => {
+                // Callers that time out and ask again must not accumulate.
+                if entry.waiters.len() == entry.waiters.capacity() {
+                    entry.waiters.retain(Reply::is_awaited);
+                }
+                entry.waiters.push(reply);
+            }
+        }
+    }
+
+    fn host(&self, id: &str) -> Result<Option<HostRef<I>>, SagaError> {
+        match self.sagas.get(id).map(|entry| &entry.state) {
+            Some(State::Running(host)) => Ok(Some(host.clone())),
+            Some(State::Suspended(reason)) => Err(suspended(id, reason)),
+            Some(State::Finished(_)) | None => Ok(None),
+        }
     }
 
     async fn finish(&mut self, id: String, outcome: SagaOutcome) -> ActorResult {
@@ -216,15 +310,16 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             entry
                 .waiters
                 .drain(..)
-                .for_each(|reply| reply.send(Some(outcome)));
+                .for_each(|reply| reply.send(Ok(Some(outcome))));
             self.executor.finish_saga(entry.number);
             self.finished.push_back(id);
-            match outcome {
-                SagaOutcome::Completed => self.completed += 1,
-                SagaOutcome::Compensated => self.compensated += 1,
-            }
+            let count = match outcome {
+                SagaOutcome::Completed => &self.hosting.counts.completed,
+                SagaOutcome::Compensated => &self.hosting.counts.compensated,
+            };
+            count.fetch_add(1, Ordering::Relaxed);
         }
-        if self.finished.len() > MAX_FINISHED_SAGAS
+        while self.finished.len() > self.hosting.max_finished
             && let Some(oldest) = self.finished.pop_front()
             && let Some(SagaEntry { number, .. }) = self.sagas.remove(&oldest)
             // Keep the latest saga in the journal: recovery derives the next number from it.
@@ -270,23 +365,35 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
         for recovered in std::mem::take(&mut self.recovered) {
             let (number, header, _) = &recovered;
             let input = self.definitions[0].decode_input(&header.id, &header.input);
-            match header.outcome {
-                Some(outcome) => {
-                    let entry = SagaEntry {
-                        number: *number,
-                        definition: self.definition_for(header),
-                        input_digest: input.inspect_err(warn_unreadable).ok().map(|it| it.digest),
-                        state: State::Finished(outcome),
-                        waiters: Vec::new(),
-                        failed_compensations: BTreeSet::new(),
-                    };
+            let definition = self.definition_for(header);
+            let (state, input_digest) = match (header.outcome, input) {
+                (Some(outcome), input) => {
                     self.finished.push_back(header.id.clone());
-                    self.sagas.insert(header.id.clone(), entry);
+                    let input = input.inspect_err(warn_unreadable).ok();
+                    (State::Finished(outcome), input.map(|input| input.digest))
                 }
-                None => {
-                    self.start(recovered, input?, Vec::new(), ctx).await?;
+                (None, Ok(input)) if definition.is_some() => {
+                    self.start(recovered, input, ctx).await?;
+                    continue;
                 }
-            }
+                (None, input) => {
+                    let reason = match input {
+                        Ok(_) => "it was started with steps that this release lacks".to_owned(),
+                        Err(error) => error.to_string(),
+                    };
+                    tracing::error!("{}", suspended(&header.id, &reason));
+                    (State::Suspended(reason), None)
+                }
+            };
+            let entry = SagaEntry {
+                number: *number,
+                definition,
+                input_digest,
+                state,
+                waiters: Vec::new(),
+                failed_compensations: BTreeSet::new(),
+            };
+            self.sagas.insert(header.id.clone(), entry);
         }
         Ok(())
     }
@@ -297,53 +404,52 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         match message {
-            OrchestratorMsg::Run(id, input, encoded_input, reply) => {
-                self.run(id, (input, encoded_input), reply, ctx).await
-            }
-            OrchestratorMsg::Control(id, input, reply) => {
-                let is_resume = input == Input::Resume;
-                let entry = self.sagas.get_mut(&id);
-                let notified = entry.filter(|entry| {
-                    matches!(&entry.state, State::Running(host)
-                        if host.try_tell(DriverMsg::Input(input)).is_ok())
-                });
-                reply.send(notified.is_some());
-                if let Some(entry) = notified.filter(|_| is_resume) {
-                    entry.failed_compensations.clear();
+            OrchestratorMsg::Run(id, input, record, reply) => {
+                match self.ensure_started(&id, (input, record), ctx).await? {
+                    true => self.wait_for_outcome(&id, reply),
+                    false => reply.send(Err(SagaError::DuplicateId)),
                 }
-                Ok(())
+            }
+            OrchestratorMsg::Start(id, input, record, reply) => {
+                match self.ensure_started(&id, (input, record), ctx).await? {
+                    true => reply.send(self.host(&id)),
+                    false => reply.send(Err(SagaError::DuplicateId)),
+                }
+            }
+            OrchestratorMsg::Host(id, reply) => reply.send(self.host(&id)),
+            OrchestratorMsg::Outcome(id, reply) => self.wait_for_outcome(&id, reply),
+            OrchestratorMsg::Status(id, reply) => {
+                reply.send(self.sagas.get(&id).map(|entry| entry.status(&id)));
             }
             OrchestratorMsg::InFlight(reply) => {
                 let sagas = self.sagas.iter();
-                let active = sagas.filter(|(_, entry)| matches!(entry.state, State::Running(..)));
-                let active = active.map(|(id, entry)| ActiveSaga {
-                    id: id.clone(),
-                    failed_compensations: entry.failed_compensations.iter().cloned().collect(),
+                let active = sagas.filter_map(|(id, entry)| match entry.status(id) {
+                    SagaState::Active(saga) => Some(saga),
+                    SagaState::Finished(_) => None,
                 });
                 reply.send(active.collect());
-                Ok(())
-            }
-            OrchestratorMsg::OutcomeCounts(reply) => {
-                reply.send((self.completed, self.compensated));
-                Ok(())
             }
             OrchestratorMsg::CompensationStuck(id, step) => {
                 if let Some(entry) = self.sagas.get_mut(&id) {
                     entry.failed_compensations.insert(step);
                 }
-                Ok(())
             }
-            OrchestratorMsg::History(id, reply) => self.history(&id, reply, ctx),
-            OrchestratorMsg::Finished(id, outcome) => self.finish(id, outcome).await,
+            OrchestratorMsg::Resumed(id) => {
+                if let Some(entry) = self.sagas.get_mut(&id) {
+                    entry.failed_compensations.clear();
+                }
+            }
+            OrchestratorMsg::History(id, reply) => self.history(&id, reply, ctx)?,
+            OrchestratorMsg::Finished(id, outcome) => self.finish(id, outcome).await?,
             OrchestratorMsg::HostTerminated(id) => {
-                match self.sagas.get(&id).map(|entry| &entry.state) {
-                    // The saga's persisted state is unknown. Fail, so that all sagas are recovered
-                    // from the journal when the orchestrator is reopened.
-                    Some(State::Running(..)) => Err(SagaError::Stopped.into()),
-                    _ => Ok(()),
+                // The saga's persisted state is unknown. Fail, so that all sagas are recovered from
+                // the journal when the orchestrator is reopened.
+                if let Ok(Some(_)) = self.host(&id) {
+                    return Err(SagaError::Stopped.into());
                 }
             }
         }
+        Ok(())
     }
 }
 
@@ -363,22 +469,26 @@ async fn read_records(journal: &Journal, saga: u64) -> Result<Vec<RecordBatch>, 
     }
 }
 
-/// Reads all sagas in `journal`, ordered by number.
+/// Reads all sagas in `journal`: the unfinished ones by number, then the others by finish time.
 pub(super) async fn recover(journal: &Journal) -> Result<Vec<RecoveredSaga>, SagaError> {
     let mut sagas: BTreeMap<u64, (SagaHeader, Vec<SagaLogRecord<Bytes>>)> = BTreeMap::new();
     for (number, header) in journal.read_all(SAGAS_KEYSPACE).await? {
         sagas.insert(number, (postcard::from_bytes(&header)?, Vec::new()));
     }
+    let mut finish_times = BTreeMap::new();
     for (index, batch) in journal.read_all(RECORDS_KEYSPACE).await? {
         let batch: RecordBatch = postcard::from_bytes(&batch)?;
         if let Some((SagaHeader { outcome: None, .. }, saga_records)) =
             sagas.get_mut(&saga_of_record(index))
         {
             saga_records.extend(batch.records);
+        } else {
+            finish_times.insert(saga_of_record(index), batch.timestamp_millis);
         }
     }
     let sagas = sagas.into_iter();
-    Ok(sagas
-        .map(|(number, (header, saved_records))| (number, header, saved_records))
-        .collect())
+    let sagas = sagas.map(|(number, (header, saved_records))| (number, header, saved_records));
+    let mut sagas: Vec<_> = sagas.collect();
+    sagas.sort_by_key(|(number, ..)| finish_times.get(number));
+    Ok(sagas)
 }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
 use greenroom::supervision::RestartType;
-use greenroom::{ActorRef, SpawnError, System, TopicError};
+use greenroom::{ActorRef, AskError, SpawnError, StopReason, System, TopicError};
 use greenroom_protocols_core::saga::{Input, SagaOutcome};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,18 +18,25 @@ use super::definition::SagaDefinition;
 use super::history::HistoryEvent;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
-use super::orchestrator_actor::{ActiveSaga, OrchestratorActor, OrchestratorMsg, recover};
+use super::orchestrator_actor::{
+    ActiveSaga, HostReply, Hosting, OrchestratorActor, OrchestratorMsg, OutcomeCounts, SagaState,
+    recover,
+};
+use super::saga_io::SagaHostMsg;
 use crate::actor_factory::once;
+use crate::driver::DriverMsg;
 use crate::journal::{Journal, JournalError};
 
 /// A handle to the orchestrator that runs the sagas of one [`SagaDefinition`]. Cheap to clone.
 #[doc(alias = "process manager")]
-pub struct Orchestrator<I> {
-    actor: ActorRef<OrchestratorMsg<I>>,
-    version: u32,
+pub struct Orchestrator<I: Send + Sync + 'static> {
+    pub(super) actor: ActorRef<OrchestratorMsg<I>>,
+    pub(super) version: u32,
+    pub(crate) counts: Arc<OutcomeCounts>,
 }
 
-/// An error from an [`Orchestrator`] or a [`Choreography`](super::Choreography).
+/// An error from an [`Orchestrator`], [`Sagas`](super::Sagas) or a
+/// [`Choreography`](super::Choreography).
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SagaError {
@@ -50,6 +58,27 @@ pub enum SagaError {
         /// The name of the saga definition that has changed since the saga started.
         definition: String,
     },
+    /// The node that hosts this saga cannot resume it. Nothing is lost: it continues once that node
+    /// runs a release that can, or another node takes it over.
+    #[error(
+        "saga {id:?} is suspended: {reason}; run a release that has its definition on all nodes, \
+         see `SagaDefinition::with_previous_version`"
+    )]
+    Suspended {
+        /// The ID of the saga.
+        id: String,
+        /// The reason why the node cannot resume the saga.
+        reason: String,
+    },
+    /// No node has served the request, for the given reason. It may have taken effect. Repeat it
+    /// with the same ID.
+    #[error("the sagas are unavailable: {0}")]
+    Unavailable(String),
+    /// The saga with this ID was started, but its record is gone: it finished so long before this
+    /// node could ask that it is no longer retained, or the store was restored from a backup.
+    /// Repeating the request would run it again.
+    #[error("the outcome of saga {0:?} is no longer retained")]
+    NotRetained(String),
     /// An input cannot be encoded or decoded. No saga was started or resumed.
     #[error(transparent)]
     Input(#[from] CodecError),
@@ -94,9 +123,26 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         definition: SagaDefinition<I>,
         journal: Journal,
     ) -> Result<Self, SagaError> {
-        let version = definition.version;
-        let definition_name = definition.graph.name().to_owned();
-        let definitions = definition.into_all_versions();
+        let (version, hosting) = (definition.version, Hosting::default());
+        let name = format!("sagas-{}", definition.graph.name());
+        let (definitions, counts) = (definition.into_all_versions(), Arc::clone(&hosting.counts));
+        let actor = Self::recover(system, definitions, journal, hosting).await?;
+        let spawn = system.spawn(name, once(actor));
+        Ok(Self {
+            actor: spawn.restart(RestartType::Temporary).await?,
+            version,
+            counts,
+        })
+    }
+
+    /// Claims `journal`, and returns the actor that resumes its sagas.
+    pub(super) async fn recover(
+        system: &System,
+        definitions: Vec<Arc<SagaDefinition<I>>>,
+        journal: Journal,
+        hosting: Hosting,
+    ) -> Result<OrchestratorActor<I>, SagaError> {
+        let definition_name = definitions[0].graph.name().to_owned();
         let owners = definitions
             .iter()
             .map(|definition| format!("sagas {:?}", definition.graph.name()));
@@ -114,27 +160,28 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
                 .iter()
                 .filter(|(_, header, _)| header.outcome.is_none())
         };
-        if let Some((_, header, _)) =
-            active().find(|saga| !fingerprints.contains(&saga.1.fingerprint))
-        {
-            return Err(SagaError::DefinitionChanged {
-                id: header.id.clone(),
-                definition: definition_name,
-            });
-        }
-        // Check all inputs before any saga resumes.
-        for (_, header, _) in active() {
+        // A partition cannot refuse to start, so it suspends the sagas that it cannot resume.
+        for (_, header, _) in active().filter(|_| hosting.has_lease.is_none()) {
+            if !fingerprints.contains(&header.fingerprint) {
+                return Err(SagaError::DefinitionChanged {
+                    id: header.id.clone(),
+                    definition: definition_name,
+                });
+            }
             definitions[0].decode_input(&header.id, &header.input)?;
         }
-        let next_number = recovered.last().map_or(0, |(number, ..)| number + 1);
+        let next_number = recovered.iter().map(|(number, ..)| number + 1).max();
+        let next_number = next_number.unwrap_or(0);
         let active = active().map(|(number, ..)| *number).collect();
         let executor =
             Executor::open(system, &definition_name, &journal, next_number, active).await?;
-        let name = format!("sagas-{definition_name}");
-        let actor = OrchestratorActor::new(definitions, executor, journal, recovered);
-        let spawn = system.spawn(name, once(actor));
-        let actor = spawn.restart(RestartType::Temporary).await?;
-        Ok(Self { actor, version })
+        Ok(OrchestratorActor::new(
+            definitions,
+            executor,
+            journal,
+            recovered,
+            hosting,
+        ))
     }
 
     /// Runs the saga `id` with `input` and waits for its outcome.
@@ -159,8 +206,24 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
             .actor
             .ask(|reply| OrchestratorMsg::Run(id, input, record, reply));
         let outcome = run.timeout(Duration::MAX).await;
-        let outcome = outcome.map_err(|_| SagaError::Stopped)?;
-        outcome.ok_or(SagaError::DuplicateId)
+        let outcome = outcome.map_err(|_| SagaError::Stopped)??;
+        outcome.ok_or(SagaError::Stopped)
+    }
+
+    /// Starts the saga `id` unless it exists, and waits until it is durable.
+    pub(super) async fn start(
+        &self,
+        id: String,
+        input: SagaInput<I>,
+        record: Vec<u8>,
+    ) -> Result<(), SagaError> {
+        let start = |reply| OrchestratorMsg::Start(id, input, record, reply);
+        self.control(start, None).await.map(drop)
+    }
+
+    pub(super) async fn status(&self, id: String) -> Result<Option<SagaState>, SagaError> {
+        let status = self.actor.ask(|reply| OrchestratorMsg::Status(id, reply));
+        status.await.map_err(|_| SagaError::Stopped)
     }
 
     /// Returns the sagas that have not finished.
@@ -176,20 +239,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         let sagas = self.actor.ask(OrchestratorMsg::InFlight).await;
         sagas.map_err(|_| SagaError::Stopped)
     }
-
-    /// Returns the numbers of sagas that have completed and been compensated since `open`.
-    pub(crate) async fn outcome_counts(&self) -> Result<(u64, u64), SagaError> {
-        let counts = self.actor.ask(OrchestratorMsg::OutcomeCounts).await;
-        counts.map_err(|_| SagaError::Stopped)
-    }
 }
 
-impl<I: Send + 'static> Orchestrator<I> {
-    /// Requests compensation of the saga `id`, unless its outcome is already decided. Returns
-    /// `false` if the saga is not running.
-    ///
-    /// If the node crashes right after the call, the request can be lost and the saga may still
-    /// complete. Check [`history`](Self::history) to find out.
+impl<I: Send + Sync + 'static> Orchestrator<I> {
+    /// Requests compensation of the saga `id`, unless its outcome is already decided, and waits
+    /// until the request is durable. Returns `false` if the saga is not running.
     ///
     /// # Errors
     ///
@@ -199,7 +253,9 @@ impl<I: Send + 'static> Orchestrator<I> {
     ///
     /// If the future is dropped, the saga may or may not be cancelled.
     pub async fn cancel(&self, id: impl Into<String>) -> Result<bool, SagaError> {
-        self.send_input(id.into(), Input::Cancel).await
+        let id = id.into();
+        let find = |reply| OrchestratorMsg::Host(id, reply);
+        self.control(find, Some(Input::Cancel)).await
     }
 
     /// Retries the compensations of the saga `id` that are stuck (have exhausted their retries).
@@ -213,7 +269,9 @@ impl<I: Send + 'static> Orchestrator<I> {
     ///
     /// If the future is dropped, the compensations may or may not be retried.
     pub async fn resume(&self, id: impl Into<String>) -> Result<bool, SagaError> {
-        self.send_input(id.into(), Input::Resume).await
+        let id = id.into();
+        let find = |reply| OrchestratorMsg::Host(id, reply);
+        self.control(find, Some(Input::Resume)).await
     }
 
     /// Finishes the saga `id` with `outcome`, without running any more steps or compensations.
@@ -234,16 +292,31 @@ impl<I: Send + 'static> Orchestrator<I> {
         id: impl Into<String>,
         outcome: SagaOutcome,
     ) -> Result<bool, SagaError> {
-        self.send_input(id.into(), Input::ForceFinish(outcome))
-            .await
+        let id = id.into();
+        let find = |reply| OrchestratorMsg::Host(id, reply);
+        self.control(find, Some(Input::ForceFinish(outcome))).await
     }
 
-    async fn send_input(&self, id: String, input: Input<Bytes>) -> Result<bool, SagaError> {
-        let result = self
-            .actor
-            .ask(|reply| OrchestratorMsg::Control(id, input, reply))
-            .await;
-        result.map_err(|_| SagaError::Stopped)
+    /// Passes `input` to the saga that `find` returns, and waits until its state is durable.
+    /// Returns `false` if the saga is not running.
+    async fn control(
+        &self,
+        find: impl FnOnce(HostReply<I>) -> OrchestratorMsg<I>,
+        input: Option<Input<Bytes>>,
+    ) -> Result<bool, SagaError> {
+        let host = self.actor.ask(find).timeout(Duration::MAX).await;
+        let Some(host) = host.map_err(|_| SagaError::Stopped)?? else {
+            return Ok(false);
+        };
+        let control = |reply| DriverMsg::Host(SagaHostMsg::Control(input, reply));
+        match host.ask(control).timeout(Duration::MAX).await {
+            Ok(()) => Ok(true),
+            // The saga may have finished in the meantime.
+            Err(AskError::Stopped) if matches!(host.terminated().await, StopReason::Finished) => {
+                Ok(false)
+            }
+            Err(_) => Err(SagaError::Stopped),
+        }
     }
 
     /// Returns the history of the saga `id`, or `None` if it is unknown. History is available for
@@ -270,16 +343,17 @@ impl<I: Send + 'static> Orchestrator<I> {
     }
 }
 
-impl<I> Clone for Orchestrator<I> {
+impl<I: Send + Sync + 'static> Clone for Orchestrator<I> {
     fn clone(&self) -> Self {
         Self {
             actor: self.actor.clone(),
             version: self.version,
+            counts: Arc::clone(&self.counts),
         }
     }
 }
 
-impl<I> fmt::Debug for Orchestrator<I> {
+impl<I: Send + Sync + 'static> fmt::Debug for Orchestrator<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Orchestrator")
     }

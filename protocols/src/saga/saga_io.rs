@@ -1,16 +1,17 @@
 //! [`SagaHost`]: the I/O side of one orchestrated saga, which writes its log and runs its steps.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use greenroom::{ActorRef, ActorResult, Context, Failure};
+use greenroom::{ActorRef, ActorResult, Context, Failure, Reply};
 use greenroom_protocols_core::saga::{
     Input, Output, Saga, SagaLogRecord, SagaOutcome, StepOutcome,
 };
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Timeout, timeout};
 
 use super::definition::SagaDefinition;
 use super::history::RecordBatch;
@@ -18,7 +19,7 @@ use super::idempotency_keys::Executor;
 use super::orchestrator_actor::OrchestratorMsg;
 use super::step_context::{StepContext, StepError, StepWrites};
 use crate::driver::{Driver, DriverMsg, Host};
-use crate::journal::{Journal, WriteBatch};
+use crate::journal::{Journal, LeaseCheck, WriteBatch};
 
 /// The journal keyspace (section) that stores saga headers, indexed by saga number.
 pub(super) const SAGAS_KEYSPACE: u8 = 0;
@@ -69,9 +70,25 @@ pub(super) struct SagaHost<I: Send + Sync + 'static> {
     /// The journal writes that step handlers have requested, to be committed with each step's
     /// outcome. Keyed by step index and by whether they come from the step's compensation.
     pub(super) step_writes: BTreeMap<(usize, bool), StepWrites>,
+    pub(super) has_lease: Option<LeaseCheck>,
+    pub(super) is_writing: bool,
+    /// The callers that wait until the saga's state is durable.
+    pub(super) awaiting_write: Vec<Reply<()>>,
 }
 
 impl<I: Send + Sync + 'static> SagaHost<I> {
+    /// Limits the duration of an attempt, and keeps it from starting without the lease.
+    fn guard<F: Future>(&self, attempt: F) -> Timeout<impl Future<Output = F::Output> + use<I, F>> {
+        let has_lease = self.has_lease.clone();
+        timeout(self.definition.config.attempt_timeout, async move {
+            // Checked within the task, which a paused process may start much later.
+            match has_lease.is_none_or(|has_lease| has_lease()) {
+                true => attempt.await,
+                false => pending().await,
+            }
+        })
+    }
+
     /// Makes the result of a completed step available to later steps.
     pub(super) fn record_output(&mut self, record: &SagaLogRecord<Bytes>) {
         if let SagaLogRecord::StepCompleted(step, output) = record {
@@ -114,10 +131,11 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
             );
         }
         self.next_record += 1;
+        self.is_writing = true;
         let journal = self.journal.clone();
         let write = async move { journal.write(batch).await };
         ctx.pipe_to_self(write, move |result| match result {
-            Ok(Ok(())) => DriverMsg::Input(Input::Persisted(seq)),
+            Ok(Ok(())) => DriverMsg::Host(SagaHostMsg::Persisted(seq)),
             Ok(Err(error)) => DriverMsg::Host(SagaHostMsg::JournalFailed(error.into())),
             Err(failure) => DriverMsg::Host(SagaHostMsg::JournalFailed(failure)),
         })?;
@@ -152,10 +170,7 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
             &handlers.execute
         };
         let (id, writes) = (self.header.id.clone(), StepWrites::default());
-        let attempt = timeout(
-            self.definition.config.attempt_timeout,
-            handler(self.step_context(step, &writes)),
-        );
+        let attempt = self.guard(handler(self.step_context(step, &writes)));
         ctx.pipe_to_self(attempt, move |result| {
             let timed_out = |_| Err(StepError::Unknown("attempt timed out".to_owned()));
             let failed = |failure: Failure| Err(StepError::Unknown(failure.to_string()));
@@ -182,7 +197,7 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
         let writes = StepWrites::default();
         let compensation =
             (self.definition.steps[step].compensate)(self.step_context(step, &writes));
-        let attempt = timeout(self.definition.config.attempt_timeout, compensation);
+        let attempt = self.guard(compensation);
         ctx.pipe_to_self(attempt, move |result| {
             let input = Input::CompensationFinished(step, matches!(result, Ok(Ok(Ok(())))));
             DriverMsg::Host(SagaHostMsg::StepFinished(input, writes))
@@ -196,6 +211,10 @@ pub(super) enum SagaHostMsg {
     /// An attempt to run a step handler has finished. Carries the outcome, as an input for the
     /// state machine, and the journal writes to commit with it.
     StepFinished(Input<Bytes>, StepWrites),
+    /// Passes an input, if any, to the state machine, and replies once its state is durable.
+    Control(Option<Input<Bytes>>, Reply<()>),
+    /// The journal write with this sequence number is durable.
+    Persisted(u64),
     /// A journal write failed.
     JournalFailed(Failure),
 }
@@ -225,7 +244,28 @@ impl<I: Send + Sync + 'static> Host for SagaHost<I> {
                 }
                 Ok(Some(input))
             }
+            SagaHostMsg::Control(input, reply) => {
+                if input == Some(Input::Resume) {
+                    let resumed = OrchestratorMsg::Resumed(self.header.id.clone());
+                    let _ = self.orchestrator.tell(resumed).timeout(Duration::MAX).await;
+                }
+                self.awaiting_write.push(reply);
+                Ok(input)
+            }
+            SagaHostMsg::Persisted(seq) => {
+                self.is_writing = false;
+                Ok(Some(Input::Persisted(seq)))
+            }
             SagaHostMsg::JournalFailed(failure) => Err(failure),
+        }
+    }
+
+    fn after_outputs(&mut self) {
+        // The state machine holds records back only while a write is in flight.
+        if !self.is_writing {
+            self.awaiting_write
+                .drain(..)
+                .for_each(|reply| reply.send(()));
         }
     }
 
@@ -245,8 +285,7 @@ impl<I: Send + Sync + 'static> Host for SagaHost<I> {
                 tracing::error!(
                     saga = id,
                     step,
-                    "saga compensation exhausted its retries; fix the cause and call \
-                     `Orchestrator::resume`"
+                    "saga compensation exhausted its retries; fix the cause and resume the saga"
                 );
                 let send = self
                     .orchestrator

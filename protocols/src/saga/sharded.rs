@@ -1,0 +1,437 @@
+//! [`Sagas`]: the handle to sagas that are spread over the nodes of a cluster.
+//!
+//! # Design
+//!
+//! Sagas belong to partitions instead of nodes. A node's own journal, adopted by a survivor, could
+//! not deduplicate an ID that a client retries on another node, and every node name that was ever
+//! used would leave a journal and an executor in the receivers' idempotency tables.
+//!
+//! The shard lease selects the node that runs a partition, but the store issues the fencing token.
+//! A new token also rejects the delayed writes of an earlier orchestrator under the same lease, and
+//! stays valid if the shard map and the store are restored independently.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use greenroom::Entities;
+use greenroom::codec::CodecError;
+use greenroom::prelude::*;
+use greenroom_protocols_core::saga::SagaOutcome;
+use greenroom_protocols_core::sharding::shard_of;
+use greenroom_resilience::deadline::Deadline;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use super::definition::SagaDefinition;
+use super::history::HistoryEvent;
+use super::input::SagaInput;
+use super::orchestrator_actor::{ActiveSaga, OutcomeCounts, SagaState};
+use super::orchestrator_handle::SagaError;
+use super::partition::{Partition, PartitionMsg, Response, journal_name};
+use super::store::SagaStore;
+use crate::sharding::Sharding;
+
+/// The number of partitions. It is part of the stored format. Each one batches its own writes and
+/// has an entry in every receiver's idempotency table, so more of them cost more.
+const PARTITIONS: u32 = 16;
+
+/// The most bytes in the ID and the encoded input of a saga, which must fit in a remote message.
+const MAX_START_SIZE: usize = 1 << 20;
+
+/// How often a node checks for partitions that it has been assigned.
+const WAKE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The time after which a request is repeated, because its partition may have moved.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// How long a request is retried. It outlasts an election and the expiry of a lease.
+const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A handle to the sagas of one [`SagaDefinition`] in a whole cluster. Cheap to clone.
+///
+/// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
+/// work on any node. The [module](super#sagas-in-a-cluster) lists the guarantees.
+///
+/// ```no_run
+/// use greenroom_protocols::saga::{SagaDefinition, SagaOutcome, SagaStore, Sagas};
+/// # use greenroom_protocols::{replicated_log::ReplicatedLog, saga::SagaStoreState};
+/// # async fn demo(
+/// #     system: &greenroom::System,
+/// #     sharding: &greenroom_protocols::sharding::Sharding,
+/// #     log: &ReplicatedLog<SagaStoreState>,
+/// #     trip: SagaDefinition<u32>,
+/// # ) -> Result<(), Box<dyn std::error::Error>> {
+///
+/// let trips = Sagas::open(system, "trips", trip, sharding, &SagaStore::replicated(log)).await?;
+/// assert_eq!(trips.run("trip-1", 3).await?, SagaOutcome::Completed);
+/// # Ok(()) }
+/// ```
+pub struct Sagas<I> {
+    shared: Arc<Shared>,
+    input: PhantomData<fn(I)>,
+}
+
+/// A handle to [`Sagas`] of any input type. It can do everything except start a saga.
+pub type AnySagas = Sagas<Infallible>;
+
+struct Shared {
+    name: String,
+    version: u32,
+    sharding: Sharding,
+    partitions: Entities<u32, PartitionMsg>,
+    store: SagaStore,
+    counts: Arc<OutcomeCounts>,
+}
+
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
+    /// Starts this node's part of the sagas `name`, which are kept in `store`. Call it on every
+    /// node that hosts shards of `sharding`. Unfinished sagas resume in the background.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Spawn`] if `name` is in use or the system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, some of the supporting actors may keep running.
+    pub async fn open(
+        system: &System,
+        name: &str,
+        definition: SagaDefinition<I>,
+        sharding: &Sharding,
+        store: &SagaStore,
+    ) -> Result<Self, SagaError> {
+        let (version, definitions) = (definition.version, definition.into_all_versions());
+        let counts = Arc::<OutcomeCounts>::default();
+        let factory = {
+            let (name, store, counts) = (name.to_owned(), store.clone(), Arc::clone(&counts));
+            move |partition: &u32, lease| {
+                let (journal, counts) = (journal_name(&name, *partition), Arc::clone(&counts));
+                Partition::new(journal, definitions.clone(), store.clone(), counts, lease)
+            }
+        };
+        let entity_type = format!("greenroom.sagas.{name}");
+        let shared = Arc::new(Shared {
+            name: name.to_owned(),
+            version,
+            sharding: sharding.clone(),
+            partitions: sharding.entities(&entity_type, factory).await?,
+            store: store.clone(),
+            counts,
+        });
+        let activated = Arc::clone(&shared);
+        let activator = move || Activator(Arc::clone(&activated));
+        system.spawn(entity_type + "-activator", activator).await?;
+        Ok(Self {
+            shared,
+            input: PhantomData,
+        })
+    }
+
+    /// Starts the saga `id` with `input`, unless it exists, and waits until that is durable. From
+    /// then on, the saga finishes even if this node fails.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::DuplicateId`] if `id` was used with a different input, and
+    /// [`SagaError::Input`] if `input` and `id` exceed 1 MiB or the saga's node cannot decode
+    /// `input`. Otherwise, it fails like [`cancel`](Self::cancel), and can be repeated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be started.
+    pub async fn start(&self, id: impl Into<String>, input: I) -> Result<(), SagaError> {
+        let id = id.into();
+        let record = Bytes::from(SagaInput::encode(&id, self.shared.version, &input)?.0);
+        let size = id.len() + record.len();
+        if size > MAX_START_SIZE {
+            return Err(SagaError::Input(CodecError::new(format!(
+                "the ID and the input of a saga take {size} bytes, but the limit is \
+                 {MAX_START_SIZE}; store the data elsewhere and pass a reference"
+            ))));
+        }
+        let start = |id, reply| PartitionMsg::Start(id, record.clone(), reply);
+        self.call_saga(&id, start).await
+    }
+
+    /// [Starts](Self::start) the saga `id` and waits for its [outcome](Self::outcome). Repeating
+    /// the call on any node waits for the same saga, for as long as that is retained.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`start`](Self::start), or [`SagaError::NotRetained`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, a saga that has started keeps running.
+    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
+        let id = id.into();
+        self.start(&id, input).await?;
+        let outcome = self.outcome(&id).await?;
+        outcome.ok_or(SagaError::NotRetained(id))
+    }
+}
+
+impl<I> Sagas<I> {
+    /// Waits until the saga `id` has finished. Returns `None` if there is no such saga.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn outcome(&self, id: impl Into<String>) -> Result<Option<SagaOutcome>, SagaError> {
+        let id = id.into();
+        loop {
+            let wait = |reply| PartitionMsg::Outcome(id.clone(), reply);
+            match self.ask(shard_of(&id, PARTITIONS), wait).await {
+                Err(SagaError::Unavailable(_)) => sleep(RETRY_DELAY).await,
+                result => return result,
+            }
+            // Tells a saga that takes long from a partition that is unavailable.
+            self.status(&id).await?;
+        }
+    }
+
+    /// Returns the state of the saga `id`, or `None` if there is no such saga.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Unavailable`] if no node has answered for 30 s, and
+    /// [`SagaError::Stopped`] if this node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn status(&self, id: impl Into<String>) -> Result<Option<SagaState>, SagaError> {
+        self.call_saga(&id.into(), PartitionMsg::Status).await
+    }
+
+    /// Returns the history of the saga `id`, or `None` if there is no such saga or its node lacks
+    /// its definition.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn history(
+        &self,
+        id: impl Into<String>,
+    ) -> Result<Option<Vec<HistoryEvent>>, SagaError> {
+        self.call_saga(&id.into(), PartitionMsg::History).await
+    }
+
+    /// Returns the unfinished sagas of all nodes, ordered by ID.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn in_flight(&self) -> Result<Vec<ActiveSaga>, SagaError> {
+        self.in_flight_in(0..PARTITIONS).await
+    }
+
+    /// Requests compensation of the saga `id`, unless its outcome is already decided, and waits
+    /// until the request is durable. Returns `false` if the saga is not running.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status), or [`SagaError::Suspended`] if the saga's node cannot
+    /// resume it.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be cancelled.
+    pub async fn cancel(&self, id: impl Into<String>) -> Result<bool, SagaError> {
+        self.call_saga(&id.into(), PartitionMsg::Cancel).await
+    }
+
+    /// Retries the compensations of the saga `id` that have exhausted their retries. Returns
+    /// `false` if the saga is not running.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the compensations may or may not be retried.
+    pub async fn resume(&self, id: impl Into<String>) -> Result<bool, SagaError> {
+        self.call_saga(&id.into(), PartitionMsg::Resume).await
+    }
+
+    /// Finishes the saga `id` with `outcome`, like
+    /// [`Orchestrator::force_finish`](super::Orchestrator::force_finish).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be finished.
+    pub async fn force_finish(
+        &self,
+        id: impl Into<String>,
+        outcome: SagaOutcome,
+    ) -> Result<bool, SagaError> {
+        let finish = |id, reply| PartitionMsg::ForceFinish(id, outcome, reply);
+        self.call_saga(&id.into(), finish).await
+    }
+
+    /// Returns the records that steps have [written](super::StepContext::persist_with_step) to
+    /// `keyspace`, with their indices. Each partition has its own journal, so a step does not
+    /// reliably replace the record of another saga, and an index can occur more than once.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Journal`] if the store cannot be read.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn records(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
+        let Shared { name, store, .. } = &*self.shared;
+        let read = |partition| async move {
+            let journal = journal_name(name, partition);
+            store.0.read_all(&journal, keyspace).await
+        };
+        let mut records = try_join_all((0..PARTITIONS).map(read)).await?.concat();
+        records.sort_unstable();
+        Ok(records)
+    }
+
+    /// Returns a handle to the same sagas without their input type, for administration.
+    #[must_use]
+    pub fn erase(&self) -> AnySagas {
+        Sagas {
+            shared: Arc::clone(&self.shared),
+            input: PhantomData,
+        }
+    }
+
+    /// Returns the unfinished sagas of this node.
+    pub(crate) async fn in_flight_locally(&self) -> Result<Vec<ActiveSaga>, SagaError> {
+        let local: Vec<_> = self.shared.local_partitions().collect();
+        self.in_flight_in(local).await
+    }
+
+    pub(crate) fn outcome_counts(&self) -> &OutcomeCounts {
+        &self.shared.counts
+    }
+
+    async fn in_flight_in(
+        &self,
+        partitions: impl IntoIterator<Item = u32>,
+    ) -> Result<Vec<ActiveSaga>, SagaError> {
+        let mut calls = Vec::new();
+        for partition in partitions {
+            calls.push(self.call(partition, PartitionMsg::InFlight));
+        }
+        let mut sagas = try_join_all(calls).await?.concat();
+        sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        Ok(sagas)
+    }
+
+    async fn call_saga<T: Send + 'static>(
+        &self,
+        id: &str,
+        request: impl Fn(String, Response<T>) -> PartitionMsg,
+    ) -> Result<T, SagaError> {
+        let request = |reply| request(id.to_owned(), reply);
+        self.call(shard_of(id, PARTITIONS), request).await
+    }
+
+    /// Repeats `request` until the partition answers.
+    async fn call<T: Send + 'static>(
+        &self,
+        partition: u32,
+        request: impl Fn(Response<T>) -> PartitionMsg,
+    ) -> Result<T, SagaError> {
+        let started = Instant::now();
+        loop {
+            match self.ask(partition, &request).await {
+                Err(SagaError::Unavailable(_))
+                    if started.elapsed() < UNAVAILABLE_TIMEOUT
+                        && !Deadline::current().is_some_and(Deadline::is_expired) => {}
+                result => return result,
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        partition: u32,
+        request: impl FnOnce(Response<T>) -> PartitionMsg,
+    ) -> Result<T, SagaError> {
+        let actor = self.shared.partitions.get(&partition);
+        let actor = actor.map_err(|_| SagaError::Stopped)?;
+        match actor.ask(request).timeout(ATTEMPT_TIMEOUT).await {
+            Ok(response) => Ok(response?),
+            Err(error) => Err(SagaError::Unavailable(format!(
+                "partition {partition} of {:?} did not answer ({error}); check that the cluster \
+                 has a quorum and that all nodes have started these sagas",
+                self.shared.name
+            ))),
+        }
+    }
+}
+
+impl Shared {
+    fn local_partitions(&self) -> impl Iterator<Item = u32> {
+        (0..PARTITIONS).filter(|partition| self.sharding.is_local(partition))
+    }
+}
+
+/// Keeps this node's partitions active, so that their sagas resume without any request.
+struct Activator(Arc<Shared>);
+
+impl Actor for Activator {
+    type Msg = ();
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        Ok(ctx.set_interval("wake", WAKE_INTERVAL, || ())?)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+        for partition in self.0.local_partitions() {
+            if let Ok(partition) = self.0.partitions.get(&partition) {
+                // The next tick tries again.
+                drop(partition.try_tell(PartitionMsg::Wake));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<I> Clone for Sagas<I> {
+    fn clone(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            input: PhantomData,
+        }
+    }
+}
+
+impl<I> fmt::Debug for Sagas<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Sagas").field(&self.shared.name).finish()
+    }
+}

@@ -1,0 +1,301 @@
+//! [`SagaStore`]: the storage of sharded sagas, in a replicated log or in PostgreSQL.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, mem};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::journal::{Claim, RecordKey, SharedStorage, StorageError, WriteOp};
+#[cfg(feature = "postgres")]
+use crate::postgres::{Postgres, PostgresError};
+use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
+
+/// The most bytes of a write in one command, well below the default limit of 1 MiB. A larger write
+/// takes several commands, so that no step result is too large to record.
+const CHUNK_SIZE: usize = 256 << 10;
+
+/// How long a request to the log is retried. It outlasts several elections.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The storage of [`Sagas`](super::Sagas), which all nodes can access. Cheap to clone. One store
+/// can hold the sagas of any number of definitions.
+#[derive(Clone)]
+pub struct SagaStore(pub(super) Arc<dyn SharedStorage>);
+
+impl SagaStore {
+    /// Returns a store in `log`. Every node that uses it needs a replica of the log.
+    #[must_use]
+    pub fn replicated(log: &ReplicatedLog<SagaStoreState>) -> Self {
+        Self(Arc::new(log.clone()))
+    }
+
+    /// Opens a store in the tables of a [`PostgresStorage`](crate::journal::PostgresStorage). Uses
+    /// up to four connections.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be reached or the tables cannot be created.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the tables may have been created.
+    #[cfg(feature = "postgres")]
+    pub async fn postgres(postgres: &Postgres) -> Result<Self, PostgresError> {
+        let storage = crate::journal::PostgresStorage::open_shared(postgres).await?;
+        Ok(Self(Arc::new(storage)))
+    }
+}
+
+impl fmt::Debug for SagaStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SagaStore")
+    }
+}
+
+/// The replicated state machine behind [`SagaStore::replicated`]. Each replica holds the unfinished
+/// and the retained sagas in memory.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SagaStoreState {
+    last_token: u64,
+    journals: BTreeMap<u64, JournalState>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct JournalState {
+    /// The fencing token of the only writer.
+    token: u64,
+    /// The number of chunks that were accepted with `token`.
+    sequence: u64,
+    /// The chunks of a write whose last chunk has not arrived.
+    chunks: Vec<Bytes>,
+    /// The records by keyspace and index.
+    records: BTreeMap<(u8, u64), Bytes>,
+}
+
+/// A command for [`SagaStoreState`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SagaStoreCommand(Command);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+enum Command {
+    /// Issues a new fencing token for the journal with this ID.
+    Claim(u64),
+    /// Adds a chunk of an encoded list of [`Op`]s. The last chunk applies them all.
+    Write {
+        journal: u64,
+        token: u64,
+        sequence: u64,
+        chunk: Bytes,
+        is_last: bool,
+    },
+}
+
+/// A [`WriteOp`] without its journal.
+#[derive(Serialize, Deserialize)]
+enum Op {
+    Put((u8, u64), Bytes),
+    DeleteRange(RangeInclusive<(u8, u64)>),
+}
+
+const fn position(key: &RecordKey) -> (u8, u64) {
+    (key.keyspace, key.index)
+}
+
+impl From<WriteOp> for Op {
+    fn from(op: WriteOp) -> Self {
+        match op {
+            WriteOp::Put(key, record) => Self::Put(position(&key), record.into()),
+            WriteOp::DeleteRange(keys) => {
+                Self::DeleteRange(position(keys.start())..=position(keys.end()))
+            }
+        }
+    }
+}
+
+impl JournalState {
+    /// Applies the write in `chunks`. Returns `None` if it is malformed.
+    fn apply_chunks(&mut self) -> Option<()> {
+        let ops: Vec<Op> = postcard::from_bytes(&mem::take(&mut self.chunks).concat()).ok()?;
+        for op in ops {
+            match op {
+                Op::Put(key, record) => drop(self.records.insert(key, record)),
+                Op::DeleteRange(keys) => {
+                    while let Some((&key, _)) = self.records.range(keys.start()..).next()
+                        && keys.contains(&key)
+                    {
+                        self.records.remove(&key);
+                    }
+                }
+            }
+        }
+        Some(())
+    }
+}
+
+impl StateMachine for SagaStoreState {
+    type Command = SagaStoreCommand;
+    /// The journal's fencing token, or `None` if the command was rejected.
+    type Response = Option<u64>;
+
+    fn raise_tokens(&mut self, floor: u64) {
+        self.last_token = self.last_token.max(floor);
+    }
+
+    fn apply(&mut self, command: SagaStoreCommand) -> Option<u64> {
+        match command.0 {
+            Command::Claim(journal) => {
+                self.last_token += 1;
+                let journal = self.journals.entry(journal).or_default();
+                (journal.token, journal.sequence) = (self.last_token, 0);
+                journal.chunks.clear();
+                Some(journal.token)
+            }
+            Command::Write {
+                journal,
+                token,
+                sequence,
+                chunk,
+                is_last,
+            } => {
+                let journal = self.journals.get_mut(&journal)?;
+                if token != journal.token {
+                    return None;
+                }
+                // A lower number belongs to a retry whose first attempt was applied.
+                if sequence > journal.sequence {
+                    journal.sequence = sequence;
+                    journal.chunks.push(chunk);
+                    if is_last {
+                        journal.apply_chunks()?;
+                    }
+                }
+                Some(token)
+            }
+        }
+    }
+}
+
+/// Repeats the idempotent `request` while the log has no leader or is overloaded.
+async fn retry<T, F>(request: impl Fn() -> F) -> Result<T, StorageError>
+where
+    F: Future<Output = Result<T, ProposeError>>,
+{
+    let started = Instant::now();
+    loop {
+        match request().await {
+            Err(ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded)
+                if started.elapsed() < RETRY_TIMEOUT => {}
+            result => return result.map_err(StorageError::from_error),
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn propose(
+    log: &ReplicatedLog<SagaStoreState>,
+    command: Command,
+) -> Result<u64, StorageError> {
+    let command = SagaStoreCommand(command);
+    let token = retry(|| log.propose(&command)).await?;
+    token.ok_or_else(|| StorageError::new("this writer is fenced: the journal was taken over"))
+}
+
+impl SharedStorage for ReplicatedLog<SagaStoreState> {
+    fn claim(&self, journal: u64) -> BoxFuture<'_, Result<Claim, StorageError>> {
+        Box::pin(async move {
+            Ok(Claim {
+                journal,
+                token: propose(self, Command::Claim(journal)).await?,
+                sequence: 0,
+            })
+        })
+    }
+
+    fn write(
+        &self,
+        mut claim: Claim,
+        ops: Vec<WriteOp>,
+    ) -> BoxFuture<'_, Result<Claim, StorageError>> {
+        Box::pin(async move {
+            let ops: Vec<_> = ops.into_iter().map(Op::from).collect();
+            let mut rest =
+                Bytes::from(postcard::to_allocvec(&ops).map_err(StorageError::from_error)?);
+            while !rest.is_empty() {
+                claim.sequence += 1;
+                let chunk = rest.split_to(rest.len().min(CHUNK_SIZE));
+                let write = Command::Write {
+                    journal: claim.journal,
+                    token: claim.token,
+                    sequence: claim.sequence,
+                    chunk,
+                    is_last: rest.is_empty(),
+                };
+                propose(self, write).await?;
+            }
+            Ok(claim)
+        })
+    }
+
+    fn read(
+        &self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
+        let (first, last) = keys.into_inner();
+        let query = move |state: &SagaStoreState| {
+            let journal = state.journals.get(&first.journal).into_iter();
+            let records =
+                journal.flat_map(|it| it.records.range(position(&first)..=position(&last)));
+            let (mut page, mut size) = (Vec::new(), 0);
+            for (&(_, index), record) in records {
+                page.push((RecordKey { index, ..first }, record.to_vec()));
+                size += record.len();
+                if size > max_bytes {
+                    break;
+                }
+            }
+            page
+        };
+        Box::pin(retry(move || Self::read(self, query)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(state: &mut SagaStoreState) -> u64 {
+        let token = state.apply(SagaStoreCommand(Command::Claim(7)));
+        token.expect("a claim always succeeds")
+    }
+
+    fn put(token: u64, sequence: u64, record: &'static str) -> SagaStoreCommand {
+        let ops = vec![Op::Put((0, 0), record.into())];
+        SagaStoreCommand(Command::Write {
+            journal: 7,
+            token,
+            sequence,
+            chunk: postcard::to_allocvec(&ops).expect("it encodes").into(),
+            is_last: true,
+        })
+    }
+
+    #[test]
+    fn delayed_writes_change_nothing() {
+        let mut state = SagaStoreState::default();
+        let (former, token) = (claim(&mut state), claim(&mut state));
+        for command in [put(token, 1, "a"), put(token, 2, "b"), put(token, 1, "a")] {
+            assert_eq!(state.apply(command), Some(token));
+        }
+        assert_eq!(state.apply(put(former, 3, "c")), None);
+        assert_eq!(state.journals[&7].records[&(0, 0)], "b");
+    }
+}
