@@ -29,10 +29,13 @@ use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
 
 /// The replicated state machine that stores coordinators' decisions, so that a replacement
 /// coordinator can recover them. Run it in a dedicated [`ReplicatedLog`].
-///
-/// It retains every coordinator name forever, so use one stable name per node, not one per process.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct DecisionLog(BTreeMap<EndpointName, CoordinatorState>);
+pub struct DecisionLog {
+    coordinators: BTreeMap<EndpointName, CoordinatorState>,
+    /// The highest epoch of a retired coordinator. New ones start above it, so that a name that is
+    /// used again repeats no transaction ID.
+    retired_epoch: u64,
+}
 
 /// The current epoch and log records of one coordinator in a [`DecisionLog`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -54,6 +57,9 @@ pub enum DecisionLogCommand {
     /// Appends a record for the named coordinator in the given epoch. If a later epoch has started,
     /// the record is discarded and the response is `None`.
     Append(EndpointName, u64, CoordinatorRecord<EndpointName>),
+    /// Removes the named coordinator. The response is `None` if it is not in the given epoch, or
+    /// has a decision that a participant has not acknowledged.
+    Retire(EndpointName, u64),
 }
 
 impl DecisionLog {
@@ -62,21 +68,17 @@ impl DecisionLog {
     #[must_use]
     pub fn decision(&self, id: &TransactionId) -> Option<Decision> {
         let (name, _) = id.coordinator.rsplit_once('.')?;
-        let state = self.0.get(name)?;
+        let state = self.coordinators.get(name)?;
         // Under presumed commit, an abort is recorded before voting and may still be withdrawn.
         let is_final = |decision: &_| *decision == Decision::Commit || id.epoch < state.epoch;
         state.log.decision(id).filter(is_final)
     }
 
-    /// Returns the name of every coordinator that has ever started, without and with its journal ID
-    /// suffix.
-    pub(super) fn coordinators(&self) -> impl Iterator<Item = (EndpointName, EndpointName)> {
-        let entries = self.0.iter();
-        entries.map(|(name, state)| {
-            (
-                EndpointName::clone(name),
-                qualified_name(name, state.journal_id),
-            )
+    /// Returns the name of every coordinator, without and with its journal ID, and its epoch.
+    pub(super) fn coordinators(&self) -> impl Iterator<Item = (EndpointName, EndpointName, u64)> {
+        self.coordinators.iter().map(|(name, state)| {
+            let qualified = qualified_name(name, state.journal_id);
+            (EndpointName::clone(name), qualified, state.epoch)
         })
     }
 }
@@ -86,7 +88,7 @@ impl StateMachine for DecisionLog {
     type Response = Option<CoordinatorState>;
 
     fn raise_tokens(&mut self, floor: u64) {
-        for state in self.0.values_mut() {
+        for state in self.coordinators.values_mut() {
             state.epoch = state.epoch.max(floor);
         }
     }
@@ -94,17 +96,32 @@ impl StateMachine for DecisionLog {
     fn apply(&mut self, command: DecisionLogCommand) -> Option<CoordinatorState> {
         match command {
             DecisionLogCommand::BeginEpoch(name, journal_id) => {
-                let state = self.0.entry(name).or_insert_with(|| CoordinatorState {
-                    journal_id,
-                    ..CoordinatorState::default()
-                });
+                let state = self
+                    .coordinators
+                    .entry(name)
+                    .or_insert_with(|| CoordinatorState {
+                        journal_id,
+                        epoch: self.retired_epoch,
+                        ..CoordinatorState::default()
+                    });
                 state.epoch += 1;
                 Some(state.clone())
             }
             DecisionLogCommand::Append(name, epoch, record) => {
-                let state = self.0.get_mut(&name).filter(|state| state.epoch == epoch)?;
+                let state = self
+                    .coordinators
+                    .get_mut(&name)
+                    .filter(|state| state.epoch == epoch)?;
                 state.log.apply(&record);
                 Some(CoordinatorState::default())
+            }
+            DecisionLogCommand::Retire(name, epoch) => {
+                let state = self.coordinators.get(&name)?;
+                if state.epoch != epoch || state.log != CoordinatorLog::default() {
+                    return None;
+                }
+                self.retired_epoch = self.retired_epoch.max(epoch);
+                self.coordinators.remove(&name)
             }
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::remote::{Node, RemoteMessage, ShareError};
@@ -12,6 +13,7 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, Service
 use greenroom_protocols_core::two_phase::Message;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use tokio::time::Instant;
 
 use crate::compact_encoding::Opaque;
 
@@ -144,11 +146,18 @@ pub(super) enum PeerEvent {
     Listing(Listing<TwoPhasePacket>),
 }
 
+/// How long messages must have been undeliverable before the first warning. It exceeds a restart.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The other two-phase commit coordinators and participants, by name. The local one sends and
 /// receives protocol messages through this directory.
 pub(super) struct EndpointDirectory {
     local_name: EndpointName,
     peers: BTreeMap<EndpointName, ActorRef<TwoPhasePacket>>,
+    /// When a message was last undeliverable, and when to warn if that continues.
+    undeliverable: Option<(Instant, Instant)>,
 }
 
 impl EndpointDirectory {
@@ -156,6 +165,7 @@ impl EndpointDirectory {
         Self {
             local_name,
             peers: BTreeMap::new(),
+            undeliverable: None,
         }
     }
 
@@ -181,15 +191,31 @@ impl EndpointDirectory {
 
     /// Sends `message` on a best-effort basis. It is dropped if the peer is unknown or its mailbox
     /// is full; the protocol retransmits.
-    pub(super) fn send(&self, to: &EndpointName, message: ProtocolMessage) {
+    pub(super) fn send(&mut self, to: &EndpointName, message: ProtocolMessage) {
         let packet = TwoPhasePacket(Opaque((Arc::clone(&self.local_name), message)));
         match self.peers.get(to) {
             Some(peer) => drop(peer.try_tell(packet)),
-            None => tracing::debug!(
-                endpoint = &**to,
-                "dropped 2PC message to an unknown endpoint"
-            ),
+            None => self.report_missing(to),
         }
+    }
+
+    fn report_missing(&mut self, endpoint: &str) {
+        tracing::debug!(endpoint, "dropped 2PC message to an unknown endpoint");
+        let now = Instant::now();
+        let mut warn_at = match self.undeliverable {
+            Some((last, warn_at)) if now - last < MISSING_TIMEOUT => warn_at,
+            _ => now + MISSING_TIMEOUT,
+        };
+        if now >= warn_at {
+            warn_at = now + WARNING_INTERVAL;
+            tracing::warn!(
+                endpoint,
+                sender = &*self.local_name,
+                "transactions are waiting for a two-phase commit participant or coordinator that \
+                 is not running; start it on any node that can reach its storage"
+            );
+        }
+        self.undeliverable = Some((now, warn_at));
     }
 
     /// Returns the sender and protocol message of a packet, unless it contains an invalid name. For

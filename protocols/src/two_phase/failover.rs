@@ -11,8 +11,7 @@ use greenroom_protocols_core::two_phase::TwoPhaseConfig;
 use tokio::time::{Instant, sleep};
 
 use super::coordinator::{CoordinatorFactory, CoordinatorHost};
-use super::decision_log::DecisionBackend;
-use super::decision_log::DecisionLog;
+use super::decision_log::{DecisionBackend, DecisionLog, DecisionLogCommand};
 use super::discovery::{EndpointName, registered_names};
 use super::recovery_supervisor::Recover;
 use crate::actor_factory::once;
@@ -25,6 +24,22 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The number of replacements above which the oldest are retired. A cluster whose nodes keep their
+/// names rarely has this many, and so answers a participant however long that was down.
+const MAX_REPLACEMENTS: usize = 64;
+
+/// The time that participants have to ask a replacement before it can be retired.
+const MIN_REPLACEMENT_AGE: Duration = Duration::from_secs(60 * 60);
+
+/// A coordinator that runs in place of a missing one.
+struct Replacement {
+    actor: KillOnDrop<DriverMsg<CoordinatorHost>>,
+    /// The command that retires the coordinator, unless it has started again.
+    retire: DecisionLogCommand,
+    /// The time from which it can be retired.
+    keep_until: Instant,
+}
+
 /// Runs coordinator failover whenever this node is the leader of `log`. Call it on every replica of
 /// the log.
 ///
@@ -32,6 +47,9 @@ const FAILOVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// [`open_replicated`](super::Coordinator::open_replicated) and has been missing for 10 s. The
 /// replacement reports decided outcomes to in-doubt participants and aborts undecided transactions.
 /// If the original coordinator returns, it takes over again.
+///
+/// Nodes that come and go under new names would leave ever more replacements. Beyond 64, those that
+/// have run for an hour and delivered all their decisions are retired, oldest first.
 ///
 /// Returns when the local replica stops.
 ///
@@ -56,10 +74,10 @@ async fn replace_lost_coordinators(
     config: &TwoPhaseConfig,
 ) {
     let mut missing_since = BTreeMap::new();
-    let mut replacements: BTreeMap<EndpointName, KillOnDrop<DriverMsg<CoordinatorHost>>> =
-        BTreeMap::new();
+    let mut replacements: BTreeMap<EndpointName, Replacement> = BTreeMap::new();
     loop {
         sleep(FAILOVER_POLL_INTERVAL).await;
+        retire_oldest(log, &mut replacements).await;
         let names =
             log.read(|decisions: &DecisionLog| decisions.coordinators().collect::<Vec<_>>());
         let Ok(names) = names.await else { continue };
@@ -67,12 +85,13 @@ async fn replace_lost_coordinators(
         let instance_count =
             |name: &EndpointName| registered.iter().filter(|other| *other == name).count();
         // A second instance means that the original coordinator has returned.
-        replacements
-            .retain(|name, replacement| instance_count(name) < 2 && !replacement.0.is_stopped());
+        replacements.retain(|name, replacement| {
+            instance_count(name) < 2 && !replacement.actor.0.is_stopped()
+        });
         missing_since.retain(|name, _| instance_count(name) == 0);
-        for (base_name, name) in names
+        for (base_name, name, epoch) in names
             .into_iter()
-            .filter(|(_, name)| instance_count(name) == 0)
+            .filter(|(_, name, _)| instance_count(name) == 0)
         {
             let since = *missing_since
                 .entry(EndpointName::clone(&name))
@@ -81,13 +100,39 @@ async fn replace_lost_coordinators(
                 continue;
             }
             match spawn_replacement(system, log, config, &base_name).await {
-                Ok(replacement) => drop(replacements.insert(name, KillOnDrop(replacement))),
+                Ok(actor) => {
+                    let replacement = Replacement {
+                        actor: KillOnDrop(actor),
+                        retire: DecisionLogCommand::Retire(base_name, epoch + 1),
+                        keep_until: Instant::now() + MIN_REPLACEMENT_AGE,
+                    };
+                    replacements.insert(name, replacement);
+                }
                 Err(failure) => tracing::error!(
                     %name, failure = format_args!("{failure:#}"),
                     "coordinator failover failed; its transactions remain in doubt"
                 ),
             }
         }
+    }
+}
+
+/// Retires at most one replacement, if there are too many.
+async fn retire_oldest(
+    log: &ReplicatedLog<DecisionLog>,
+    replacements: &mut BTreeMap<EndpointName, Replacement>,
+) {
+    let (now, is_full) = (Instant::now(), replacements.len() > MAX_REPLACEMENTS);
+    let due = replacements.iter_mut();
+    let due = due.filter(|(_, replacement)| is_full && replacement.keep_until <= now);
+    let Some((name, oldest)) = due.min_by_key(|(_, replacement)| replacement.keep_until) else {
+        return;
+    };
+    oldest.keep_until = now + MIN_REPLACEMENT_AGE;
+    if let Ok(Some(_)) = log.propose(&oldest.retire).await {
+        tracing::info!(%name, "retired the replacement for a missing two-phase commit coordinator");
+        let name = EndpointName::clone(name);
+        replacements.remove(&name);
     }
 }
 
