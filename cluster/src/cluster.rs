@@ -23,6 +23,7 @@ use crate::election_only;
 use crate::embedded::{Replicas, Services};
 use crate::error::ClusterError;
 use crate::registry::Registry;
+use crate::sagas::SagaRegistry;
 
 /// A handle to this node of a cluster, which starts components by name. Cheap to clone. The node
 /// runs until its system shuts down.
@@ -40,6 +41,7 @@ pub(crate) struct Inner {
     pub(crate) membership: Membership,
     pub(crate) local: JournalStore,
     pub(crate) event_stores: EventStores,
+    pub(crate) sagas: SagaRegistry,
     /// The election on a Kubernetes Lease, if one is configured.
     pub(crate) lease_election: Option<Election>,
     pub(crate) coordinator: OnceCell<Coordinator>,
@@ -100,6 +102,7 @@ impl Cluster {
             membership,
             local,
             event_stores: EventStores::default(),
+            sagas: SagaRegistry::default(),
             lease_election,
             coordinator: OnceCell::new(),
             hosts_entities: OnceCell::new(),

@@ -10,11 +10,8 @@ use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, Entities, Failure, SpawnError};
 use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxMessage, OutboxRelay};
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::{Orchestrator, SagaDefinition};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
@@ -84,7 +81,7 @@ impl Cluster {
         Ok(entities)
     }
 
-    async fn host_shards(&self, sharding: Sharding) {
+    pub(crate) async fn host_shards(&self, sharding: Sharding) {
         if !self.is_shutting_down() {
             sharding.set_weight(self.0.config.weight).await;
         }
@@ -194,37 +191,6 @@ impl Cluster {
         self.registry().start_named("singleton", name, start).await
     }
 
-    /// Starts this node's [saga](greenroom_protocols::saga) orchestrator `name`, and resumes its
-    /// unfinished sagas.
-    ///
-    /// The sagas are stored in the node-local [journal](Self::journal) `name`. They wait while this
-    /// node is down, and a saga's ID is deduplicated only on this node.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if `name` is invalid or in use, or the journal has unfinished sagas
-    /// that `definition` cannot resume.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the orchestrator is not started.
-    pub async fn sagas<I>(
-        &self,
-        name: &str,
-        definition: SagaDefinition<I>,
-    ) -> Result<Orchestrator<I>, ClusterError>
-    where
-        I: Serialize + DeserializeOwned + Send + Sync + 'static,
-    {
-        let start = async {
-            let sagas = Orchestrator::open(self.system(), definition, self.journal(name)).await?;
-            self.registry()
-                .inspect(|inspector| inspector.sagas(name, &sagas));
-            Ok(sagas)
-        };
-        self.registry().start_named("sagas", name, start).await
-    }
-
     /// Returns this node's [two-phase commit](greenroom_protocols::two_phase) coordinator, which
     /// the first call starts. Its decisions are replicated, so a voter finishes its transactions if
     /// this node is down for 10 s.
@@ -257,7 +223,8 @@ impl Cluster {
     }
 
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
-    /// coordinators of all nodes can enlist. Start each key on only one node.
+    /// coordinators of all nodes can enlist. Start each key on only one node at a
+    /// time; see [takeover](crate#takeover).
     ///
     /// # Errors
     ///

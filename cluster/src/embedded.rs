@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::try_join5;
+use futures::future::{try_join, try_join5};
 use greenroom::remote::Node;
 use greenroom::{Failure, System};
 use greenroom_protocols::event_sourcing::EventStoreState;
@@ -19,6 +19,7 @@ use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
     MemberKind, RaftConfig, ReplicatedLog, Sessions, StateMachine,
 };
+use greenroom_protocols::saga::SagaStoreState;
 use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
 use tokio::time::timeout;
@@ -57,6 +58,8 @@ pub(crate) struct Services {
     pub(crate) locks: ReplicatedLog<Sessions<Locks>>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
     pub(crate) timers: ReplicatedLog<TimerTable>,
+    /// The store of the sagas, unless they are in PostgreSQL.
+    pub(crate) sagas: Option<ReplicatedLog<SagaStoreState>>,
 }
 
 impl Replicas {
@@ -123,20 +126,29 @@ impl Replicas {
         self.registry.start(&component, self.start_log(name)).await
     }
 
+    async fn start_saga_log(&self) -> Result<Option<ReplicatedLog<SagaStoreState>>, ClusterError> {
+        #[cfg(feature = "postgres")]
+        if self.database.is_some() {
+            return Ok(None);
+        }
+        self.start_built_in("greenroom.sagas").await.map(Some)
+    }
+
     /// Starts the built-in logs and the shard region. The first start waits for all voters.
     pub(crate) async fn start_services(
         &self,
         sharding: ShardingConfig,
         two_phase: TwoPhaseConfig,
     ) -> Result<Services, ClusterError> {
-        let (shards, events, locks, decisions, timers) = try_join5(
+        let logs = try_join5(
             self.start_built_in("greenroom.shards"),
             self.start_built_in("greenroom.events"),
             self.start_built_in("greenroom.locks"),
             self.start_built_in("greenroom.decisions"),
             self.start_built_in("greenroom.timers"),
-        )
-        .await?;
+        );
+        let ((shards, events, locks, decisions, timers), sagas) =
+            try_join(logs, self.start_saga_log()).await?;
         // The node must not receive shards until it has entities to host in them.
         let region = Sharding::builder(&self.node, "greenroom")
             .config(sharding)
@@ -153,6 +165,7 @@ impl Replicas {
             locks,
             decisions,
             timers,
+            sagas,
         })
     }
 }

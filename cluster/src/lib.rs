@@ -2,6 +2,7 @@
 //!
 #![doc = include_str!("../docs/guide.md")]
 #![doc = include_str!("../docs/postgres.md")]
+#![doc = include_str!("../docs/takeover.md")]
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "axum")]
@@ -29,6 +30,7 @@ mod lock;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod registry;
+mod sagas;
 mod storage;
 pub mod timers;
 mod topology;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use futures::future::{join_all, select, try_join_all};
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom_protocols::journal::Journal;
-use greenroom_protocols::saga::{Orchestrator, SagaOutcome};
+use greenroom_protocols::saga::{SagaOutcome, Sagas};
 use greenroom_protocols::two_phase::{Coordinator, TransactionalTable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -26,13 +25,11 @@ const FLOOD_CONCURRENCY: usize = 1_100;
 #[derive(Clone)]
 pub struct Gateway {
     pub name: String,
-    pub orders: Orchestrator<Order>,
+    pub orders: Sagas<Order>,
     pub articles: Entities<u32, InventoryMsg>,
     pub customers: Entities<u32, InventoryMsg>,
     pub coordinator: Coordinator,
     pub wallet: Arc<TransactionalTable<AdjustBalance>>,
-    /// Stores the order sagas and their shipment records.
-    pub journal: Journal,
     pub is_flooding: watch::Sender<bool>,
 }
 
@@ -113,10 +110,10 @@ impl Gateway {
         Ok(())
     }
 
-    /// Replies with the number of shipment records on this node.
+    /// Replies with the number of shipment records in the cluster.
     #[message]
     async fn shipment_count(&mut self, reply: Reply<u64>) -> ActorResult {
-        reply.send(self.journal.read_all(SHIPMENTS_KEYSPACE).await?.len() as u64);
+        reply.send(self.orders.records(SHIPMENTS_KEYSPACE).await?.len() as u64);
         Ok(())
     }
 

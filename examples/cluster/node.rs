@@ -68,7 +68,6 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
         customers,
         coordinator: cluster.coordinator().await?,
         wallet,
-        journal: cluster.journal("orders"),
         is_flooding: watch::Sender::new(false),
     };
     let gateway = system.spawn("gateway", move || gateway.clone()).await?;

@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub struct Totals {
     /// Stock and funds reserved across all articles and customers.
     pub reserved: Reserved,
-    /// Number of shipment records across all nodes.
+    /// Number of shipment records in the journals of the sagas.
     pub shipments: u64,
     /// Sum of the bank's payments in this run. The bank's state is not persisted.
     pub paid_cents: u64,
@@ -57,12 +57,9 @@ impl Deployment {
 
     async fn query_totals(&self) -> Result<Totals, Box<dyn Error>> {
         let gateways = self.resolve_gateways().await?;
-        let shipments = gateways
-            .iter()
-            .map(|gateway| gateway.shipment_count().into_future());
         Ok(Totals {
             reserved: gateways[0].total_reserved().timeout(WAIT_TIMEOUT).await?,
-            shipments: try_join_all(shipments).await?.iter().sum(),
+            shipments: gateways[0].shipment_count().await?,
             paid_cents: self.bank.total_paid().await?,
         })
     }

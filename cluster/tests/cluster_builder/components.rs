@@ -281,23 +281,14 @@ async fn node_that_lost_its_replicas_rejoins_and_resumes_its_sagas() {
     let nodes = deployment.start_all(&VOTERS).await;
     assert_eq!(add(&counters(&nodes[0]).await, "tea", 3).await, 3);
     let orders = nodes[0].sagas("orders", order(false)).await.unwrap();
-    timeout(Duration::from_secs(1), orders.run("order-1", 7))
-        .await
-        .unwrap_err();
+    orders.start("order-1", 7).await.unwrap();
     stop(&nodes[0]).await;
     deployment.disks["n1"].0.wipe();
 
     let node = deployment.start("n1").await;
-    node.sagas("orders", order(false)).await.unwrap();
-    assert_eq!(node.inspect().await.sagas["orders"].in_flight, 1);
-    stop(&node).await;
-
-    let node = deployment.start("n1").await;
     let orders = node.sagas("orders", order(true)).await.unwrap();
-    assert_eq!(
-        orders.run("order-1", 7).await.unwrap(),
-        SagaOutcome::Completed
-    );
+    let outcome = orders.outcome("order-1").await.unwrap();
+    assert_eq!(outcome, Some(SagaOutcome::Completed));
     assert_eq!(add(&counters(&node).await, "tea", 1).await, 4);
 }
 

@@ -1,0 +1,345 @@
+//! Sagas that outlive their nodes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::{join_all, join3};
+use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom_cluster::Cluster;
+use greenroom_protocols::backup::force_new_cluster;
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
+use greenroom_protocols::saga::{
+    HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas, StepError,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::orders::{Services, check_shipments, expected_outcome, start_all};
+use crate::shop::{Deployment, VOTERS, assert_contains, eventually, start, stop};
+use crate::simulation::start_node;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+type Handles = (Cluster, Sagas<u64>);
+
+/// The latest process of each node.
+#[derive(Clone, Default)]
+struct Nodes(Rc<RefCell<BTreeMap<&'static str, Handles>>>);
+
+impl Nodes {
+    async fn start(simulation: &TestCluster, services: &Services, names: &[&'static str]) -> Self {
+        let nodes = Self::default();
+        let starts = names.iter().map(|&name| {
+            let (nodes, services) = (nodes.clone(), services.clone());
+            start_node(simulation, name, async move |cluster| {
+                let orders = services.orders(&cluster, 1).await;
+                nodes.0.borrow_mut().insert(name, (cluster, orders));
+            })
+        });
+        join_all(starts).await;
+        // Lets the shards spread over all nodes.
+        sleep(6 * SECOND).await;
+        nodes
+    }
+
+    fn cluster(&self, name: &str) -> Cluster {
+        self.0.borrow()[name].0.clone()
+    }
+
+    fn orders(&self, name: &str) -> Sagas<u64> {
+        self.0.borrow()[name].1.clone()
+    }
+}
+
+async fn start_alone(deployment: &mut Deployment) -> Cluster {
+    start(deployment.builder("n1").voters([("n1", "n1:7000")])).await
+}
+
+#[test]
+fn every_order_runs_once_under_random_faults() {
+    const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
+    let moved = Cell::new(0);
+    for_seeds(0..3, |seed| {
+        run_cluster(seed, async |simulation| {
+            let services = Services {
+                latency: SECOND / 2,
+                ..Services::default()
+            };
+            let nodes = Nodes::start(simulation, &services, &NAMES).await;
+            // Each client submits its order to one node after another until one confirms it.
+            let client = async |order: u64| {
+                sleep(SECOND / 2 * order as u32).await;
+                for name in NAMES.iter().cycle().skip(order as usize) {
+                    let orders = nodes.orders(name);
+                    let started = timeout(SECOND, orders.start(order.to_string(), order)).await;
+                    match started {
+                        Ok(Ok(())) => return,
+                        Ok(Err(error @ SagaError::DuplicateId)) => panic!("{error}"),
+                        _ => sleep(SECOND / 10).await,
+                    }
+                }
+            };
+            let outages = async {
+                for failing in [&["pay"][..], &["ship"], &["reserve"], &[]] {
+                    services.set_failing(failing);
+                    sleep(7 * SECOND).await;
+                }
+            };
+            let faults = simulation.inject_random_faults(25 * SECOND, &NAMES[2..]);
+            join3(join_all((0..50).map(client)), outages, faults).await;
+            // This node never returns, and no request prompts the others to take over.
+            simulation.kill(NAMES[1 + seed as usize % 3]);
+            let is_done = |order: &u64| match expected_outcome(*order) {
+                SagaOutcome::Completed => services.attempted("ship").contains(order),
+                SagaOutcome::Compensated => services.attempted("release").contains(order),
+            };
+            eventually("all are done", async || (0..50).all(|it| is_done(&it))).await;
+
+            let orders = nodes.orders("n1");
+            for order in 0..50 {
+                let outcome = orders.run(order.to_string(), order).await;
+                assert_eq!(outcome.unwrap(), expected_outcome(order));
+            }
+            check_shipments(&orders, 0..50).await;
+            moved.set(moved.get() + services.check());
+        });
+    });
+    assert!(moved.get() > 0, "no saga was taken over");
+}
+
+#[test]
+fn sagas_leave_a_node_that_is_paused_killed_or_stopped() {
+    run_cluster(1, async |simulation| {
+        let services = Services::default();
+        let names = ["n1", "n2", "n3", "n4", "n5"];
+        let nodes = Nodes::start(simulation, &services, &names).await;
+        services.set_failing(&["ship"]);
+        let numbers = || (0..64).map(|order| order * 4);
+        start_all(&nodes.orders("n5"), numbers()).await;
+        let running = async |names: &[&str]| {
+            let infos = names
+                .iter()
+                .map(async |name| nodes.cluster(name).inspect().await);
+            let infos = join_all(infos).await;
+            let sagas = infos.iter().filter_map(|info| info.sagas.get("orders"));
+            sagas.map(|sagas| sagas.in_flight).sum::<usize>()
+        };
+        let has_taken_all = async |others: &[&str]| {
+            eventually("the others run all", async || running(others).await == 64).await;
+        };
+        sleep(SECOND).await;
+        assert!(running(&names[..4]).await < 64, "n5 runs no saga");
+        simulation.pause("n5");
+        has_taken_all(&names[..4]).await;
+        sleep(SECOND).await;
+        simulation.resume("n5");
+        sleep(5 * SECOND).await;
+        simulation.kill("n5");
+        has_taken_all(&names[..4]).await;
+
+        assert!(running(&names[..3]).await < 64, "n4 runs no saga");
+        let (leaving, left_at) = (nodes.cluster("n4"), Instant::now());
+        let handover = async {
+            has_taken_all(&names[..3]).await;
+            assert!(left_at.elapsed() < SECOND, "{:?}", left_at.elapsed());
+        };
+        tokio::join!(stop(&leaving), handover);
+
+        services.set_failing(&[]);
+        let orders = nodes.orders("n1");
+        eventually("all finish", async || {
+            orders.in_flight().await.unwrap().is_empty()
+        })
+        .await;
+        check_shipments(&orders, numbers()).await;
+        assert!(services.check() > 0);
+    });
+}
+
+#[test]
+fn confirmed_requests_survive_the_loss_of_all_processes() {
+    run_cluster(2, async |simulation| {
+        let services = Services::default();
+        let nodes = Nodes::start(simulation, &services, &VOTERS).await;
+        let power_cycle = async || {
+            VOTERS.iter().for_each(|name| simulation.kill(name));
+            join_all(VOTERS.map(|name| simulation.restart(name))).await;
+        };
+        services.set_failing(&["reserve"]);
+        start_all(&nodes.orders("n1"), 0..16).await;
+        power_cycle().await;
+        let orders = nodes.orders("n2");
+        assert_eq!(orders.in_flight().await.unwrap().len(), 16);
+        let cancels = (0..16).map(|order| orders.cancel(order.to_string()));
+        assert!(join_all(cancels).await.into_iter().all(Result::unwrap));
+        power_cycle().await;
+        services.set_failing(&[]);
+        for order in 0..16 {
+            let outcome = nodes.orders("n3").outcome(order.to_string()).await;
+            assert_eq!(outcome.unwrap(), Some(SagaOutcome::Compensated));
+        }
+
+        VOTERS[1..].iter().for_each(|name| simulation.kill(name));
+        let error = nodes.orders("n1").run("late", 1).await.unwrap_err();
+        assert_contains(&error.to_string(), &["unavailable", "\"orders\"", "quorum"]);
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_node_inspects_cancels_and_resumes_a_saga() {
+    let (nodes, services) = (
+        Deployment::default().start_all(&VOTERS).await,
+        Services::default(),
+    );
+    let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
+    let admins: Vec<_> = nodes
+        .iter()
+        .map(|node| node.all_sagas()["orders"].clone())
+        .collect();
+    sleep(5 * SECOND).await;
+    for (order, admin) in (0..).zip(&admins) {
+        let id = format!("order/{order}");
+        assert_eq!(admin.status(&id).await.unwrap(), None);
+        assert_eq!(admin.outcome(&id).await.unwrap(), None);
+        services.set_failing(&["reserve", "release"]);
+        orders[0].start(&id, order).await.unwrap();
+        let error = orders[1].start(&id, order + 1).await.unwrap_err();
+        assert!(matches!(error, SagaError::DuplicateId), "{error}");
+        assert!(admin.cancel(&id).await.unwrap());
+        sleep(SECOND).await;
+        let [saga] = &admin.in_flight().await.unwrap()[..] else {
+            panic!("expected one saga");
+        };
+        assert_eq!(saga.failed_compensations, ["reserve"]);
+        let state = admin.status(&id).await.unwrap();
+        assert_eq!(state, Some(SagaState::Active(saga.clone())));
+
+        // The caller waits for longer than an unavailable partition is given.
+        let repair = async {
+            sleep(if order == 0 { 35 * SECOND } else { SECOND }).await;
+            services.set_failing(&[]);
+            assert!(admin.resume(&id).await.unwrap());
+        };
+        let (outcome, ()) = tokio::join!(orders[2].run(&id, order), repair);
+        assert_eq!(outcome.unwrap(), SagaOutcome::Compensated);
+        assert!(!admin.cancel(&id).await.unwrap());
+        let history = admin.history(&id).await.unwrap().unwrap();
+        assert_eq!(history[1].kind, HistoryEventKind::Cancelled);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
+    let (mut deployment, services) = (Deployment::default(), Services::default());
+    services.set_failing(&["pay"]);
+    let node = start_alone(&mut deployment).await;
+    start_all(&services.orders(&node, 2).await, [0]).await;
+    stop(&node).await;
+
+    services.set_failing(&[]);
+    let node = start_alone(&mut deployment).await;
+    let orders = services.orders(&node, 1).await;
+    let error = orders.run("0", 0).await.unwrap_err().to_string();
+    assert_contains(&error, &["\"0\" is suspended", "with_previous_version"]);
+    assert!(matches!(
+        orders.cancel("0").await,
+        Err(SagaError::Suspended { .. })
+    ));
+    assert_eq!(node.inspect().await.sagas["orders"].stuck, ["0"]);
+    // The other sagas of its partition run, and tell receivers that it is still open.
+    start_all(&orders, 1..100).await;
+    sleep(SECOND).await;
+    assert_eq!(orders.in_flight().await.unwrap().len(), 1);
+    let attempts = services.attempts.lock().clone();
+    let (first, mut later) = (&attempts[0].key, attempts.iter().rev().map(|it| &it.key));
+    let later = later.find(|key| key.executor == first.executor).unwrap();
+    assert!(later.saga > first.saga && later.open_below_watermark.contains(&first.saga));
+    stop(&node).await;
+
+    let node = start_alone(&mut deployment).await;
+    let orders = services.orders(&node, 2).await;
+    assert_eq!(orders.run("0", 0).await.unwrap(), SagaOutcome::Completed);
+    assert_eq!(services.attempted("notify"), [0].into());
+    services.check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_are_batched_and_old_sagas_are_deleted() {
+    let (node, services) = (
+        start_alone(&mut Deployment::default()).await,
+        Services::default(),
+    );
+    let orders = services.orders(&node, 1).await;
+    // These IDs hash to the first partition.
+    let is_first = |order: &u64| RecordKey::new(&order.to_string(), 0, 0).journal >> 60 == 0;
+    let numbers: Vec<_> = (0..).filter(is_first).take(1_200).collect();
+    for chunk in numbers.chunks(200) {
+        start_all(&orders, chunk.iter().copied()).await;
+        sleep(SECOND).await;
+    }
+    let entries = node.inspect().await.replicas["greenroom.sagas"].commit_index;
+    assert!(entries < 600, "{entries} entries for about 4,800 writes");
+    // The first two keyspaces hold the sagas and their writes.
+    assert_eq!(orders.records(0).await.unwrap().len(), 1_000);
+    assert!(orders.records(1).await.unwrap().len() <= 4_000);
+    assert_eq!(orders.status(numbers[0].to_string()).await.unwrap(), None);
+    assert!(
+        orders
+            .status(numbers[200].to_string())
+            .await
+            .unwrap()
+            .is_some()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_may_exceed_a_log_entry_and_large_inputs_are_refused() {
+    let mut deployment = Deployment::default();
+    for is_first_run in [true, false] {
+        let report = SagaDefinition::<String>::builder("report")
+            .retriable("render", [], async |_| Ok("x".repeat(2 << 20)))
+            .retriable("send", ["render"], move |step| async move {
+                let text: Option<String> = step.output_of("render")?;
+                let is_sent = !is_first_run && text == Some("x".repeat(2 << 20));
+                let error = || StepError::Unknown("not sent".to_owned());
+                is_sent.then_some(()).ok_or_else(error)
+            });
+        let node = start_alone(&mut deployment).await;
+        let reports = node
+            .sagas("reports", report.build().unwrap())
+            .await
+            .unwrap();
+        let outcome = timeout(10 * SECOND, reports.run("a", String::new())).await;
+        assert_eq!(outcome.is_ok_and(|outcome| outcome.is_ok()), !is_first_run);
+        let error = reports.start("b", "x".repeat(1 << 20)).await.unwrap_err();
+        assert_contains(&error.to_string(), &["the limit is 1048576"]);
+        stop(&node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovered_cluster_has_higher_epochs_and_new_keys() {
+    let (mut deployment, services) = (Deployment::default(), Services::default());
+    let backup = MemoryDisk::default();
+    services.set_failing(&["ship"]);
+    for numbers in [0..20, 20..40, 40..60] {
+        let node = start_alone(&mut deployment).await;
+        start_all(&services.orders(&node, 1).await, numbers.clone()).await;
+        sleep(SECOND).await;
+        stop(&node).await;
+        if numbers.start == 0 {
+            backup.copy_from(&deployment.disks["n1"].0);
+        }
+    }
+    // The old cluster's later sagas and epochs are lost, but their keys are in use.
+    force_new_cluster(1, &mut MemoryStorage::with_disk(&backup)).unwrap();
+    deployment.disks["n1"].0.copy_from(&backup);
+    services.set_failing(&[]);
+    let node = start_alone(&mut deployment).await;
+    let orders = services.orders(&node, 1).await;
+    start_all(&orders, 60..80).await;
+    sleep(SECOND).await;
+    check_shipments(&orders, (0..20).chain(60..80)).await;
+    services.check();
+}

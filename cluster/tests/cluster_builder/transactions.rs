@@ -1,0 +1,130 @@
+//! Transactions whose coordinator or participant never returns.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use greenroom::prelude::*;
+use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom_cluster::Cluster;
+use greenroom_protocols::two_phase::{
+    Coordinator, Participant, ParticipantKey, TableOperation, TableTransaction, TransactionError,
+    TransactionalTable,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::shop::{eventually, wait_until_ready};
+use crate::simulation::start_node;
+
+#[derive(Serialize, Deserialize)]
+struct Deposit(i64);
+
+impl TableOperation for Deposit {
+    type Row = i64;
+
+    fn execute(&self, table: &mut TableTransaction<'_, i64>) -> ActorResult {
+        let cents = table.get("cents")?.unwrap_or_default() + self.0;
+        Ok(table.put("cents", cents)?)
+    }
+}
+
+struct Wallet {
+    table: Arc<TransactionalTable<Deposit>>,
+    participant: Participant<TransactionalTable<Deposit>>,
+}
+
+impl Wallet {
+    async fn open(node: &Cluster, name: &'static str) -> Self {
+        let table = Arc::new(TransactionalTable::new(node.journal(name)));
+        let key = ParticipantKey::from_static(name);
+        let participant = node.participant(&key, Arc::clone(&table)).await;
+        let participant = participant.expect("start the participant");
+        Self { table, participant }
+    }
+
+    async fn is_in_doubt(&self) -> bool {
+        let in_doubt = self.participant.in_doubt().await;
+        !in_doubt.expect("the participant runs").is_empty()
+    }
+
+    async fn cents(&self) -> i64 {
+        self.table.rows().await["cents"]
+    }
+}
+
+async fn start_nodes(simulation: &TestCluster) -> Vec<Cluster> {
+    let names = ["n1", "n2", "n3", "n4", "n5"];
+    let nodes = join_all(names.map(|name| start_node(simulation, name, async |node| node))).await;
+    wait_until_ready(&nodes).await;
+    nodes
+}
+
+async fn transfer(coordinator: Coordinator, to: &'static str) -> Result<(), TransactionError> {
+    let [from, to] = ["north", to].map(ParticipantKey::from_static);
+    let transfer = coordinator.begin().enlist(&from, &Deposit(-5));
+    transfer.enlist(&to, &Deposit(5)).commit().await
+}
+
+/// Starts a transfer, and returns once `wallet` has prepared it.
+async fn prepare(coordinator: &Coordinator, wallet: &Wallet) {
+    sleep(Duration::from_secs(1)).await;
+    tokio::spawn(transfer(coordinator.clone(), "south"));
+    while !wallet.is_in_doubt().await {
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[test]
+fn transactions_of_a_lost_coordinator_are_finished() {
+    for is_decided in [false, true] {
+        run_cluster(1, async |simulation| {
+            let nodes = start_nodes(simulation).await;
+            let wallets = join_all(["north", "south"].map(|it| Wallet::open(&nodes[4], it))).await;
+            let coordinator = nodes[3].coordinator().await.unwrap();
+            transfer(coordinator.clone(), "south").await.unwrap();
+            // Either the votes or the decision are never delivered.
+            if !is_decided {
+                simulation.block("n5", "n4");
+            }
+            prepare(&coordinator, &wallets[1]).await;
+            simulation.block("n4", "n5");
+            sleep(Duration::from_secs(1)).await;
+            simulation.kill("n4");
+            for wallet in &wallets {
+                assert!(wallet.is_in_doubt().await);
+            }
+            for (wallet, sign) in wallets.iter().zip([-1, 1]) {
+                eventually("it is finished", async || !wallet.is_in_doubt().await).await;
+                assert_eq!(wallet.cents().await, sign * if is_decided { 10 } else { 5 });
+            }
+            let coordinator = nodes[0].coordinator().await.unwrap();
+            transfer(coordinator, "south").await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn lost_participant_blocks_only_its_own_part() {
+    run_cluster(1, async |simulation| {
+        let nodes = start_nodes(simulation).await;
+        let north = Wallet::open(&nodes[0], "north").await;
+        let south = Wallet::open(&nodes[4], "south").await;
+        Wallet::open(&nodes[1], "east").await;
+        let coordinator = nodes[3].coordinator().await.unwrap();
+        transfer(coordinator.clone(), "south").await.unwrap();
+        prepare(&coordinator, &south).await;
+        simulation.block("n4", "n5");
+        sleep(Duration::from_millis(50)).await;
+        assert!(south.is_in_doubt().await);
+        simulation.kill("n5");
+
+        let error = transfer(coordinator.clone(), "south").await.unwrap_err();
+        assert_eq!(
+            error,
+            TransactionError::PrepareTimeout(vec!["south".to_owned()])
+        );
+        transfer(coordinator, "east").await.unwrap();
+        assert_eq!(north.cents().await, -15);
+    });
+}
