@@ -500,3 +500,27 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
         assert!(matches!(other, Err(SagaError::DuplicateId)), "{other:?}");
     });
 }
+
+#[test]
+fn cancel_and_resume_wait_for_a_full_mailbox() {
+    testkit::run(1, async |system| {
+        let hang = async |_| std::future::pending::<Result<(), StepError>>().await;
+        let definition = SagaDefinition::<u8>::builder("order").retriable("ship", [], hang);
+        let orders = open(&system, &MemoryDisk::default(), definition.build().unwrap()).await;
+        let orders = orders.unwrap();
+        let run = timeout(Duration::from_secs(1), orders.run("a", 1));
+        run.await.unwrap_err();
+        let requests = (0..5_000).map(|index| {
+            let orders = orders.clone();
+            tokio::spawn(async move {
+                match index % 2 {
+                    0 => orders.cancel("a").await,
+                    _ => orders.resume("a").await,
+                }
+            })
+        });
+        for is_running in join_all(requests).await {
+            assert!(is_running.unwrap().unwrap());
+        }
+    });
+}

@@ -9,4 +9,4 @@ mod duplicates;
 mod logs;
 mod metrics;
 mod random_faults;
-mod warnings;
+pub(crate) mod warnings;

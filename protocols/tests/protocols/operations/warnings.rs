@@ -18,7 +18,7 @@ use crate::replicated_log::support::NODES;
 
 /// The captured log lines of one level, WARN by default.
 #[derive(Clone, Default)]
-pub(super) struct Warnings(Arc<Mutex<Vec<String>>>, Option<Level>);
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>, Option<Level>);
 
 impl Warnings {
     pub(super) fn with_level(level: Level) -> Self {
@@ -29,13 +29,13 @@ impl Warnings {
         self.0.lock().clear();
     }
 
-    pub(super) fn count(&self, parts: &[&str]) -> usize {
+    pub(crate) fn count(&self, parts: &[&str]) -> usize {
         let matches = |line: &&String| parts.iter().all(|part| line.contains(part));
         self.0.lock().iter().filter(matches).count()
     }
 
     /// Records the warnings of this thread until the result is dropped.
-    pub(super) fn capture(&self) -> impl Sized {
+    pub(crate) fn capture(&self) -> impl Sized {
         // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
         let second = Dispatch::new(Self::default());
         (second, tracing::subscriber::set_default(self.clone()))

@@ -3,21 +3,27 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::select;
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
-use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom::testkit::{self, TestCluster, for_seeds, run_cluster};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom_protocols::two_phase::{
-    Coordinator, DecisionLog, TransactionError, TwoPhaseConfig, enable_discovery,
-    run_coordinator_failover,
+use greenroom_protocols::replicated_log::{
+    InProcessNetwork, MemberKind, RaftConfig, ReplicatedLog,
 };
+use greenroom_protocols::two_phase::{
+    Coordinator, Decision, DecisionLog, DecisionLogCommand, TransactionError, TransactionId,
+    TwoPhaseConfig, enable_discovery, run_coordinator_failover,
+};
+use greenroom_protocols_core::two_phase::CoordinatorRecord;
 use tokio::time::{sleep, timeout};
 
 use super::bank::{Accounts, Adjust, NORTH, SOUTH, open_accounts, wait_until};
+use crate::operations::warnings::Warnings;
 
 const NODES: [&str; 3] = ["ann", "bea", "cal"];
 
@@ -166,5 +172,60 @@ fn restarted_coordinator_commits_again_after_failover() {
             // No replacement coordinator holds ann's coordinator name any longer.
             assert_eq!(nodes.transfer("ann").await, Ok(()));
         }
+    });
+}
+
+#[test]
+fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
+    testkit::run(1, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let (network, ann) = (InProcessNetwork::default(), || "ann".parse().unwrap());
+        let config = RaftConfig {
+            heartbeat_interval: Duration::from_secs(5),
+            election_timeout_min: Duration::from_secs(20),
+            election_timeout_max: Duration::from_secs(40),
+            ..RaftConfig::default()
+        };
+        let log = ReplicatedLog::<DecisionLog>::builder_in_process(&network, ann(), "decisions");
+        let log = log
+            .initial_member(ann(), MemberKind::Voter, "")
+            .config(config);
+        let log = log.start(&system, store.unwrap().journal(1)).await.unwrap();
+        log.wait_for_leadership().await.unwrap();
+        let begin = async |name: &str| {
+            let begin = DecisionLogCommand::BeginEpoch(name.into(), 1);
+            format!("{:?}", log.propose(&begin).await.unwrap())
+        };
+        for pod in 0..70 {
+            begin(&format!("pod-{pod:02}")).await;
+        }
+        // This one has a decision to deliver.
+        let id = TransactionId {
+            coordinator: "pod-00.00000001".into(),
+            epoch: 1,
+            number: 0,
+        };
+        let record = CoordinatorRecord::Decision(id, Decision::Commit, ["south".into()].into());
+        let append = DecisionLogCommand::Append("pod-00".into(), 1, record);
+        log.propose(&append).await.unwrap().unwrap();
+
+        let warnings = Warnings::default();
+        let _guard = warnings.capture();
+        let checks = async {
+            for (seconds, count) in [(3_500, 70), (200, 64)] {
+                sleep(Duration::from_secs(seconds)).await;
+                let actors = system.inspect().actors;
+                let names: Vec<_> = actors.iter().map(|actor| actor.path.to_string()).collect();
+                assert_eq!(
+                    names.iter().filter(|it| it.contains("/pod-")).count(),
+                    count
+                );
+                assert!(names.iter().any(|name| name.contains("/pod-00")));
+            }
+        };
+        let failover = run_coordinator_failover(&system, &log, TwoPhaseConfig::default());
+        select(pin!(checks), pin!(failover)).await;
+        assert!((55..=62).contains(&warnings.count(&["transactions are waiting", "south"])));
+        assert!(begin("pod-01").await.contains("epoch: 3"));
     });
 }
