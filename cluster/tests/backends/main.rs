@@ -3,8 +3,13 @@
 mod conformance;
 #[cfg(unix)]
 mod lease;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../cluster_builder/orders.rs"]
+mod orders;
 #[cfg(unix)]
 mod postgres;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../cluster_builder/shop.rs"]
 mod shop;
+#[cfg(unix)]
+mod takeover;
