@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use greenroom_protocols::replicated_log::KeyValue;
+use serde_json::{Value, json};
 
+use crate::in_process;
 use crate::rig::{Cli, Rig, assert_contains, eventually};
 
 const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
@@ -123,4 +125,26 @@ async fn a_dead_voter_is_replaced_for_good() {
     assert_contains(&cli.ok("status").await, &["not ready", "n1,n2,n4"]);
     cli.fails("members remove n1", &["has no quorum", "1 of 3"])
         .await;
+}
+
+#[tokio::test]
+async fn the_leader_can_become_a_learner_unless_it_is_the_last_voter() {
+    let [first, second] = in_process::start_two(|builder| builder).await;
+    let cli = in_process::cli(&first);
+    cli.fails("voter remove n1", &["last voter"]).await;
+    cli.fails("drain n1", &["no other voter"]).await;
+    let kv = first.log::<KeyValue>("kv");
+    kv.await.unwrap();
+    cli.fails("voter add n2", &["has not joined log \"kv\""])
+        .await;
+    assert_eq!(roles(&cli, "n2").await, ["learner"]);
+
+    let kv = second.log::<KeyValue>("kv");
+    kv.await.unwrap();
+    cli.ok("status n2 --wait").await;
+    cli.ok("voter add n2").await;
+    assert_eq!(cli.json("voter remove n1").await["voters"], json!(["n2"]));
+    assert_eq!(roles(&cli, "n1").await, ["learner"]);
+    let has_moved = async || led_logs(&cli.json("status n1 --wait").await).is_empty();
+    eventually("n1 leads no log", has_moved).await;
 }

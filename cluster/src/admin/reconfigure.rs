@@ -29,6 +29,9 @@ const RETRY_PERIOD: Duration = Duration::from_secs(30);
 /// The time between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
+const NOT_EMBEDDED: &str = "this applies only to the embedded Raft; on etcd or a Kubernetes Lease, \
+                            nodes are not voters, and a leadership moves when its node stops";
+
 type Members = BTreeMap<String, Role>;
 
 /// What a node should be in every log.
@@ -92,6 +95,9 @@ async fn converge(
     goal: Goal,
     only: Option<&str>,
 ) -> ApiResult<Changed> {
+    if cluster.0.config.is_election_only() {
+        return Err(ApiError::refused(NOT_EMBEDDED));
+    }
     let deadline = Instant::now() + RETRY_PERIOD;
     let mut changed = BTreeSet::new();
     loop {
@@ -169,6 +175,10 @@ fn plan(
             pending.push((name.to_owned(), Some((leader, step))));
         }
     }
+    // A log that has not been checked could still refuse the goal, so none may change yet.
+    if pending.iter().any(|(_, step)| step.is_none()) {
+        pending.retain(|(_, step)| step.is_none());
+    }
     Ok(pending)
 }
 
@@ -183,10 +193,7 @@ fn check_logs(
     let mut started = survey.nodes.values().flat_map(|node| node.logs.keys());
     let is_external = started.any(|name| only.is_none_or(|only| only == name));
     Err(match only {
-        _ if is_external => ApiError::refused(
-            "this applies only to the embedded Raft; on etcd or a Kubernetes Lease, nodes are not \
-             voters, and a leadership moves when its node stops",
-        ),
+        _ if is_external => ApiError::refused(NOT_EMBEDDED),
         Some(name) => ApiError::not_found(format!("no running node has a log named {name:?}")),
         None => ApiError::unavailable("no log has started yet; the node's status has the reason"),
     })

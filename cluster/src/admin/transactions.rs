@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode};
+use futures::future::join_all;
 use greenroom::Failure;
 use greenroom_protocols::two_phase::{Decision, DecisionLog, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -152,7 +153,7 @@ pub(super) async fn resolve(
         call.await
     });
     let (mut items, mut warnings) = (Vec::new(), Vec::new());
-    for result in futures::future::join_all(calls).await {
+    for result in join_all(calls).await {
         match result {
             Ok(listing) => {
                 items.extend(listing.items);
