@@ -8,6 +8,7 @@ mod drain;
 mod journal;
 mod members;
 mod output;
+mod sagas;
 mod status;
 mod transactions;
 
@@ -48,6 +49,9 @@ enum Command {
     /// Add or remove a voter
     #[command(subcommand)]
     Voter(members::Voter),
+    /// List, resume or cancel sagas
+    #[command(subcommand)]
+    Sagas(sagas::Sagas),
     /// List or resolve in-doubt transactions
     #[command(subcommand)]
     Transactions(transactions::Transactions),
@@ -69,6 +73,7 @@ async fn main() -> ExitCode {
         Command::Drain(command) => command.run(connection, &output).await,
         Command::TransferLeader(command) => command.run(connection, &output).await,
         Command::Voter(command) => command.run(connection, &output).await,
+        Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
         Command::Journal(command) => command.run(&output),
         Command::Certs(command) => command.run(&output),

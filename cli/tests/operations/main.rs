@@ -7,4 +7,5 @@ mod in_process;
 mod journal;
 mod members;
 mod rig;
+mod sagas;
 mod transactions;

@@ -148,3 +148,22 @@ async fn the_leader_can_become_a_learner_unless_it_is_the_last_voter() {
     let has_moved = async || led_logs(&cli.json("status n1 --wait").await).is_empty();
     eventually("n1 leads no log", has_moved).await;
 }
+
+#[tokio::test]
+async fn a_node_that_has_only_a_lease_refuses_raft_commands() {
+    let (system, dir) = (greenroom::System::new("shop"), tempfile::tempdir().unwrap());
+    let kubeconfig = json!({
+        "current-context": "test",
+        "contexts": [{ "name": "test", "context": { "cluster": "test" } }],
+        "clusters": [{ "name": "test", "cluster": { "server": "http://127.0.0.1:1" } }],
+    });
+    let file = dir.path().join("kubeconfig");
+    std::fs::write(&file, kubeconfig.to_string()).unwrap();
+    let settings = format!("[kubernetes]\nlease = 'shop'\nkubeconfig = {file:?}");
+    let node = in_process::builder("n1").toml(&settings).start(&system);
+    let cli = in_process::cli(&node.await.unwrap());
+    for command in ["voter add n1", "members remove n2", "transfer-leader n1"] {
+        cli.fails(command, &["only to the embedded Raft"]).await;
+    }
+    assert_eq!(cli.json("drain n1").await["is_draining"], true);
+}

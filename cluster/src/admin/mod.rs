@@ -9,6 +9,7 @@ mod peers;
 mod reconfigure;
 mod responses;
 mod routes;
+mod sagas;
 mod server;
 mod state;
 mod status;
@@ -17,6 +18,7 @@ mod transactions;
 
 pub use responses::{
     Changed, ErrorBody, InDoubtTransaction, Listing, LogStatus, MemberStatus, NodeStatus, Role,
+    UnfinishedSaga,
 };
 pub(crate) use server::{Server, start};
 pub(crate) use state::AdminState;

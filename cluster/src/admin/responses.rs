@@ -104,6 +104,21 @@ pub struct Changed {
     pub voters: Vec<String>,
 }
 
+/// A saga that has not finished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UnfinishedSaga {
+    /// The name that was passed to [`Cluster::sagas`](crate::Cluster::sagas).
+    pub name: String,
+    /// The ID of the saga.
+    pub id: String,
+    /// The steps whose compensation has exhausted its retries. If there are any, the saga is stuck
+    /// until it is resumed.
+    pub failed_compensations: Vec<String>,
+    /// The reason why its node cannot run the saga, such as a changed definition.
+    pub suspended: Option<String>,
+}
+
 /// A transaction for which a participant has voted yes and awaits the decision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -5,7 +5,7 @@ use axum::Router;
 use axum::routing::{any, delete, get, post, put};
 
 use super::error::ApiError;
-use super::{drain, peers, reconfigure, status, transactions};
+use super::{drain, peers, reconfigure, sagas, status, transactions};
 use crate::cluster::Cluster;
 
 /// Returns the routes that `admin.listen` serves.
@@ -19,6 +19,8 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
             put(reconfigure::add_voter).delete(reconfigure::remove_voter),
         )
         .route("/v1/leader/{node}", put(reconfigure::transfer_leader))
+        .route("/v1/sagas", get(sagas::list))
+        .route("/v1/sagas/{name}", post(sagas::control))
         .route("/v1/transactions", get(transactions::list))
         .route("/v1/transactions/resolve", post(transactions::resolve));
     with_node_routes(routes, cluster)
@@ -28,6 +30,11 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
 pub(super) fn for_peers(cluster: &Cluster) -> Router {
     let routes = Router::new()
         .route("/peer/step", post(reconfigure::run_step))
+        .route("/peer/sagas", get(sagas::names_local))
+        .route(
+            "/peer/sagas/{name}",
+            get(sagas::list_local).post(sagas::control_local),
+        )
         .route(
             "/peer/transactions",
             get(transactions::list_local).post(transactions::resolve_local),

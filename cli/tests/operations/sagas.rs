@@ -1,0 +1,79 @@
+//! Listing, cancelling and resuming sagas.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use greenroom_protocols::saga::{SagaConfig, SagaDefinition, SagaOutcome, StepError};
+
+use crate::in_process;
+use crate::rig::{assert_contains, eventually};
+
+/// A saga whose step is retried until it is cancelled, and whose compensation needs a repair.
+fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
+    let down = || StepError::Unknown("the hotel is down".to_owned());
+    let config = SagaConfig {
+        initial_backoff: Duration::from_millis(10),
+        max_attempts: u32::MAX,
+        max_compensation_attempts: 1,
+        ..SagaConfig::default()
+    };
+    let trip = SagaDefinition::builder("trip")
+        .config(config)
+        .compensatable(
+            "hotel",
+            [],
+            move |_| async move { Err::<(), _>(down()) },
+            move |_| {
+                std::future::ready(
+                    is_repaired
+                        .load(Ordering::Relaxed)
+                        .then_some(())
+                        .ok_or_else(down),
+                )
+            },
+        );
+    trip.build().expect("a valid definition")
+}
+
+#[tokio::test]
+async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
+    let [first, second] = in_process::start_two(|builder| builder).await;
+    let (cli, is_repaired) = (in_process::cli(&first), Arc::<AtomicBool>::default());
+    let trips = second
+        .sagas("trips", trip(Arc::clone(&is_repaired)))
+        .await
+        .unwrap();
+    for id in ["ann/1&2", "bob"] {
+        trips.start(id, 3).await.unwrap();
+    }
+    let lists = async |text: &str| cli.ok("sagas list").await.contains(text);
+    eventually("the sagas are listed", async || lists("bob").await).await;
+    assert_contains(
+        &cli.ok("sagas list").await,
+        &["trips", "ann/1&2", "running"],
+    );
+    cli.fails("sagas cancel orders bob", &["no running node", "orders"])
+        .await;
+    cli.fails("sagas resume trips eve", &["eve", "does not exist"])
+        .await;
+
+    cli.ok("sagas cancel trips ann/1&2").await;
+    eventually("the saga is stuck", async || {
+        lists("cannot compensate hotel").await
+    })
+    .await;
+    is_repaired.store(true, Ordering::Relaxed);
+    cli.ok("sagas resume trips ann/1&2").await;
+    eventually("the saga finishes", async || !lists("ann").await).await;
+    assert_eq!(
+        trips.outcome("ann/1&2").await.unwrap(),
+        Some(SagaOutcome::Compensated)
+    );
+
+    cli.ok("sagas force-finish trips bob completed").await;
+    assert_eq!(
+        trips.outcome("bob").await.unwrap(),
+        Some(SagaOutcome::Completed)
+    );
+}
