@@ -47,7 +47,7 @@ impl Cluster {
         let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
         let (membership, checks) = join(self.check_membership(), checks).await;
         let checks: Vec<_> = checks.into_iter().flatten().collect();
-        // The voters may have been changed in the logs, so a working log outranks the configuration.
+        // The logs may have other voters than the configuration, and only those matter.
         let has_quorum = has_services && checks.is_empty();
         reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
         reasons.extend(checks);
