@@ -87,7 +87,7 @@ async fn node_with_another_cluster_id_is_kept_out() {
     let nodes = deployment.start_all(&VOTERS).await;
     let other = start(deployment.builder("n4").cluster_id(1)).await;
     wait_until_ready(&nodes).await;
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_secs(15)).await;
     assert_eq!(nodes[0].membership().members().await.unwrap().len(), 3);
     let refused = other.node().connect("n1:7000").await.unwrap_err();
     assert_contains(&refused.to_string(), &["greenroom with cluster.id 1"]);
@@ -97,7 +97,7 @@ async fn node_with_another_cluster_id_is_kept_out() {
 async fn empty_nodes_do_not_form_a_recovered_cluster() {
     let mut deployment = Deployment::default();
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).cluster_id(1)))).await;
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_secs(15)).await;
     let reasons = nodes[0].readiness().await.unwrap_err().to_string();
     assert_contains(&reasons, &["greenroom.shards"]);
     let refused = nodes[0].backup(Store::Replicated, Vec::new()).await;

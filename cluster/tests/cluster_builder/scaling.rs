@@ -36,7 +36,7 @@ async fn stopped_learner_leaves_the_logs_and_rejoins_with_its_data() {
     for node in [nodes.remove(4), nodes.remove(2)] {
         stop(&node).await;
     }
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_secs(15)).await;
     assert_eq!(members(&logs[0]).await, ["n1", "n2", "n3", "n4"]);
     let put = KvCommand::Put("tea".to_owned(), vec![1]);
     logs[0].propose(&put).await.unwrap().unwrap();

@@ -1,7 +1,7 @@
 //! [`ReplicaHost`]: the I/O side of a Raft replica. It connects the Raft core to the journal, the
 //! peers, the user's state machine and the clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, ready};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -663,7 +663,13 @@ impl<A: StateMachine> ReplicaHost<A> {
             !std::mem::take(&mut learners.has_received) && self.join_as.0 == MemberKind::Learner
         });
         if raft.is_awaiting_join() || may_have_expired {
-            for name in self.join_as.1.clone() {
+            // The leader may have become a voter after this replica started.
+            let mut names: BTreeSet<_> = self.join_as.1.iter().cloned().collect();
+            let members = raft.configuration().members();
+            let voters = members.filter(|(_, kind)| *kind == MemberKind::Voter);
+            names.extend(voters.map(|(replica, _)| replica.node.clone()));
+            names.remove(&raft.id().node);
+            for name in names {
                 let request = Opaque((raft.id().clone(), self.join_as.0));
                 // Some peers may be unreachable. Only the leader needs to receive the request.
                 let _ = self.send(&name, ReplicaRpc::Join(request), ctx)?;
