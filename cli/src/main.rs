@@ -1,6 +1,7 @@
 //! The `greenroom` command, which operates a cluster through the admin API of any of its nodes.
 
 mod actors;
+mod backup;
 mod cbor;
 mod certs;
 mod client;
@@ -55,6 +56,11 @@ enum Command {
     /// List or resolve in-doubt transactions
     #[command(subcommand)]
     Transactions(transactions::Transactions),
+    /// Save, verify or restore a backup
+    #[command(subcommand)]
+    Backup(backup::Backup),
+    /// Make one stopped node the only voter, after a majority is lost for good; can lose writes
+    ForceNewCluster(backup::Target),
     /// Read the journals of a stopped node
     #[command(subcommand)]
     Journal(journal::Journal),
@@ -75,6 +81,8 @@ async fn main() -> ExitCode {
         Command::Voter(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
+        Command::Backup(command) => command.run(connection, &output).await,
+        Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
         Command::Journal(command) => command.run(&output),
         Command::Certs(command) => command.run(&output),
     };

@@ -69,6 +69,16 @@ impl Output {
         bar.enable_steady_tick(Duration::from_millis(100));
         bar.with_finish(ProgressFinish::AndClear)
     }
+
+    /// Like [`progress`](Self::progress), but counts bytes.
+    pub(crate) fn byte_progress(&self, message: &str, length: Option<u64>) -> ProgressBar {
+        let template = match length {
+            Some(_) => "{bar:30} {bytes}/{total_bytes} {bytes_per_sec} {wide_msg}",
+            None => "{spinner} {bytes} {bytes_per_sec} {wide_msg}",
+        };
+        let style = ProgressStyle::with_template(template).expect("the templates are valid");
+        self.progress(message.to_owned(), length).with_style(style)
+    }
 }
 
 /// Checks the result of a write to stdout. A reader such as `head` may close the pipe early.

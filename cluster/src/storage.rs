@@ -177,7 +177,10 @@ pub(crate) async fn reassign(
         batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
         store.journal(journal).write(batch).await?;
     }
-    Ok(())
+    // The voters that `cluster.expected_voters` has recorded are those of the old cluster.
+    let mut batch = WriteBatch::default();
+    batch.delete_range(0, ..);
+    Ok(store.journal("greenroom/bootstrap").write(batch).await?)
 }
 
 /// Claims `journal` for `owner`. Returns the recorded owner if that is another one.

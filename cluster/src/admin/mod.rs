@@ -3,6 +3,7 @@
 #![doc = include_str!("../../docs/admin.md")]
 
 mod auth;
+mod backup;
 mod drain;
 mod error;
 mod peers;
@@ -16,6 +17,7 @@ mod status;
 mod tls;
 mod transactions;
 
+pub use backup::BACKUP_WARNING_HEADER;
 pub use responses::{
     Changed, ErrorBody, InDoubtTransaction, Listing, LogStatus, MemberStatus, NodeStatus, Role,
     UnfinishedSaga,

@@ -5,13 +5,15 @@ use axum::Router;
 use axum::routing::{any, delete, get, post, put};
 
 use super::error::ApiError;
-use super::{drain, peers, reconfigure, sagas, status, transactions};
+use super::{backup, drain, peers, reconfigure, sagas, status, transactions};
 use crate::cluster::Cluster;
 
 /// Returns the routes that `admin.listen` serves.
 pub(super) fn for_clients(cluster: &Cluster) -> Router {
     let routes = Router::new()
         .route("/v1/nodes/{node}/{*path}", any(peers::forward))
+        .route("/v1/backup/replicated", post(backup::replicated))
+        .route("/v1/backup/local", post(backup::local))
         .route("/v1/members", get(status::members))
         .route("/v1/members/{node}", delete(reconfigure::remove_member))
         .route(
