@@ -5,7 +5,10 @@
 mod access;
 mod in_process;
 mod journal;
+mod load;
+mod maintenance;
 mod members;
+mod recovery;
 mod rig;
 mod sagas;
 mod transactions;

@@ -1,0 +1,223 @@
+//! The procedures of the operations guide for backups and for a lost majority.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::load::{Load, counts, rig};
+use crate::rig::{Cli, Rig, assert_contains, eventually, send};
+
+const OLD: [&str; 3] = ["n1", "n2", "n3"];
+const NEW: [&str; 3] = ["n4", "n5", "n6"];
+
+/// Waits until `voters` are the only members of every log, and all of them vote.
+pub(crate) async fn wait_for_voters(rig: &Rig, voters: &[&str]) {
+    let expected = voters.iter().map(|name| (*name, "voter"));
+    let (expected, cli) = (Value::from_iter(expected), rig.cli(voters[0]));
+    let is_complete = async || {
+        let status = cli.json("status").await;
+        let mut logs = status["logs"].as_object().expect("the logs").values();
+        logs.all(|log| log["members"] == expected && log["is_reconfiguring"] == false)
+    };
+    eventually(&format!("the voters are {voters:?}"), is_complete).await;
+}
+
+/// Takes a lock, and returns its token followed by the leadership epoch of each log.
+async fn tokens(rig: &Rig, node: &str) -> Vec<u64> {
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([])
+        .build();
+    let client = client.expect("an HTTP client");
+    let (url, mut tokens) = (
+        format!("http://{}/locks/a", rig.nodes[node].http),
+        Vec::new(),
+    );
+    let is_locked = async || {
+        tokens.extend(send(client.post(&url)).await.1.parse::<u64>());
+        !tokens.is_empty()
+    };
+    eventually("the lock is taken", is_locked).await;
+    let status = rig.cli(node).json("status").await;
+    let logs = status["logs"].as_object().expect("the logs").values();
+    tokens.extend(logs.map(|log| log["term"].as_u64().expect("a term")));
+    tokens
+}
+
+#[track_caller]
+fn assert_risen(before: &[u64], after: &[u64]) {
+    let have_risen = before.len() == after.len() && before.iter().zip(after).all(|(a, b)| a < b);
+    assert!(have_risen, "expected {after:?} above {before:?}");
+}
+
+async fn kill_all(rig: &mut Rig, nodes: &[&str]) {
+    for node in nodes {
+        rig.kill(node).await;
+    }
+}
+
+pub(crate) fn lose_disk(rig: &Rig, node: &str) {
+    fs::remove_dir_all(rig.data_dir(node)).expect("remove the data directory");
+}
+
+fn backup_file(rig: &Rig) -> String {
+    rig.dir.path().join("backup").display().to_string()
+}
+
+/// Restores the backup for `node`, and configures the new cluster ID.
+async fn restore(rig: &mut Rig, node: &str, id: u8) {
+    let (file, dir) = (backup_file(rig), rig.data_dir(node));
+    let target = format!("--data-dir {} --cluster-id {id}", dir.display());
+    let line = format!("backup restore {file} --node {node} {target}");
+    let output = Cli::default().ok(&line).await;
+    assert_contains(
+        &output,
+        &["greenroom.events", &format!("cluster.id = {id}")],
+    );
+    rig.settings.insert("cluster.id", id.to_string());
+}
+
+fn force_new_cluster(rig: &Rig, node: &str, id: u8) -> String {
+    let dir = rig.data_dir(node);
+    format!(
+        "force-new-cluster --data-dir {} --cluster-id {id}",
+        dir.display()
+    )
+}
+
+async fn check_damaged_copies_are_refused(rig: &Rig) {
+    let (cli, intact) = (
+        Cli::default(),
+        fs::read(backup_file(rig)).expect("read the backup"),
+    );
+    let mut flipped = intact.clone();
+    flipped[intact.len() / 2] ^= 1;
+    let copies = [
+        (&flipped[..], "is corrupt"),
+        (&intact[..intact.len() - 1], "is truncated"),
+        (b"PGDMP and the rest of a dump", "pg_restore"),
+    ];
+    let (path, dir) = (rig.dir.path().join("damaged"), rig.data_dir("unused"));
+    for (bytes, problem) in copies {
+        fs::write(&path, bytes).expect("write the copy");
+        let (file, target) = (path.display(), dir.display());
+        cli.fails(&format!("backup verify {file}"), &[problem])
+            .await;
+        let line = format!("backup restore {file} --node n4 --data-dir {target} --cluster-id 1");
+        cli.fails(&line, &[problem]).await;
+        assert_eq!(fs::read_dir(&dir).expect("list the directory").count(), 0);
+    }
+}
+
+#[tokio::test]
+async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
+    let mut rig = rig(6, 3);
+    rig.start(&OLD).await;
+    let (mut load, file) = (Load::start(&rig), backup_file(&rig));
+    load.make_progress().await;
+    let before = load.acknowledged();
+    let saved = rig.cli("n2").json(&format!("backup save {file}")).await;
+    let after = load.acknowledged();
+    assert_eq!(
+        Cli::default().json(&format!("backup verify {file}")).await,
+        saved
+    );
+    let status = rig.cli("n2").json("status").await;
+    let logs = status["logs"].as_object().unwrap().keys().cloned();
+    assert_eq!(saved["current_logs"], Value::from_iter(logs));
+    let local = rig
+        .cli("n2")
+        .json(&format!("backup save --local {file}.local"))
+        .await;
+    assert_eq!(local["current_logs"].as_array().unwrap().len(), 0);
+    check_damaged_copies_are_refused(&rig).await;
+    load.make_progress().await;
+    load.finish(&rig, "n1").await;
+    let original_tokens = tokens(&rig, "n1").await;
+    kill_all(&mut rig, &OLD).await;
+
+    restore(&mut rig, "n5", 1).await;
+    rig.set_voters(&NEW);
+    rig.start(&NEW).await;
+    wait_for_voters(&rig, &NEW).await;
+    let restored = counts(&rig, "n4").await;
+    for ((count, before), after) in restored.into_iter().zip(before).zip(after) {
+        // One more increment may have been committed but not yet acknowledged.
+        assert!(
+            (before..=after + 1).contains(&count),
+            "{count}, not {before} to {after}"
+        );
+    }
+    assert_eq!(rig.increment("n6", "c0", "new").await, restored[0] + 1);
+    let first_tokens = tokens(&rig, "n6").await;
+    assert_risen(&original_tokens, &first_tokens);
+    kill_all(&mut rig, &NEW).await;
+
+    fs::remove_file(rig.data_dir("n1").join("replicated.redb")).unwrap();
+    restore(&mut rig, "n1", 2).await;
+    rig.set_voters(&["n1"]);
+    rig.start(&["n1"]).await;
+    assert_eq!(counts(&rig, "n1").await, restored);
+    assert_risen(&first_tokens, &tokens(&rig, "n1").await);
+}
+
+#[tokio::test]
+async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
+    let mut rig = rig(3, 3);
+    rig.start(&OLD).await;
+    let mut load = Load::start(&rig);
+    load.make_progress().await;
+    let written = load.finish(&rig, "n3").await;
+    let old_tokens = tokens(&rig, "n3").await;
+    // This waits until the survivor has every acknowledged write.
+    rig.cli("n3")
+        .ok(&format!("backup save {}", backup_file(&rig)))
+        .await;
+    kill_all(&mut rig, &["n1", "n2"]).await;
+    lose_disk(&rig, "n2");
+    let line = format!("backup save {}", backup_file(&rig));
+    rig.cli("n3")
+        .fails(&line, &["cannot back up the log"])
+        .await;
+
+    let (cli, force) = (Cli::default(), force_new_cluster(&rig, "n3", 1));
+    cli.fails(&force, &["stop its node first"]).await;
+    rig.kill("n3").await;
+    assert_eq!(cli.json(&force).await["cluster_id"], 1);
+    cli.fails(&force, &["cluster ID 1 is too low"]).await;
+
+    // The host of n1 comes back with its old data and configuration.
+    rig.spawn("n1");
+    rig.settings.insert("cluster.id", "1".to_owned());
+    rig.start(&["n3", "n2"]).await;
+    for node in ["n1", "n3"] {
+        let is_logged = async || rig.log(node).contains("with cluster.id 1");
+        eventually("the refused connection is logged", is_logged).await;
+    }
+    wait_for_voters(&rig, &["n2", "n3"]).await;
+    assert_eq!(
+        rig.cli("n3")
+            .json("members")
+            .await
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
+    assert_eq!(rig.get("n1", "/readyz").await.0, 503);
+    rig.kill("n1").await;
+    rig.spawn("n1");
+    let is_refused = async || {
+        rig.log("n1")
+            .contains("the data is from the cluster with ID 0")
+    };
+    eventually("the old data is refused", is_refused).await;
+    rig.kill("n1").await;
+
+    fs::remove_file(rig.data_dir("n1").join("replicated.redb")).unwrap();
+    rig.start(&["n1"]).await;
+    wait_for_voters(&rig, &OLD).await;
+    rig.kill("n3").await;
+    assert_eq!(counts(&rig, "n1").await, written);
+    assert_risen(&old_tokens, &tokens(&rig, "n1").await);
+}
