@@ -30,7 +30,7 @@ pub struct Postgres {
     config: Config,
     tls: MakeRustlsConnect,
     /// The schema of the tables, as a quoted identifier.
-    schema: Option<String>,
+    pub(crate) schema: Option<String>,
     pub(crate) max_connections: usize,
     pub(crate) reconnect_timeout: Duration,
 }

@@ -8,6 +8,7 @@ mod builder;
 pub(crate) mod dump;
 mod error;
 mod event_logging;
+pub mod external;
 mod handle;
 mod journal;
 mod kv;

@@ -1,0 +1,146 @@
+//! The [`ConsensusBackend`] that passes requests to the replica of an external log.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
+use std::future::ready;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
+use greenroom::System;
+use tokio::sync::{mpsc, oneshot};
+
+use super::replica::{MAX_BATCH_SIZE, Replica, Reply, Request};
+use super::store::LogStore;
+use crate::replicated_log::state_machine::decode_command;
+use crate::replicated_log::{
+    ConsensusBackend, LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReadFn,
+    ReplicatedLog, StateMachine,
+};
+
+/// The number of queued requests above which callers wait, and the most requests in one batch.
+const QUEUE_CAPACITY: usize = 1_024;
+
+/// This node's part in the leader election of an [external log](crate::replicated_log::external).
+pub trait Election: Debug + Send + Sync + 'static {
+    /// Returns this node's lease, which the election keeps up to date.
+    fn lease(&self) -> &Arc<LeaderLease>;
+
+    /// Returns the leader as last known to this node.
+    fn leader(&self) -> Option<LeaderInfo>;
+}
+
+struct Backend<A: StateMachine> {
+    name: String,
+    requests: mpsc::Sender<Request<A>>,
+    election: Box<dyn Election>,
+    /// The error that stopped the replica, if it is more specific than `Stopped`.
+    halted: Arc<OnceLock<ProposeError>>,
+}
+
+impl<A: StateMachine> ReplicatedLog<A> {
+    /// Starts a replica of the [external log](crate::replicated_log::external) `name` in `store`.
+    /// It catches up in the background, and runs until `system` stops or all handles are dropped.
+    ///
+    /// `token_floor` is passed to [`StateMachine::raise_tokens`] on all replicas before the first
+    /// command from this one. Use 0, unless the store was restored from a backup.
+    ///
+    /// Commands are limited to 1 MiB. While the store is unavailable, requests fail with
+    /// [`ProposeError::NoLeader`]. An entry that is lost or does not decode is a
+    /// [fatal error](System::fail).
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside of a tokio runtime.
+    pub fn from_store(
+        system: &System,
+        name: &str,
+        store: impl LogStore,
+        election: impl Election,
+        token_floor: u64,
+    ) -> Self {
+        let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
+        let (lease, halted) = (Arc::clone(election.lease()), Arc::default());
+        let replica = Replica::<A>::new(system, name, Arc::new(store), &lease, token_floor);
+        let mut task = tokio::spawn(replica.run(queue, Arc::clone(&halted)));
+        let system = system.clone();
+        tokio::spawn(async move {
+            let terminated = pin!(system.terminated());
+            if let Either::Right((Err(error), _)) = select(terminated, &mut task).await
+                && error.is_panic()
+            {
+                system.fail(error);
+            }
+            task.abort();
+            lease.close();
+        });
+        Self::from_backend(Backend {
+            name: name.to_owned(),
+            requests,
+            election: Box::new(election),
+            halted,
+        })
+    }
+}
+
+impl<A: StateMachine> Backend<A> {
+    async fn request<T>(
+        &self,
+        request: impl FnOnce(Reply<T>) -> Request<A>,
+    ) -> Result<T, ProposeError> {
+        let (reply, response) = oneshot::channel();
+        // A request that cannot be sent is dropped with its reply.
+        drop(self.requests.send(request(reply)).await);
+        response.await.unwrap_or_else(|_| Err(self.stopped()))
+    }
+
+    fn stopped(&self) -> ProposeError {
+        self.halted.get().cloned().unwrap_or(ProposeError::Stopped)
+    }
+}
+
+impl<A: StateMachine> ConsensusBackend<A> for Backend<A> {
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
+        Box::pin(async move {
+            if command.len() > MAX_BATCH_SIZE {
+                let (bytes, limit) = (command.len() as u64, MAX_BATCH_SIZE as u64);
+                return Err(ProposeError::TooLarge { bytes, limit });
+            }
+            decode_command::<A>(&command).map_err(ProposeError::InvalidCommand)?;
+            self.request(|reply| Request::Propose(command, reply)).await
+        })
+    }
+
+    fn read(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+        self.request(|reply| Request::Read(read, reply)).boxed()
+    }
+
+    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
+        Box::pin(ready(match self.requests.is_closed() {
+            true => Err(self.stopped()),
+            false => Ok(self.election.leader()),
+        }))
+    }
+
+    fn lease(&self) -> &Arc<LeaderLease> {
+        self.election.lease()
+    }
+
+    fn change_membership(
+        &self,
+        _: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        let reason = "a log in an external store has no members; start or stop nodes instead";
+        ready(Err(ProposeError::MembershipChange(reason.to_owned()))).boxed()
+    }
+}
+
+impl<A: StateMachine> Debug for Backend<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ExternalLog")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}

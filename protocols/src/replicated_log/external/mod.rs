@@ -1,0 +1,29 @@
+//! A replicated log whose entries are in an external database, such as etcd or PostgreSQL.
+//!
+//! The database orders and stores the entries ([`LogStore`]), and something else elects the leader
+//! ([`Election`]). A replica has only the state machine, in memory, so nodes need no disk and there
+//! is no quorum among them. Create the log with
+//! [`ReplicatedLog::from_store`](super::ReplicatedLog::from_store). The `greenroom-cluster` crate
+//! does this when it is configured with etcd.
+//!
+//! # Design
+//!
+//! This is the shared log design of Tango (Balakrishnan et al., SOSP 2013). A replica appends its
+//! queued commands as one entry, and applies the log up to that entry to get the responses. A read
+//! applies the log up to its end. The store assigns the index, so a slow node does not lose a race
+//! against busy ones. Neither operation involves the leader, which only writes the snapshots.
+//!
+//! With every request, a replica reads its last applied entry again. If that is missing or has
+//! another ID, the store has lost acknowledged writes and would issue fencing tokens a second time.
+//! The replica then stops with [`StoreError::DataLost`].
+
+mod backend;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod replica;
+mod store;
+
+pub use backend::Election;
+#[cfg(feature = "postgres")]
+pub use postgres::PostgresLogStore;
+pub use store::{LogStore, Page, Position, StoreError};

@@ -1,0 +1,196 @@
+//! [`PostgresLogStore`]: the entries of a log in PostgreSQL.
+//!
+//! Each operation is one statement outside of an explicit transaction. A node that is paused in a
+//! transaction would otherwise hold the lock on the end of the log, and block all other nodes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use deadpool_postgres::Object;
+use futures::future::BoxFuture;
+use tokio::time::timeout;
+use tokio_postgres::Row;
+use tokio_postgres::types::{FromSql, ToSql, Type};
+
+use super::store::{LogStore, Page, Position, StoreError};
+use crate::postgres::{Pool, Postgres, PostgresError};
+
+const SCHEMA_SQL: &str = "
+    CREATE TABLE IF NOT EXISTS greenroom_logs (log text PRIMARY KEY, last_index bigint NOT NULL);
+    CREATE TABLE IF NOT EXISTS greenroom_log_entries (
+        log text, index bigint, entry bytea NOT NULL, PRIMARY KEY (log, index)
+    );
+    CREATE TABLE IF NOT EXISTS greenroom_log_snapshots (
+        log text PRIMARY KEY, index bigint NOT NULL, trimmed_index bigint NOT NULL,
+        snapshot bytea NOT NULL
+    )";
+
+/// The lock on the row in `greenroom_logs` makes entries visible in the order of their indexes.
+const APPEND_SQL: &str = "
+    WITH head AS (
+        INSERT INTO greenroom_logs AS it VALUES ($1, 1)
+        ON CONFLICT (log) DO UPDATE SET last_index = it.last_index + 1 RETURNING last_index
+    )
+    INSERT INTO greenroom_log_entries SELECT $1, last_index, $2 FROM head
+    RETURNING index, CASE WHEN current_setting('synchronous_commit') = 'off'
+        THEN set_config('synchronous_commit', 'on', true) END";
+
+const READ_SQL: &str = "
+    SELECT pg_is_in_recovery(),
+        coalesce((SELECT last_index FROM greenroom_logs WHERE log = $1), 0),
+        coalesce((SELECT index FROM greenroom_log_snapshots WHERE log = $1), 0),
+        coalesce((SELECT trimmed_index FROM greenroom_log_snapshots WHERE log = $1), 0),
+        ARRAY(SELECT entry FROM greenroom_log_entries
+            WHERE log = $1 AND index >= $2 AND index < $2 + $3 ORDER BY index)";
+
+const READ_SNAPSHOT_SQL: &str = "SELECT snapshot FROM greenroom_log_snapshots WHERE log = $1";
+
+const WRITE_SNAPSHOT_SQL: &str = "
+    WITH saved AS (
+        INSERT INTO greenroom_log_snapshots AS it VALUES ($1, $2, 0, $3)
+        ON CONFLICT (log) DO UPDATE SET index = $2, trimmed_index = it.index, snapshot = $3
+        WHERE it.index < $2 RETURNING trimmed_index
+    ), deleted AS (
+        DELETE FROM greenroom_log_entries
+        WHERE log = $1 AND index <= (SELECT trimmed_index FROM saved)
+    )
+    SELECT 1";
+
+/// How long an append or a read may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the transfer of a snapshot may take.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A [`LogStore`] in the tables `greenroom_logs`, `greenroom_log_entries` and
+/// `greenroom_log_snapshots` (feature `postgres`). It uses up to two connections, reconnects by
+/// itself, and works behind PgBouncer.
+#[derive(Debug)]
+pub struct PostgresLogStore {
+    pool: Pool,
+    name: String,
+    /// The quoted schema. The pool selects it only within transactions.
+    schema: Option<String>,
+}
+
+impl PostgresLogStore {
+    /// Opens the log `name`, and creates the tables if they are missing.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PostgresError`] if the database is unavailable or the tables cannot be created.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the tables may have been created.
+    pub async fn open(postgres: &Postgres, name: &str) -> Result<Self, PostgresError> {
+        let pool = Pool::open(postgres, 2, "10s").await?;
+        pool.create_table("greenroom_log_snapshots", SCHEMA_SQL)
+            .await?;
+        let (name, schema) = (name.to_owned(), postgres.schema.clone());
+        Ok(Self { pool, name, schema })
+    }
+
+    /// Runs `sql`, which returns one row. Its first parameter is the name of the log.
+    async fn query(
+        &self,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+        limit: Duration,
+    ) -> Result<Row, StoreError> {
+        let sql = match &self.schema {
+            Some(schema) => sql.replace("greenroom_", &format!("{schema}.greenroom_")),
+            None => sql.to_owned(),
+        };
+        let client = self.pool.get().await;
+        let client = client.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+        let name: (&(dyn ToSql + Sync), _) = (&self.name, Type::TEXT);
+        let parameters = [&[name], parameters].concat();
+        let error = match timeout(limit, client.query_typed_one(&sql, &parameters)).await {
+            Ok(Ok(row)) => return Ok(row),
+            // Class 40 is a rollback, which a stricter default isolation level causes.
+            Ok(Err(error)) if error.code().is_some_and(|it| it.code().starts_with("40")) => {
+                return Err(StoreError::Unavailable(
+                    PostgresError::from(error).to_string(),
+                ));
+            }
+            Ok(Err(error)) => error.into(),
+            Err(_) => PostgresError::Unavailable(format!("no response within {limit:?}")),
+        };
+        // The connection may be busy, or lead to a server that is no longer the primary.
+        drop(Object::take(client));
+        Err(StoreError::Unknown(error.to_string()))
+    }
+
+    async fn read(&self, from: Position) -> Result<Page, StoreError> {
+        let (first, len) = (from.index.max(1).cast_signed(), Page::LEN.cast_signed());
+        let row = self
+            .query(
+                READ_SQL,
+                &[(&first, Type::INT8), (&len, Type::INT8)],
+                TIMEOUT,
+            )
+            .await?;
+        if column(&row, 0)? {
+            let reason = "PostgreSQL is a standby; add `target_session_attrs=primary` to the URL";
+            return Err(StoreError::Unavailable(reason.to_owned()));
+        }
+        let index = |at| column(&row, at).map(i64::cast_unsigned);
+        let entries = column::<Vec<Vec<u8>>>(&row, 4)?.into_iter();
+        Ok(Page {
+            appended_index: None,
+            last_index: index(1)?,
+            snapshot_index: index(2)?,
+            trimmed_index: index(3)?,
+            entries: entries.map(|entry| (0, entry.into())).collect(),
+        })
+    }
+}
+
+impl LogStore for PostgresLogStore {
+    fn sync(
+        &self,
+        from: Position,
+        entry: Option<Bytes>,
+    ) -> BoxFuture<'_, Result<Page, StoreError>> {
+        Box::pin(async move {
+            let Some(entry) = entry.as_deref() else {
+                return self.read(from).await;
+            };
+            let row = self
+                .query(APPEND_SQL, &[(&entry, Type::BYTEA)], TIMEOUT)
+                .await?;
+            let appended_index = Some(column::<i64>(&row, 0)?.cast_unsigned());
+            match self.read(from).await {
+                Ok(page) => Ok(Page {
+                    appended_index,
+                    ..page
+                }),
+                Err(error) => Err(StoreError::Unknown(error.to_string())),
+            }
+        })
+    }
+
+    fn read_snapshot(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
+        Box::pin(async move {
+            let row = self.query(READ_SNAPSHOT_SQL, &[], SNAPSHOT_TIMEOUT).await?;
+            column::<Vec<u8>>(&row, 0).map(Bytes::from)
+        })
+    }
+
+    fn write_snapshot(&self, index: u64, snapshot: Bytes) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let (index, snapshot) = (index.cast_signed(), &snapshot[..]);
+            let parameters: [(&(dyn ToSql + Sync), _); 2] =
+                [(&index, Type::INT8), (&snapshot, Type::BYTEA)];
+            self.query(WRITE_SNAPSHOT_SQL, &parameters, SNAPSHOT_TIMEOUT)
+                .await
+                .map(drop)
+        })
+    }
+}
+
+fn column<'a, T: FromSql<'a>>(row: &'a Row, index: usize) -> Result<T, StoreError> {
+    let value = row.try_get(index).map_err(PostgresError::from);
+    value.map_err(|error| StoreError::Unknown(error.to_string()))
+}

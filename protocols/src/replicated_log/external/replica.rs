@@ -1,0 +1,392 @@
+//! [`Replica`]: the task that appends to an external log and applies its entries.
+
+use std::mem::take;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom::System;
+use greenroom::codec::{self, CodecError};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::store::{LogStore, Page, Position, StoreError};
+use crate::replicated_log::state_machine::{decode_command, decode_state};
+use crate::replicated_log::{LeaderLease, ProposeError, ReadFn, StateMachine};
+
+/// The most bytes of commands in one entry. etcd accepts requests of up to 1.5 MiB.
+pub(super) const MAX_BATCH_SIZE: usize = 1 << 20;
+
+/// How often an idle replica catches up, so that it needs no snapshot and notices lost entries.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The delay after a failed request to the store.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The time between the warnings about one outage.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A snapshot is due once the entries after the previous one are larger than it and than this.
+const SNAPSHOT_THRESHOLD_BYTES: usize = 1 << 20;
+
+/// The size that is added for each entry, so that a snapshot replaces about 1,000 small ones.
+const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
+
+/// The version of [`Entry`] and [`Snapshot`].
+const FORMAT_VERSION: u32 = 1;
+
+pub(super) type Reply<T> = oneshot::Sender<Result<T, ProposeError>>;
+
+pub(super) enum Request<A: StateMachine> {
+    Propose(Bytes, Reply<A::Response>),
+    Read(ReadFn<A>, Reply<()>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    /// A random number that tells this entry from one that has replaced it after a data loss.
+    id: u64,
+    token_floor: u64,
+    commands: Vec<Bytes>,
+}
+
+/// The last entry that a state machine has applied.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Applied {
+    position: Position,
+    id: u64,
+    /// The highest floor of all entries so far.
+    token_floor: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    applied: Applied,
+    state: Bytes,
+}
+
+/// The requests that share one round trip to the store.
+struct Batch<A: StateMachine> {
+    commands: Vec<Bytes>,
+    replies: Vec<Reply<A::Response>>,
+    reads: Vec<(ReadFn<A>, Reply<()>)>,
+    /// The index of the entry with the commands, once it is known.
+    index: Option<u64>,
+    may_be_appended: bool,
+}
+
+enum Error {
+    Store(StoreError),
+    Codec(CodecError),
+}
+
+pub(super) struct Replica<A> {
+    system: System,
+    name: String,
+    store: Arc<dyn LogStore>,
+    lease: Arc<LeaderLease>,
+    token_floor: u64,
+    state: A,
+    applied: Applied,
+    snapshot_index: u64,
+    /// The size of the last snapshot that this replica has read or written.
+    snapshot_size: usize,
+    bytes_since_snapshot: usize,
+    upload: Option<JoinHandle<()>>,
+    /// When the current outage was last logged, or `None` if the store is available.
+    warned_at: Option<Instant>,
+}
+
+impl<A: StateMachine> Replica<A> {
+    pub(super) fn new(
+        system: &System,
+        name: &str,
+        store: Arc<dyn LogStore>,
+        lease: &Arc<LeaderLease>,
+        token_floor: u64,
+    ) -> Self {
+        Self {
+            system: system.clone(),
+            name: name.to_owned(),
+            store,
+            lease: Arc::clone(lease),
+            token_floor,
+            state: A::default(),
+            applied: Applied::default(),
+            snapshot_index: 0,
+            snapshot_size: 0,
+            bytes_since_snapshot: 0,
+            upload: None,
+            warned_at: None,
+        }
+    }
+
+    /// Serves `queue` until it is closed or there is a fatal error.
+    pub(super) async fn run(
+        mut self,
+        mut queue: mpsc::Receiver<Request<A>>,
+        halted: Arc<OnceLock<ProposeError>>,
+    ) {
+        let mut next = None;
+        loop {
+            let mut batch = Batch::collect(&mut next, &mut queue);
+            match self.serve(&mut batch).await {
+                Ok(()) => {
+                    if self.warned_at.take().is_some() {
+                        tracing::info!(log = self.name, "the store of the log is available again");
+                    }
+                    self.snapshot_if_due();
+                }
+                Err(Error::Codec(error)) => {
+                    let error = error.in_record(format_args!("log {:?}", self.name));
+                    let error = halted.get_or_init(|| ProposeError::Halted(error));
+                    return self.system.fail(error.clone());
+                }
+                Err(Error::Store(error @ StoreError::DataLost(_))) => {
+                    return self.system.fail(error);
+                }
+                Err(Error::Store(error)) => {
+                    self.warn(&error);
+                    batch.fail();
+                    // Each further batch could otherwise wait for a timeout of its own.
+                    let queued = (0..queue.len()).filter_map(|_| queue.try_recv().ok());
+                    next.take()
+                        .into_iter()
+                        .chain(queued)
+                        .for_each(Request::fail);
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+            if next.is_none() {
+                match timeout(POLL_INTERVAL, queue.recv()).await {
+                    Ok(None) => return,
+                    request => next = request.ok().flatten(),
+                }
+            }
+        }
+    }
+
+    fn warn(&mut self, error: &StoreError) {
+        self.warned_at
+            .take_if(|time| time.elapsed() >= WARNING_INTERVAL);
+        self.warned_at.get_or_insert_with(|| {
+            tracing::warn!(log = self.name, %error, "a request to the store of the log failed");
+            Instant::now()
+        });
+    }
+
+    /// Appends the commands of `batch`, catches up, and answers all of its requests.
+    async fn serve(&mut self, batch: &mut Batch<A>) -> Result<(), Error> {
+        let mut entry = None;
+        if !batch.commands.is_empty() {
+            entry = Some(encode(&Entry {
+                id: self.system.random(),
+                token_floor: self.token_floor,
+                commands: take(&mut batch.commands),
+            })?);
+        }
+        // After a failure, a read goes first: unlike that of an append, its failure is definite.
+        let mut may_append = self.warned_at.is_none();
+        let mut target = None;
+        loop {
+            let append = entry.clone().filter(|_| may_append);
+            let is_append = append.is_some();
+            let page = self.store.sync(self.applied.position, append).await;
+            let page = page.inspect_err(|error| {
+                batch.may_be_appended |= is_append && !matches!(error, StoreError::Unavailable(_));
+            })?;
+            if let Some(index) = page.appended_index {
+                (entry, target) = (None, Some(index));
+                (batch.index, batch.may_be_appended) = (Some(index), true);
+            }
+            let (last_index, target) = (page.last_index, *target.get_or_insert(page.last_index));
+            self.apply_page(page, batch).await?;
+            may_append = self.applied.position.index >= last_index;
+            if entry.is_none() && self.applied.position.index >= target {
+                break;
+            }
+        }
+        for (read, reply) in take(&mut batch.reads) {
+            read(&self.state);
+            let _ = reply.send(Ok(()));
+        }
+        // Replies remain only if a snapshot has replaced their entry.
+        batch.fail();
+        Ok(())
+    }
+
+    async fn apply_page(&mut self, page: Page, batch: &mut Batch<A>) -> Result<(), Error> {
+        let (known, last) = (self.applied.position.index, page.last_index);
+        if last < known.max(batch.index.unwrap_or(0)) {
+            return Err(self.lost(&format!("ends at entry {last}, but had at least {known}")));
+        }
+        if page.snapshot_index != self.snapshot_index {
+            (self.snapshot_index, self.bytes_since_snapshot) = (page.snapshot_index, 0);
+        }
+        let first = known.max(1);
+        if first <= page.trimmed_index {
+            return self.load_snapshot().await;
+        }
+        if page.entries.len() as u64 != Page::LEN.min(last + 1 - first) {
+            return Err(self.lost(&format!("lacks entries between {first} and {last}")));
+        }
+        for (index, (revision, record)) in (first..).zip(page.entries) {
+            let in_entry = |error: CodecError| error.in_record(format_args!("entry {index}"));
+            let entry: Entry = decode(&record).map_err(in_entry)?;
+            if index == known {
+                if entry.id != self.applied.id {
+                    return Err(self.lost(&format!("has another entry at index {index}")));
+                }
+                continue;
+            }
+            let replies = (batch.index == Some(index)).then(|| take(&mut batch.replies));
+            let mut replies = replies.into_iter().flatten();
+            if entry.token_floor > self.applied.token_floor {
+                self.applied.token_floor = entry.token_floor;
+                self.state.raise_tokens(entry.token_floor);
+            }
+            for command in entry.commands {
+                let command = decode_command::<A>(&command).map_err(in_entry)?;
+                let response = self.state.apply(command);
+                if let Some(reply) = replies.next() {
+                    let _ = reply.send(Ok(response));
+                }
+            }
+            (self.applied.position, self.applied.id) = (Position { index, revision }, entry.id);
+            if index > self.snapshot_index {
+                self.bytes_since_snapshot += record.len() + ENTRY_OVERHEAD_BYTES;
+            }
+        }
+        Ok(())
+    }
+
+    fn lost(&self, problem: &str) -> Error {
+        StoreError::DataLost(format!("log {:?} {problem}", self.name)).into()
+    }
+
+    async fn load_snapshot(&mut self) -> Result<(), Error> {
+        let record = self.store.read_snapshot().await?;
+        let Snapshot { applied, state } = decode(&record)?;
+        let index = applied.position.index;
+        if index <= self.applied.position.index {
+            return Err(self.lost(&format!("lacks the entries after its snapshot at {index}")));
+        }
+        self.state = decode_state(&state, index)?;
+        (self.applied, self.snapshot_size) = (applied, record.len());
+        tracing::info!(
+            log = self.name,
+            index,
+            bytes = record.len(),
+            "loaded a snapshot"
+        );
+        Ok(())
+    }
+
+    fn snapshot_if_due(&mut self) {
+        let index = self.applied.position.index;
+        // With a page between snapshots, a replica that can append does not need one.
+        if index < self.snapshot_index + Page::LEN
+            || self.bytes_since_snapshot < self.snapshot_size.max(SNAPSHOT_THRESHOLD_BYTES)
+            || self.lease.leadership().is_none()
+            || self.upload.as_ref().is_some_and(|task| !task.is_finished())
+        {
+            return;
+        }
+        self.bytes_since_snapshot = 0;
+        let snapshot = codec::encode(A::STATE_VERSION, &self.state).and_then(|state| {
+            let (applied, state) = (self.applied, state.into());
+            encode(&Snapshot { applied, state })
+        });
+        let (log, store) = (self.name.clone(), Arc::clone(&self.store));
+        let snapshot = match snapshot {
+            Ok(snapshot) => snapshot,
+            Err(error) => {
+                return tracing::error!(log, %error, "cannot take a snapshot; keeping the entries");
+            }
+        };
+        let bytes = snapshot.len();
+        self.snapshot_size = bytes;
+        self.upload = Some(tokio::spawn(async move {
+            match store.write_snapshot(index, snapshot).await {
+                Ok(()) => tracing::info!(log, index, bytes, "stored a snapshot"),
+                Err(error) => tracing::warn!(log, %error, "failed to store a snapshot"),
+            }
+        }));
+    }
+}
+
+impl<A: StateMachine> Batch<A> {
+    /// Takes `next` and the queued requests. The first one that does not fit is left in `next`.
+    fn collect(next: &mut Option<Request<A>>, queue: &mut mpsc::Receiver<Request<A>>) -> Self {
+        let mut batch = Self {
+            commands: Vec::new(),
+            replies: Vec::new(),
+            reads: Vec::new(),
+            index: None,
+            may_be_appended: false,
+        };
+        let mut size = 0;
+        for _ in 0..queue.max_capacity() {
+            match next.take().or_else(|| queue.try_recv().ok()) {
+                Some(Request::Read(read, reply)) => batch.reads.push((read, reply)),
+                Some(Request::Propose(command, reply))
+                    if size + command.len() <= MAX_BATCH_SIZE =>
+                {
+                    size += command.len();
+                    batch.commands.push(command);
+                    batch.replies.push(reply);
+                }
+                request => {
+                    *next = request;
+                    break;
+                }
+            }
+        }
+        batch
+    }
+
+    /// Fails the requests that have not been answered.
+    fn fail(&mut self) {
+        for reply in take(&mut self.replies) {
+            let _ = reply.send(Err(match self.may_be_appended {
+                true => ProposeError::Unknown,
+                false => ProposeError::NoLeader,
+            }));
+        }
+        for (_, reply) in take(&mut self.reads) {
+            let _ = reply.send(Err(ProposeError::NoLeader));
+        }
+    }
+}
+
+impl<A: StateMachine> Request<A> {
+    fn fail(self) {
+        match self {
+            Self::Propose(_, reply) => drop(reply.send(Err(ProposeError::NoLeader))),
+            Self::Read(_, reply) => drop(reply.send(Err(ProposeError::NoLeader))),
+        }
+    }
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl From<CodecError> for Error {
+    fn from(error: CodecError) -> Self {
+        Self::Codec(error)
+    }
+}
+
+fn encode(value: &impl Serialize) -> Result<Bytes, CodecError> {
+    codec::encode_unverified(FORMAT_VERSION, value).map(Bytes::from)
+}
+
+fn decode<T: Serialize + DeserializeOwned>(record: &[u8]) -> Result<T, CodecError> {
+    codec::decode(record, FORMAT_VERSION, |stored| stored.unsupported())
+}
