@@ -21,6 +21,8 @@ use crate::database::Database;
 use crate::election_only;
 use crate::embedded::Replicas;
 use crate::error::ClusterError;
+#[cfg(feature = "etcd")]
+use crate::etcd::Etcd;
 use crate::registry::Registry;
 use crate::storage::{self, OpenStores};
 use crate::topology::Topology;
@@ -171,6 +173,15 @@ impl ClusterBuilder {
         self
     }
 
+    /// Sets `etcd.endpoints`, the client URLs of the [etcd](crate#etcd) cluster that replaces
+    /// embedded Raft, such as `https://etcd-1:2379`. Default: none.
+    #[cfg(feature = "etcd")]
+    pub fn etcd(self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
+        let endpoints = crate::config::Value::String(endpoints.join(","));
+        self.apply(|config| config.set("etcd.endpoints", &endpoints, "`ClusterBuilder::etcd`"))
+    }
+
     /// Sets `postgres.url`, the [PostgreSQL](crate#postgresql) database that stores events and
     /// journals. Default: none.
     #[cfg(feature = "postgres")]
@@ -232,8 +243,8 @@ impl ClusterBuilder {
     ///
     /// Returns [`ClusterError::Config`] or [`ClusterError::Read`] if a setting is invalid, the
     /// address cannot be bound, or the data directory is unusable, belongs to another node, or
-    /// stays in use for 10 s, or the database cannot be reached. Shut `system` down afterwards, to
-    /// release the port and the files.
+    /// stays in use for 10 s, or the database or etcd cannot be reached, or etcd knows a running
+    /// node of the same name. Shut `system` down afterwards, to release the port and the files.
     ///
     /// # Cancel safety
     ///
@@ -251,14 +262,17 @@ impl ClusterBuilder {
         let node = node.start(system).await.map_err(node_error)?;
         #[cfg(feature = "axum")]
         let admin = crate::admin::Server::bind(&config).await?;
+        #[cfg(feature = "etcd")]
+        let etcd = Etcd::join(system, &config, &node, topology.advertise.as_deref()).await?;
         let open_stores = match self.storage {
             Some(custom) => custom,
-            None if config.is_election_only() => election_only::stores(),
+            None if config.is_election_only() => storage::refusing(election_only::refusal()),
+            None if config.etcd.is_enabled() => storage::diskless(&config),
             None => storage::files(&config).await?,
         };
         let stores = open_stores(system.clone()).await;
         let stores = stores.map_err(|error| ClusterError::start("the journals", error))?;
-        if !config.is_election_only() {
+        if !config.is_election_only() && !config.etcd.is_enabled() {
             stores.claim(node.name(), &config).await?;
         }
         #[cfg(feature = "postgres")]
@@ -282,7 +296,13 @@ impl ClusterBuilder {
             #[cfg(feature = "postgres")]
             database,
             is_recovered: config.cluster_id > 0,
+            #[cfg(feature = "etcd")]
+            etcd,
         };
+        #[cfg(feature = "etcd")]
+        if let Some(etcd) = &replicas.etcd {
+            etcd.attach(&membership, &replicas.registry);
+        }
         replicas.claim_data_location().await?;
         let cluster = Cluster::new(replicas, membership, stores.local, config)?;
         #[cfg(feature = "axum")]

@@ -12,6 +12,7 @@ use greenroom_protocols::two_phase::TwoPhaseConfig;
 
 use crate::admin_config::AdminConfig;
 use crate::error::ClusterError;
+use crate::etcd_config::EtcdConfig;
 use crate::kubernetes::KubernetesConfig;
 use crate::timers::Clock;
 
@@ -37,6 +38,7 @@ pub(crate) struct Config {
     pub(crate) data_dir: PathBuf,
     pub(crate) insecure: bool,
     pub(crate) tls: TlsConfig,
+    pub(crate) etcd: EtcdConfig,
     pub(crate) kubernetes: KubernetesConfig,
     #[cfg(feature = "postgres")]
     pub(crate) postgres: Option<Postgres>,
@@ -107,6 +109,32 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
     }),
     ("tls.ca", |config, value| {
         value.path().map(|path| config.tls.ca = Some(path))
+    }),
+    ("etcd.endpoints", |config, value| {
+        config.etcd.set_endpoints(value)
+    }),
+    ("etcd.lease_ttl", |config, value| {
+        config.etcd.set_lease_ttl(value)
+    }),
+    ("etcd.password", |config, value| {
+        config.etcd.set_password(value)
+    }),
+    ("etcd.user", |config, value| {
+        value.string().map(|name| config.etcd.user = Some(name))
+    }),
+    ("etcd.prefix", |config, value| {
+        value.string().map(|text| config.etcd.prefix = text)
+    }),
+    ("etcd.ca", |config, value| {
+        value.path().map(|path| config.etcd.ca = Some(path))
+    }),
+    ("etcd.certificate", |config, value| {
+        value
+            .path()
+            .map(|path| config.etcd.certificate = Some(path))
+    }),
+    ("etcd.key", |config, value| {
+        value.path().map(|path| config.etcd.key = Some(path))
     }),
     ("kubernetes.kubeconfig", |config, value| {
         value
@@ -192,6 +220,7 @@ impl Default for Config {
             data_dir: "greenroom-data".into(),
             insecure: false,
             tls: TlsConfig::default(),
+            etcd: EtcdConfig::default(),
             kubernetes: KubernetesConfig::default(),
             #[cfg(feature = "postgres")]
             postgres: None,
@@ -233,6 +262,7 @@ impl Config {
         if !(1..=63).contains(&self.cluster_name.len()) {
             return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
         }
+        self.etcd.validate(self)?;
         self.kubernetes.validate()?;
         if self.is_election_only() && self.node_name.is_none() {
             let reason =
@@ -312,7 +342,7 @@ impl Value {
         format!("expected {expected}, found {found}")
     }
 
-    fn string(&self) -> Result<String, String> {
+    pub(crate) fn string(&self) -> Result<String, String> {
         match self {
             Self::Untyped(text) | Self::String(text) if !text.is_empty() => Ok(text.clone()),
             _ => Err(self.mismatch("a string that is not empty")),
@@ -332,7 +362,7 @@ impl Value {
         flag.ok_or_else(|| self.mismatch("true or false"))
     }
 
-    fn integer(&self) -> Result<u32, String> {
+    pub(crate) fn integer(&self) -> Result<u32, String> {
         let number = match self {
             Self::Untyped(text) => text.parse().ok(),
             Self::Integer(number) => u32::try_from(*number).ok(),
@@ -341,7 +371,7 @@ impl Value {
         number.ok_or_else(|| self.mismatch("an unsigned 32-bit integer"))
     }
 
-    fn duration(&self) -> Result<Duration, String> {
+    pub(crate) fn duration(&self) -> Result<Duration, String> {
         let duration = self
             .string()
             .ok()

@@ -156,6 +156,7 @@ impl Cluster {
             let store = PostgresEventStore::open(self.system(), name, &database.postgres).await?;
             return Ok(Box::new(store));
         }
+        self.0.config.require_database()?;
         let log = self.services().await?.events;
         Ok(Box::new(ReplicatedEventStore::new(&log, name)))
     }

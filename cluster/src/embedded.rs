@@ -47,6 +47,8 @@ pub(crate) struct Replicas {
     pub(crate) database: Option<Arc<crate::database::Database>>,
     /// Whether the cluster continues from a backup or from a survivor of another one.
     pub(crate) is_recovered: bool,
+    #[cfg(feature = "etcd")]
+    pub(crate) etcd: Option<Arc<crate::etcd::Etcd>>,
 }
 
 /// The services that all components of a node share.
@@ -68,6 +70,33 @@ impl Replicas {
         &self,
         name: &str,
     ) -> Result<ReplicatedLog<A>, Failure> {
+        let log = self.start_replica(name).await?;
+        #[cfg(feature = "axum")]
+        self.registry.admin.add_log(name, &log);
+        self.registry.inspect(|inspector| inspector.log(name, &log));
+        let (name, checked) = (name.to_owned(), log.clone());
+        let check = move || check_log(name.clone(), checked.clone()).boxed();
+        self.registry.add_check(Arc::new(check));
+        Ok(log)
+    }
+
+    async fn start_replica<A: StateMachine>(
+        &self,
+        name: &str,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        #[cfg(feature = "etcd")]
+        if let Some(etcd) = &self.etcd {
+            // These logs hold the application's data, and etcd only what coordinates the nodes.
+            #[cfg(feature = "postgres")]
+            if let Some(database) = &self.database
+                && matches!(name, "greenroom.decisions" | "greenroom.timers")
+            {
+                use greenroom_protocols::replicated_log::external::PostgresLogStore;
+                let store = PostgresLogStore::open(&database.postgres, name).await?;
+                return Ok(etcd.start_log_in(name, store));
+            }
+            return Ok(etcd.start_log(name));
+        }
         let topology = &self.topology;
         let mut builder = ReplicatedLog::builder(&self.node, name).config(self.raft.clone());
         for (voter, address) in &topology.voters {
@@ -89,12 +118,6 @@ impl Replicas {
             .start(&self.system, self.store.journal(name))
             .await?;
         self.warn_if_role_differs(name, &log).await;
-        #[cfg(feature = "axum")]
-        self.registry.admin.add_log(name, &log);
-        self.registry.inspect(|inspector| inspector.log(name, &log));
-        let (name, checked) = (name.to_owned(), log.clone());
-        let check = move || check_log(name.clone(), checked.clone()).boxed();
-        self.registry.add_check(Arc::new(check));
         Ok(log)
     }
 

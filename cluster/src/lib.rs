@@ -3,6 +3,7 @@
 #![doc = include_str!("../docs/guide.md")]
 #![doc = include_str!("../docs/postgres.md")]
 #![doc = include_str!("../docs/takeover.md")]
+#![doc = include_str!("../docs/etcd.md")]
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "axum")]
@@ -24,6 +25,9 @@ mod election;
 mod election_only;
 mod embedded;
 mod error;
+#[cfg(feature = "etcd")]
+mod etcd;
+mod etcd_config;
 mod health;
 mod kubernetes;
 mod lock;

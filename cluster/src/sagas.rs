@@ -72,6 +72,7 @@ impl Cluster {
     }
 
     async fn open_saga_store(&self) -> Result<SagaStore, Failure> {
+        self.0.config.require_database()?;
         self.check_data_location().await?;
         #[cfg(feature = "postgres")]
         if let Some(database) = &self.0.replicas.database {

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
 use greenroom_protocols::journal::{
-    JournalError, JournalStore, MemoryStorage, RedbStorage, Storage, StorageError, WriteBatch,
+    JournalError, JournalStore, MemoryStorage, RecordKey, RedbStorage, Storage, StorageError,
+    WriteBatch, WriteOp,
 };
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;
@@ -76,6 +78,38 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
         replicated,
         open_file(&directory.join(LOCAL_FILE)).await?,
     ))
+}
+
+/// Returns the stores of a node on etcd, which opens no files.
+pub(crate) fn diskless(config: &Config) -> OpenStores {
+    match config.require_database() {
+        Ok(()) => custom(MemoryStorage::default(), MemoryStorage::default()),
+        Err(error) => refusing(error),
+    }
+}
+
+/// Returns stores that open no files. A write to a node-local journal fails with `error`.
+pub(crate) fn refusing(error: ClusterError) -> OpenStores {
+    custom(MemoryStorage::default(), NoStorage(error))
+}
+
+/// A storage that is empty and refuses writes, which would not be durable.
+struct NoStorage(ClusterError);
+
+impl Storage for NoStorage {
+    const BLOCKING: bool = false;
+
+    fn write(&mut self, _: Vec<WriteOp>) -> Result<(), StorageError> {
+        Err(StorageError::from_error(self.0.clone()))
+    }
+
+    fn read(
+        &mut self,
+        _: RangeInclusive<RecordKey>,
+        _: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        Ok(Vec::new())
+    }
 }
 
 async fn open_file(path: &Path) -> Result<RedbStorage, ClusterError> {

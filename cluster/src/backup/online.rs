@@ -38,6 +38,9 @@ impl Cluster {
             Store::Local if self.0.config.uses_postgres() => Err(Error::Refused(
                 "this node's journals are in PostgreSQL; back them up with `pg_dump`".to_owned(),
             )),
+            _ if self.0.config.etcd.is_enabled() => Err(Error::Refused(
+                "this node's data is in etcd; back it up with `etcdctl snapshot save`".to_owned(),
+            )),
             Store::Local => Ok(&self.0.local),
             Store::Replicated if has_started && self.registry().starting().is_empty() => {
                 Ok(&self.0.replicas.store)

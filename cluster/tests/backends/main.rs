@@ -1,6 +1,10 @@
 //! Tests of `greenroom-cluster` against real servers.
 
 mod conformance;
+#[cfg(all(unix, feature = "etcd"))]
+mod etcd;
+#[cfg(all(unix, feature = "etcd"))]
+mod etcd_logs;
 #[cfg(unix)]
 mod lease;
 #[allow(dead_code, reason = "shared with another test target")]

@@ -1,0 +1,252 @@
+//! [`Etcd`]: joins a cluster on etcd, keeps the session running, and starts logs.
+
+use std::convert::Infallible;
+use std::future::ready;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::select;
+use greenroom::remote::Node;
+use greenroom::{ShutdownPhase, System};
+use greenroom_protocols::Membership;
+use greenroom_protocols::replicated_log::external::{LogStore, StoreError};
+use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::client::{Client, TIMEOUT};
+use super::election::Candidate;
+use super::log_store::EtcdLogStore;
+use super::session::{Round, Session, Shared};
+use super::settings::Settings;
+use crate::config::Config;
+use crate::error::ClusterError;
+use crate::registry::Registry;
+
+/// How long etcd may be unavailable while a node starts.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The delay after a failed request.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The number of lease renewals per TTL. One that times out leaves time for another.
+const ROUNDS_PER_TTL: u32 = 5;
+
+/// The parts of etcd's errors that a retry does not cure.
+const ACCESS_ERRORS: [&str; 4] = [
+    "authentication failed",
+    "authentication is not enabled",
+    "permission denied",
+    "user name is empty",
+];
+
+/// This node's membership of a cluster on etcd.
+pub(crate) struct Etcd {
+    system: System,
+    shared: Arc<Shared>,
+    /// The gossip that receives the addresses of the other members.
+    membership: OnceLock<Membership>,
+}
+
+impl Etcd {
+    /// Registers `node`, if `etcd.endpoints` is set. It stays registered until `system` stops.
+    pub(crate) async fn join(
+        system: &System,
+        config: &Config,
+        node: &Node,
+        advertise: Option<&str>,
+    ) -> Result<Option<Arc<Self>>, ClusterError> {
+        if !config.etcd.is_enabled() {
+            return Ok(None);
+        }
+        let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
+        let settings = Settings {
+            shard_count: config.sharding.shard_count,
+            cluster_id: config.cluster_id,
+            has_lost_data: false,
+        };
+        let mut failing_since = None;
+        let joined = loop {
+            match settings.join(&client).await {
+                Ok(joined) => break joined?,
+                Err(error) => delay_start(error, &mut failing_since).await?,
+            }
+        };
+        let shared = Arc::new(Shared {
+            client,
+            joined,
+            candidates: Mutex::default(),
+            wake: Notify::new(),
+            problem: Mutex::default(),
+        });
+        let mut session = Session {
+            shared: Arc::clone(&shared),
+            node: node.name().to_owned(),
+            address: advertise.map_or_else(|| node.address().to_string(), str::to_owned),
+            ttl: config.etcd.lease_ttl,
+            lease: None,
+            name_taken_since: None,
+        };
+        let etcd = Arc::new(Self {
+            system: system.clone(),
+            shared,
+            membership: OnceLock::new(),
+        });
+        etcd.register(&mut session).await?;
+        let task = tokio::spawn(Arc::clone(&etcd).run(session));
+        let wait = async move || drop(task.await);
+        system.on_shutdown(ShutdownPhase::Close, "etcd", TIMEOUT * 6, wait);
+        Ok(Some(etcd))
+    }
+
+    async fn register(&self, session: &mut Session) -> Result<(), ClusterError> {
+        let mut failing_since = None;
+        loop {
+            match session.round().await {
+                Ok(Round::Member(_)) => break,
+                Ok(Round::Registering) => {}
+                Ok(Round::NameTaken(reason)) => {
+                    failing_since = None;
+                    self.report(Some(reason));
+                    sleep(RETRY_DELAY).await;
+                }
+                Ok(Round::Duplicate(error)) => return Err(error),
+                Err(error) => delay_start(error, &mut failing_since).await?,
+            }
+        }
+        self.report(None);
+        Ok(())
+    }
+
+    /// Runs the session until the system fails or stops, and then leaves.
+    async fn run(self: Arc<Self>, mut session: Session) {
+        {
+            let (failed, terminated) = (pin!(self.system.failed()), pin!(self.system.terminated()));
+            select(
+                select(failed, terminated),
+                pin!(self.keep_alive(&mut session)),
+            )
+            .await;
+        }
+        session.resign();
+        let failure = self.system.failed().now_or_never();
+        if let Some(StoreError::DataLost(_)) = failure.as_ref().and_then(|it| it.downcast_ref())
+            && let Err(error) = self
+                .shared
+                .joined
+                .record_data_loss(&self.shared.client)
+                .await
+        {
+            tracing::error!(%error, "failed to record the data loss in etcd");
+        }
+        *self.shared.problem.lock() = Some("the node has left etcd".to_owned());
+        session.revoke().await;
+    }
+
+    async fn keep_alive(&self, session: &mut Session) -> Infallible {
+        let mut seeds = Vec::new();
+        loop {
+            let mut delay = session.ttl / ROUNDS_PER_TTL;
+            match session.round().await {
+                Ok(Round::Member(members)) => {
+                    self.report(None);
+                    if let Some(membership) = self.membership.get().filter(|_| members != seeds)
+                        && let Ok(Ok(())) =
+                            timeout(delay, membership.set_seeds(members.clone())).await
+                    {
+                        seeds = members;
+                    }
+                }
+                Ok(Round::Registering) => {}
+                Ok(Round::NameTaken(reason)) => self.report(Some(reason)),
+                Ok(Round::Duplicate(error)) => self.system.fail(error),
+                Err(error @ StoreError::DataLost(_)) => self.system.fail(error),
+                Err(error) => {
+                    self.report(Some(error.to_string()));
+                    delay = RETRY_DELAY;
+                }
+            }
+            let _ = timeout(delay, self.shared.wake.notified()).await;
+        }
+    }
+
+    /// Records the `problem` for readiness, and logs the start and the end of an outage.
+    fn report(&self, problem: Option<String>) {
+        let mut current = self.shared.problem.lock();
+        match (&*current, &problem) {
+            (None, Some(problem)) => tracing::warn!(problem, "waiting for etcd"),
+            (Some(_), None) => tracing::info!("the node is registered in etcd"),
+            _ => {}
+        }
+        *current = problem;
+    }
+
+    /// Supplies `membership` with seeds from now on, and adds the session to the readiness checks.
+    pub(crate) fn attach(&self, membership: &Membership, registry: &Registry) {
+        self.membership.get_or_init(|| membership.clone());
+        self.shared.wake.notify_one();
+        let shared = Arc::clone(&self.shared);
+        registry.add_check(Arc::new(move || {
+            ready(shared.problem.lock().clone()).boxed()
+        }));
+    }
+
+    /// Starts a replica of the log `name`, whose entries are in etcd.
+    pub(crate) fn start_log<A: StateMachine>(&self, name: &str) -> ReplicatedLog<A> {
+        let store = EtcdLogStore {
+            system: self.system.clone(),
+            client: Arc::clone(&self.shared.client),
+            joined: self.shared.joined,
+            name: name.to_owned(),
+        };
+        self.start_log_in(name, store)
+    }
+
+    /// Starts a replica of the log `name` in `store`, and enters the election of its leader.
+    pub(crate) fn start_log_in<A: StateMachine>(
+        &self,
+        name: &str,
+        store: impl LogStore,
+    ) -> ReplicatedLog<A> {
+        let candidate = Candidate::new(name, &self.shared.client.key(name));
+        self.shared.candidates.lock().push(candidate.clone());
+        self.shared.wake.notify_one();
+        let token_floor = self.shared.joined.token_floor();
+        ReplicatedLog::from_store(&self.system, name, store, candidate, token_floor)
+    }
+}
+
+/// Waits before the next attempt of a starting node, or returns the error if it must give up.
+async fn delay_start(
+    error: StoreError,
+    failing_since: &mut Option<Instant>,
+) -> Result<(), ClusterError> {
+    let text = error.to_string();
+    if matches!(error, StoreError::DataLost(_)) {
+        return Err(ClusterError::config("cluster.id", text));
+    }
+    if ACCESS_ERRORS.iter().any(|part| text.contains(part)) {
+        let remedy = "if etcd has authentication enabled, give the name and the password of a user \
+                      that may read and write the keys under `etcd.prefix`";
+        return Err(ClusterError::config(
+            "etcd.user",
+            format!("{text}; {remedy}"),
+        ));
+    }
+    let since = failing_since.get_or_insert_with(|| {
+        tracing::warn!(%error, "waiting for etcd");
+        Instant::now()
+    });
+    if since.elapsed() >= START_TIMEOUT {
+        let remedy = "check that etcd runs and has a quorum, and the URL and the TLS files";
+        return Err(ClusterError::config(
+            "etcd.endpoints",
+            format!("{text}; {remedy}"),
+        ));
+    }
+    sleep(RETRY_DELAY).await;
+    Ok(())
+}

@@ -1,0 +1,203 @@
+//! [`Client`]: requests to etcd with timeouts, failover between endpoints, and a revision check.
+
+use std::error::Error as _;
+use std::fmt::{self, Write};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use etcd_client::{
+    Certificate, ConnectOptions, Error, Identity, KeyValue, TlsOptions, Txn, TxnOpResponse,
+};
+use greenroom_protocols::replicated_log::external::StoreError;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::error::ClusterError;
+use crate::etcd_config::EtcdConfig;
+
+/// How long a request or a login may take. It outlasts an election in etcd.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The largest response: a full page of the largest entries.
+const MAX_RESPONSE_SIZE: usize = 256 << 20;
+
+/// A connection to one endpoint at a time. The balancer of etcd-client would keep sending a share
+/// of the requests to an endpoint that hangs.
+pub(super) struct Client {
+    config: EtcdConfig,
+    /// The start of all keys, which ends with a slash.
+    prefix: String,
+    /// The number of connections that were given up, which selects the endpoint.
+    generation: AtomicUsize,
+    /// The latest connection and its generation.
+    connection: Mutex<Option<(usize, etcd_client::Client)>>,
+    highest_revision: AtomicI64,
+}
+
+/// The result of a transaction.
+pub(super) struct Response {
+    pub(super) succeeded: bool,
+    pub(super) revision: i64,
+    /// The result of each `get` in the branch that ran.
+    ranges: std::vec::IntoIter<Vec<KeyValue>>,
+}
+
+impl Client {
+    /// Checks that the TLS files are readable. Does not connect.
+    pub(super) fn new(config: &EtcdConfig, cluster: &str) -> Result<Self, ClusterError> {
+        connect_options(config)?;
+        Ok(Self {
+            config: config.clone(),
+            prefix: format!("{}/{cluster}/", config.prefix.trim_end_matches('/')),
+            generation: AtomicUsize::new(0),
+            connection: Mutex::default(),
+            highest_revision: AtomicI64::new(0),
+        })
+    }
+
+    pub(super) fn key(&self, name: impl fmt::Display) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    /// Runs `request` for at most `limit`. After a failure, the next request uses the next endpoint
+    /// and logs in again.
+    pub(super) async fn call<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        limit: Duration,
+        request: impl FnOnce(etcd_client::Client) -> F,
+    ) -> Result<T, StoreError> {
+        let generation = self.generation.load(Ordering::Relaxed);
+        let endpoint = &self.config.endpoints[generation % self.config.endpoints.len()];
+        let fail = |reason: String| {
+            self.generation.fetch_max(generation + 1, Ordering::Relaxed);
+            format!("etcd at {endpoint}: {reason}")
+        };
+        let connection = timeout(TIMEOUT, self.connect(generation, endpoint)).await;
+        let connection = connection
+            .unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")))
+            .map_err(|reason| StoreError::Unavailable(fail(reason)))?;
+        match timeout(limit, request(connection)).await {
+            Ok(result) => result.map_err(|error| describe(&error)),
+            Err(_) => Err(format!("no response within {limit:?}")),
+        }
+        .map_err(|reason| StoreError::Unknown(fail(reason)))
+    }
+
+    async fn connect(
+        &self,
+        generation: usize,
+        endpoint: &str,
+    ) -> Result<etcd_client::Client, String> {
+        let mut connection = self.connection.lock().await;
+        if let Some((_, client)) = connection.as_ref().filter(|it| it.0 >= generation) {
+            return Ok(client.clone());
+        }
+        // The files are read again, so that a renewed certificate is used.
+        let options = connect_options(&self.config).map_err(|error| error.to_string())?;
+        let client = etcd_client::Client::connect([endpoint], Some(options)).await;
+        let client = client.map_err(|error| describe(&error))?;
+        *connection = Some((generation, client.clone()));
+        Ok(client)
+    }
+
+    /// Runs `txn`, which is linearizable, and checks that etcd has not gone back in time.
+    pub(super) async fn txn(&self, limit: Duration, txn: Txn) -> Result<Response, StoreError> {
+        let known = self.highest_revision.load(Ordering::Relaxed);
+        let response = self.unchecked_txn(limit, txn).await?;
+        let revision = response.revision;
+        if revision < known {
+            let reason = format!("etcd is at revision {revision}, but was at {known}");
+            return Err(StoreError::DataLost(reason));
+        }
+        self.highest_revision.fetch_max(revision, Ordering::Relaxed);
+        Ok(response)
+    }
+
+    pub(super) async fn unchecked_txn(
+        &self,
+        limit: Duration,
+        txn: Txn,
+    ) -> Result<Response, StoreError> {
+        let request = |client: etcd_client::Client| async move {
+            let kv = client.kv_client();
+            let mut kv = kv.max_decoding_message_size(MAX_RESPONSE_SIZE);
+            kv.txn(txn).await
+        };
+        let response = self.call(limit, request).await?;
+        let ranges = response.op_responses().into_iter();
+        let ranges = ranges.filter_map(|response| match response {
+            TxnOpResponse::Get(mut range) => Some(range.take_kvs()),
+            _ => None,
+        });
+        Ok(Response {
+            succeeded: response.succeeded(),
+            revision: response.header().map_or(0, |header| header.revision()),
+            ranges: ranges.collect::<Vec<_>>().into_iter(),
+        })
+    }
+}
+
+impl Response {
+    /// Returns the keys that the next `get` found.
+    pub(super) fn next_range(&mut self) -> Vec<KeyValue> {
+        self.ranges.next().unwrap_or_default()
+    }
+
+    /// Returns the key that the next `get` found.
+    pub(super) fn next_key(&mut self) -> Option<KeyValue> {
+        self.next_range().pop()
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("prefix", &self.prefix)
+            .finish_non_exhaustive()
+    }
+}
+
+fn connect_options(config: &EtcdConfig) -> Result<ConnectOptions, ClusterError> {
+    let read = |key, path: &PathBuf| match fs::read_to_string(path) {
+        Ok(text) if text.contains("-----BEGIN ") => Ok(text),
+        result => {
+            let cause = result.map_or_else(|error| error.to_string(), |_| "no PEM data".to_owned());
+            let reason = format!("cannot read {}: {cause}; give a PEM file", path.display());
+            Err(ClusterError::config(key, reason))
+        }
+    };
+    // A member that is cut off from its quorum then fails requests instead of holding them.
+    let mut options = ConnectOptions::new().with_require_leader(true);
+    if let (Some(user), Some(password)) = (&config.user, &config.password) {
+        options = options
+            .with_user(user, &password.0)
+            .with_auto_token_refresh(true);
+    }
+    if let Some(ca) = &config.ca {
+        let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read("etcd.ca", ca)?));
+        if let (Some(certificate), Some(key)) = (&config.certificate, &config.key) {
+            let certificate = read("etcd.certificate", certificate)?;
+            tls = tls.identity(Identity::from_pem(certificate, read("etcd.key", key)?));
+        }
+        options = options.with_tls(tls);
+    }
+    Ok(options)
+}
+
+/// Returns the message of `error` with its causes, which its `Display` omits.
+fn describe(error: &Error) -> String {
+    let (mut text, mut source) = match error {
+        Error::GRpcStatus(status) => (status.message().to_owned(), status.source()),
+        Error::TransportError(error) => (error.to_string(), error.source()),
+        error => (error.to_string(), None),
+    };
+    while let Some(cause) = source {
+        if !text.contains(&cause.to_string()) {
+            let _ = write!(text, ": {cause}");
+        }
+        source = cause.source();
+    }
+    text
+}

@@ -1,0 +1,81 @@
+//! [`Candidate`]: this node's view of the leader election of one log.
+
+use std::sync::Arc;
+
+use greenroom_protocols::Epoch;
+use greenroom_protocols::replicated_log::external::Election;
+use greenroom_protocols::replicated_log::{GroupId, LeaderInfo, LeaderLease};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The session updates it, and the log reads it. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct Candidate {
+    pub(super) log: Arc<str>,
+    /// The scope of the fencing tokens, which stays the same after a recovery.
+    scope: GroupId,
+    lease: Arc<LeaderLease>,
+    clock_origin: Instant,
+    view: Arc<Mutex<View>>,
+}
+
+#[derive(Debug, Default)]
+struct View {
+    /// The leader, and when this knowledge becomes too old to report.
+    leader: Option<(LeaderInfo, Instant)>,
+    /// The term in which this node is the leader.
+    own_term: Option<u64>,
+}
+
+impl Candidate {
+    /// `key` is the election's key in etcd.
+    pub(super) fn new(log: &str, key: &str) -> Self {
+        let clock_origin = Instant::now();
+        Self {
+            log: log.into(),
+            scope: GroupId(crc32c::crc32c(key.as_bytes()).into()),
+            lease: LeaderLease::new(clock_origin),
+            clock_origin,
+            view: Arc::default(),
+        }
+    }
+
+    /// Records the `leader`. If that is this node, etcd keeps its key until at least `valid_until`.
+    pub(super) fn observe(&self, leader: LeaderInfo, is_own: bool, valid_until: Instant) {
+        let mut view = self.view.lock();
+        if view.leader.as_ref().is_none_or(|(it, _)| *it != leader) {
+            let (log, term) = (&*self.log, leader.term);
+            tracing::info!(log, leader = leader.node, term, "etcd has elected a leader");
+        }
+        let own_term = is_own.then_some(leader.term);
+        if view.own_term != own_term {
+            self.lease.revoke();
+            if let Some(term) = own_term {
+                self.lease.on_elected(Epoch::new(self.scope, term));
+            }
+        }
+        if is_own {
+            let expires_at = valid_until.saturating_duration_since(self.clock_origin);
+            self.lease.extend(expires_at);
+        }
+        let leader = Some((leader, valid_until));
+        *view = View { leader, own_term };
+    }
+
+    /// Records that no node is known to be the leader.
+    pub(super) fn reset(&self) {
+        *self.view.lock() = View::default();
+        self.lease.revoke();
+    }
+}
+
+impl Election for Candidate {
+    fn lease(&self) -> &Arc<LeaderLease> {
+        &self.lease
+    }
+
+    fn leader(&self) -> Option<LeaderInfo> {
+        let (leader, valid_until) = self.view.lock().leader.clone()?;
+        (Instant::now() < valid_until).then_some(leader)
+    }
+}

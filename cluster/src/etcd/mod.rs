@@ -1,0 +1,23 @@
+//! The etcd backend: replicated logs, their leader elections, and the list of nodes.
+//!
+//! # Keys
+//!
+//! All keys start with `PREFIX/CLUSTER/`.
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | `settings` | What must be the same on all nodes. Running nodes stop if it changes. |
+//! | `members/NODE` | The node's address, under its lease. |
+//! | `leaders/LOG` | The name of the leader, under its lease. The revision is the term. |
+//! | `logs/LOG/...` | The entries and the snapshot. See `log_store.rs`. |
+//!
+//! Nothing reads an old revision or uses a watch, so compaction cannot make a node miss a change.
+
+mod backend;
+mod client;
+mod election;
+mod log_store;
+mod session;
+mod settings;
+
+pub(crate) use backend::Etcd;

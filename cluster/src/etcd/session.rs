@@ -1,0 +1,213 @@
+//! [`Session`]: the node's lease in etcd, which holds its name and its leaderships.
+//!
+//! Five times per TTL, the node renews the lease, reads the keys, and takes those that are vacant.
+//! A leadership is extended only by a read that follows a renewal, and ends before the lease can:
+//! its time is measured from when the renewal was sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::{Compare, CompareOp, Error, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
+use greenroom_protocols::replicated_log::LeaderInfo;
+use greenroom_protocols::replicated_log::external::{Election, StoreError};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::client::{Client, TIMEOUT};
+use super::election::Candidate;
+use super::settings::Joined;
+use crate::error::ClusterError;
+
+/// The number of members that serve as gossip seeds. Gossip finds the others.
+const MAX_SEEDS: i64 = 16;
+
+/// The part of the TTL for which a leader relies on its lease. The rest allows for clock drift.
+const LEASE_SAFETY_FACTOR: f64 = 0.9;
+
+/// The most keys that one transaction takes. etcd allows 128 operations.
+const MAX_CLAIMS: usize = 64;
+
+/// The state that a session shares with the rest of the node.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) client: Arc<Client>,
+    pub(super) joined: Joined,
+    pub(super) candidates: Mutex<Vec<Candidate>>,
+    /// Starts the next round early.
+    pub(super) wake: Notify,
+    /// Why the last round failed.
+    pub(super) problem: Mutex<Option<String>>,
+}
+
+pub(super) struct Session {
+    pub(super) shared: Arc<Shared>,
+    pub(super) node: String,
+    pub(super) address: String,
+    pub(super) ttl: Duration,
+    pub(super) lease: Option<i64>,
+    /// Since when every round has found this node's name under another lease.
+    pub(super) name_taken_since: Option<Instant>,
+}
+
+/// The result of a round.
+pub(super) enum Round {
+    /// The node is registered. It has the addresses of some other members.
+    Member(Vec<String>),
+    /// The node has tried to take its name. The next round shows the result.
+    Registering,
+    /// The name is under another lease, which may still expire. It has a description.
+    NameTaken(String),
+    /// Another running node has this node's name.
+    Duplicate(ClusterError),
+}
+
+impl Session {
+    pub(super) async fn round(&mut self) -> Result<Round, StoreError> {
+        let name_taken_since = self.name_taken_since.take();
+        let (lease, valid_until) = self.renew().await?;
+        let shared = Arc::clone(&self.shared);
+        let client = &shared.client;
+        let own_key = client.key(format_args!("members/{}", self.node));
+        let prefix = || GetOptions::new().with_prefix();
+        let txn = Txn::new().and_then([
+            Joined::get(client),
+            TxnOp::get(&*own_key, None),
+            TxnOp::get(client.key("members/"), Some(prefix().with_limit(MAX_SEEDS))),
+            TxnOp::get(client.key("leaders/"), Some(prefix())),
+        ]);
+        let mut response = client.txn(self.ttl / 2, txn).await?;
+        shared.joined.check(client, response.next_key())?;
+        let (own, members) = (response.next_key(), response.next_range());
+        let leaders = response.next_range();
+        let mut vacant = Vec::new();
+        for candidate in shared.candidates.lock().iter() {
+            let key = client.key(format_args!("leaders/{}", candidate.log));
+            match leaders.iter().find(|it| it.key() == key.as_bytes()) {
+                Some(leader) if leader.lease() != 0 => {
+                    let term = shared.joined.token_floor() + leader.mod_revision().cast_unsigned();
+                    let (node, is_own) = (text(leader), leader.lease() == lease);
+                    candidate.observe(LeaderInfo { node, term }, is_own, valid_until);
+                }
+                // A key that was overwritten without a lease would never expire.
+                stored => {
+                    candidate.reset();
+                    vacant.push((key, stored.map_or(0, KeyValue::mod_revision)));
+                }
+            }
+        }
+        match own {
+            Some(own) if own.lease() == lease => self.claim(vacant, &self.node, lease).await?,
+            Some(other) if other.lease() != 0 => {
+                return Ok(self.name_is_taken(name_taken_since, &text(&other)));
+            }
+            stored => {
+                let key = (own_key, stored.as_ref().map_or(0, KeyValue::mod_revision));
+                self.claim(vec![key], &self.address, lease).await?;
+                return Ok(Round::Registering);
+            }
+        }
+        let others = members.iter().filter(|member| member.lease() != lease);
+        Ok(Round::Member(others.map(text).collect()))
+    }
+
+    fn name_is_taken(&mut self, since: Option<Instant>, address: &str) -> Round {
+        let since = *self
+            .name_taken_since
+            .insert(since.unwrap_or_else(Instant::now));
+        let taken = format!("the node at {address} has the name {} in etcd", self.node);
+        // The lease of a crashed predecessor expires sooner, even if an election in etcd resets it.
+        match since.elapsed() < self.ttl * 3 {
+            true => Round::NameTaken(format!("{taken}; waiting for its lease to expire")),
+            false => Round::Duplicate(ClusterError::config(
+                "node.name",
+                format!("{taken} and is still running; give each node its own name"),
+            )),
+        }
+    }
+
+    /// Renews the lease, or replaces it if it is gone. Returns it and until when it is valid.
+    async fn renew(&mut self) -> Result<(i64, Instant), StoreError> {
+        let (client, ttl) = (&self.shared.client, self.ttl);
+        let valid_until = Instant::now() + ttl.mul_f64(LEASE_SAFETY_FACTOR);
+        if let Some(lease) = self.lease {
+            let keep_alive = |mut client: etcd_client::Client| async move {
+                match client.lease_keep_alive(lease).await {
+                    Ok(_) => Ok(true),
+                    // This is how etcd-client reports a response with a TTL of 0.
+                    Err(Error::LeaseKeepAliveError(_)) => Ok(false),
+                    Err(error) => Err(error),
+                }
+            };
+            // The short timeout leaves time to try another endpoint.
+            if client.call(ttl / 2, keep_alive).await? {
+                return Ok((lease, valid_until));
+            }
+            tracing::warn!(
+                node = self.node,
+                "the node's lease in etcd has expired or was revoked"
+            );
+            self.lease = None;
+            self.shared
+                .candidates
+                .lock()
+                .iter()
+                .for_each(Candidate::reset);
+        }
+        let grant = |mut client: etcd_client::Client| async move {
+            client.lease_grant(ttl.as_secs().cast_signed(), None).await
+        };
+        let lease = client.call(TIMEOUT, grant).await?.id();
+        Ok((*self.lease.insert(lease), valid_until))
+    }
+
+    /// Puts `value` under `lease` into `keys`, unless one has changed since its given revision.
+    async fn claim(
+        &self,
+        keys: Vec<(String, i64)>,
+        value: &str,
+        lease: i64,
+    ) -> Result<(), StoreError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let client = &self.shared.client;
+        let (mut conditions, mut puts) = (vec![self.shared.joined.is_current(client)], Vec::new());
+        for (key, revision) in keys.into_iter().take(MAX_CLAIMS) {
+            conditions.push(Compare::mod_revision(&*key, CompareOp::Equal, revision));
+            puts.push(TxnOp::put(
+                key,
+                value,
+                Some(PutOptions::new().with_lease(lease)),
+            ));
+        }
+        let txn = Txn::new().when(conditions).and_then(puts);
+        client.txn(self.ttl / 2, txn).await?;
+        self.shared.wake.notify_one();
+        Ok(())
+    }
+
+    /// Ends all leaderships on this node, for good.
+    pub(super) fn resign(&self) {
+        for candidate in self.shared.candidates.lock().iter() {
+            candidate.reset();
+            candidate.lease().close();
+        }
+    }
+
+    /// Lets other nodes take the leaderships and the name at once. Call it after `resign`.
+    pub(super) async fn revoke(&mut self) {
+        let Some(lease) = self.lease.take() else {
+            return;
+        };
+        let revoke =
+            |mut client: etcd_client::Client| async move { client.lease_revoke(lease).await };
+        if let Err(error) = self.shared.client.call(self.ttl.min(TIMEOUT), revoke).await {
+            tracing::warn!(%error, "failed to revoke the node's lease in etcd; it will expire");
+        }
+    }
+}
+
+fn text(stored: &KeyValue) -> String {
+    String::from_utf8_lossy(stored.value()).into_owned()
+}

@@ -1,0 +1,163 @@
+//! [`Settings`]: the key that all nodes of a cluster agree on, and that records a data loss.
+
+use std::fmt;
+
+use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
+use greenroom_protocols::replicated_log::external::StoreError;
+
+use super::client::{Client, TIMEOUT};
+use crate::error::ClusterError;
+
+const KEY: &str = "settings";
+
+/// The number of low bits of a fencing token that count within one cluster ID, as in backups.
+const TOKEN_BITS: u32 = 36;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Settings {
+    pub(super) shard_count: u32,
+    pub(super) cluster_id: u8,
+    /// Whether a node has seen a data loss under this cluster ID.
+    pub(super) has_lost_data: bool,
+}
+
+/// The settings with which this node has joined.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Joined {
+    settings: Settings,
+    revision: i64,
+}
+
+impl Settings {
+    fn parse(value: &[u8]) -> Option<Self> {
+        let mut fields = str::from_utf8(value).ok()?.split(' ');
+        let mut field = |name| fields.next()?.strip_prefix(name);
+        Some(Self {
+            shard_count: field("shard_count=")?.parse().ok()?,
+            cluster_id: field("cluster_id=")?.parse().ok()?,
+            has_lost_data: field("has_lost_data=")?.parse().ok()?,
+        })
+    }
+
+    /// Stores these settings, or checks them against the stored ones. The inner error is final.
+    pub(super) async fn join(
+        self,
+        client: &Client,
+    ) -> Result<Result<Joined, ClusterError>, StoreError> {
+        loop {
+            let (stored, revision) = read(client).await?;
+            let settings = match stored {
+                None if revision == 0 => Ok(self),
+                None => Err(ClusterError::config(
+                    "etcd.prefix",
+                    format!("{} has foreign data; use another prefix", client.key(KEY)),
+                )),
+                Some(stored) => self.merge(stored),
+            };
+            let (settings, revision) = match settings {
+                Err(error) => return Ok(Err(error)),
+                Ok(settings) if Some(settings) == stored => (settings, Some(revision)),
+                Ok(settings) => (settings, settings.replace(client, revision).await?),
+            };
+            if let Some(revision) = revision {
+                return Ok(Ok(Joined { settings, revision }));
+            }
+        }
+    }
+
+    fn merge(self, stored: Self) -> Result<Self, ClusterError> {
+        if self.shard_count != stored.shard_count {
+            let count = stored.shard_count;
+            let reason = format!("cannot change after the first start; set it back to {count}");
+            return Err(ClusterError::config("sharding.shard_count", reason));
+        }
+        match self.cluster_id > stored.cluster_id {
+            true => Ok(self),
+            false if stored.has_lost_data => Err(ClusterError::config(
+                "cluster.id",
+                format!(
+                    "a node found that the cluster's data was deleted or restored to an older \
+                     state, so fencing tokens could be issued twice; stop all nodes and start them \
+                     with an ID above {}",
+                    stored.cluster_id
+                ),
+            )),
+            false if self.cluster_id < stored.cluster_id => Err(ClusterError::config(
+                "cluster.id",
+                format!("the cluster was recovered; set it to {}", stored.cluster_id),
+            )),
+            false => Ok(stored),
+        }
+    }
+
+    /// Stores the settings if the key is still at `revision`, and returns its new revision.
+    async fn replace(self, client: &Client, revision: i64) -> Result<Option<i64>, StoreError> {
+        let key = client.key(KEY);
+        let txn = Txn::new()
+            .when([Compare::mod_revision(&*key, CompareOp::Equal, revision)])
+            .and_then([TxnOp::put(key, self.to_string(), None)]);
+        let response = client.unchecked_txn(TIMEOUT, txn).await?;
+        Ok(response.succeeded.then_some(response.revision))
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "shard_count={} cluster_id={} has_lost_data={}",
+            self.shard_count, self.cluster_id, self.has_lost_data
+        )
+    }
+}
+
+impl Joined {
+    /// Returns the lowest fencing token of this cluster ID.
+    pub(super) fn token_floor(self) -> u64 {
+        u64::from(self.settings.cluster_id) << TOKEN_BITS
+    }
+
+    /// Returns the condition that the settings have not changed.
+    pub(super) fn is_current(self, client: &Client) -> Compare {
+        Compare::mod_revision(client.key(KEY), CompareOp::Equal, self.revision)
+    }
+
+    /// Returns the operation whose result [`check`](Self::check) takes.
+    pub(super) fn get(client: &Client) -> TxnOp {
+        TxnOp::get(client.key(KEY), None)
+    }
+
+    pub(super) fn check(self, client: &Client, stored: Option<KeyValue>) -> Result<(), StoreError> {
+        let change = match stored {
+            Some(stored) if stored.mod_revision() == self.revision => return Ok(()),
+            Some(stored) => format!("changed to {:?}", String::from_utf8_lossy(stored.value())),
+            None => "is missing".to_owned(),
+        };
+        let key = client.key(KEY);
+        Err(StoreError::DataLost(format!("the etcd key {key} {change}")))
+    }
+
+    /// Stops the other nodes, and keeps a supervisor from restarting this one on the older data.
+    pub(super) async fn record_data_loss(self, client: &Client) -> Result<(), StoreError> {
+        let lost = Settings {
+            has_lost_data: true,
+            ..self.settings
+        };
+        loop {
+            let (stored, revision) = read(client).await?;
+            let is_recovered = stored.is_some_and(|it| it.cluster_id > lost.cluster_id);
+            if is_recovered || lost.replace(client, revision).await?.is_some() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Returns the stored settings if they are valid, and the revision of the key, or 0.
+async fn read(client: &Client) -> Result<(Option<Settings>, i64), StoreError> {
+    let txn = Txn::new().and_then([Joined::get(client)]);
+    let stored = client.unchecked_txn(TIMEOUT, txn).await?.next_key();
+    Ok(stored.map_or((None, 0), |it| {
+        (Settings::parse(it.value()), it.mod_revision())
+    }))
+}

@@ -1,0 +1,158 @@
+//! [`EtcdConfig`]: the keys of the `etcd` section, which are known even without the feature.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::config::{Config, Value};
+use crate::error::ClusterError;
+
+const ENDPOINTS: &str = "etcd.endpoints";
+
+/// The shortest TTL. etcd grants a shorter one as this.
+const MIN_LEASE_TTL: Duration = Duration::from_secs(2);
+
+/// The longest TTL. A node reads the leaders only five times per TTL.
+const MAX_LEASE_TTL: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct EtcdConfig {
+    /// The client URLs. Empty if the node does not use etcd.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) prefix: String,
+    pub(crate) lease_ttl: Duration,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<Password>,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+}
+
+/// A password, which `Debug` omits.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Password(pub(crate) String);
+
+impl Default for EtcdConfig {
+    fn default() -> Self {
+        Self {
+            endpoints: Vec::new(),
+            prefix: "/greenroom".to_owned(),
+            lease_ttl: MIN_LEASE_TTL,
+            user: None,
+            password: None,
+            ca: None,
+            certificate: None,
+            key: None,
+        }
+    }
+}
+
+impl EtcdConfig {
+    pub(crate) fn is_enabled(&self) -> bool {
+        !self.endpoints.is_empty()
+    }
+
+    pub(crate) fn set_endpoints(&mut self, value: &Value) -> Result<(), String> {
+        if !cfg!(feature = "etcd") {
+            return Err("enable the `etcd` feature of greenroom-cluster".to_owned());
+        }
+        let text = value.string();
+        let text = text.map_err(|_| "expected one string of URLs, separated by commas")?;
+        if text.contains('@') {
+            return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
+        }
+        let urls = text.split(',').map(|url| {
+            let url = url.trim().trim_end_matches('/');
+            let address = url.strip_prefix("http://");
+            let address = address.or_else(|| url.strip_prefix("https://"));
+            match address.and_then(|address| address.rsplit_once(':')) {
+                Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
+                    Ok(url.to_owned())
+                }
+                _ => Err(format!(
+                    "expected a URL such as \"https://etcd-1:2379\", found {url:?}"
+                )),
+            }
+        });
+        self.endpoints = urls.collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    pub(crate) fn set_lease_ttl(&mut self, value: &Value) -> Result<(), String> {
+        let ttl = value.duration()?;
+        if !(MIN_LEASE_TTL..=MAX_LEASE_TTL).contains(&ttl) || ttl.subsec_nanos() != 0 {
+            return Err("use a whole number of seconds from 2 to 60".to_owned());
+        }
+        self.lease_ttl = ttl;
+        Ok(())
+    }
+
+    pub(crate) fn set_password(&mut self, value: &Value) -> Result<(), String> {
+        // The usual error would show the value.
+        let password = value.string();
+        let password = password.map_err(|_| "expected a string that is not empty")?;
+        self.password = Some(Password(password));
+        Ok(())
+    }
+
+    /// Refuses keys that contradict each other or the rest of `config`.
+    pub(crate) fn validate(&self, config: &Config) -> Result<(), ClusterError> {
+        let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
+        if !self.is_enabled() {
+            return match *self == Self::default() {
+                true => Ok(()),
+                false => refuse(
+                    ENDPOINTS,
+                    "not set; set it, or remove the other `etcd` keys",
+                ),
+            };
+        }
+        let has_scheme = |scheme| self.endpoints.iter().any(|url| url.starts_with(scheme));
+        if !config.voters.is_empty() {
+            refuse(
+                "cluster.voters",
+                "a cluster on etcd has no voters; remove this key",
+            )
+        } else if config.node_name.is_none() {
+            refuse(
+                "node.name",
+                "not set; with etcd, give each node its own name",
+            )
+        } else if config.cluster_name.contains('/') {
+            refuse("cluster.name", "with etcd, use a name without a slash")
+        } else if self.user.is_some() != self.password.is_some() {
+            refuse("etcd.user", "set both `etcd.user` and `etcd.password`")
+        } else if self.certificate.is_some() != self.key.is_some() {
+            refuse(
+                "etcd.certificate",
+                "set both `etcd.certificate` and `etcd.key`",
+            )
+        } else if has_scheme("https:") && self.ca.is_none() {
+            refuse(
+                "etcd.ca",
+                "not set; give the CA of etcd's certificate as a PEM file",
+            )
+        } else if has_scheme("http:") && (self.ca.is_some() || self.key.is_some()) {
+            refuse(ENDPOINTS, "TLS files are set, so use only https:// URLs")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Config {
+    /// Refuses a component that needs durable storage if the node is on etcd and has no database.
+    pub(crate) fn require_database(&self) -> Result<(), ClusterError> {
+        if self.etcd.is_enabled() && !self.uses_postgres() {
+            let reason = "not set, and etcd stores no events, sagas or journals; give a database";
+            return Err(ClusterError::config("postgres.url", reason));
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<hidden>")
+    }
+}

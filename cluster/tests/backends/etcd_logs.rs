@@ -1,0 +1,214 @@
+//! Logs whose entries are in etcd or in PostgreSQL: contention, snapshots and lost entries.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use greenroom::System;
+use greenroom_protocols::Epoch;
+use greenroom_protocols::postgres::Postgres;
+use greenroom_protocols::replicated_log::external::{Election, PostgresLogStore};
+use greenroom_protocols::replicated_log::{
+    GroupId, LeaderInfo, LeaderLease, ProposeError, ReplicatedLog, StateMachine,
+};
+use greenroom_support::{etcd, postgres};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use crate::etcd::{DEADLINE, LONG_TTL, fatal_error, node};
+use crate::shop::{add, assert_contains, counters, eventually, start, stop, wait_until_ready};
+
+/// Issues numbered tickets, and keeps the first attachments.
+#[derive(Default, Serialize, Deserialize)]
+struct Tickets {
+    last: u64,
+    attachments: Vec<Bytes>,
+}
+
+impl StateMachine for Tickets {
+    type Command = Bytes;
+    type Response = u64;
+
+    fn apply(&mut self, attachment: Bytes) -> u64 {
+        if self.attachments.len() < 2 {
+            self.attachments.push(attachment);
+        }
+        self.last += 1;
+        self.last
+    }
+}
+
+type Log = ReplicatedLog<Tickets>;
+
+async fn ticket(log: &Log, size: usize) -> u64 {
+    let attachment = Bytes::from(vec![7; size]);
+    log.propose(&attachment).await.expect("issue a ticket")
+}
+
+/// Makes the state larger than an etcd request, and issues tickets from all `logs` at once until
+/// `is_trimmed`. Returns the number of tickets.
+async fn fill(logs: &[Log], is_trimmed: impl AsyncFn() -> bool) -> u64 {
+    let large = join_all([0; 2].map(|_| ticket(&logs[0], 900_000))).await;
+    let mut tickets = BTreeSet::from_iter(large);
+    while !is_trimmed().await {
+        assert!(tickets.len() < 10_000, "no entries were deleted");
+        let clients = logs.iter().map(async |log| {
+            let mut tickets = Vec::new();
+            for _ in 0..20 {
+                tickets.extend(join_all([0; 2].map(|_| ticket(log, 8_000))).await);
+            }
+            tickets
+        });
+        for number in join_all(clients).await.concat() {
+            assert!(tickets.insert(number), "ticket {number} was issued twice");
+        }
+    }
+    let count = tickets.len() as u64;
+    for log in logs {
+        assert_eq!(log.read(|it| it.last).await, Ok(count));
+    }
+    count
+}
+
+async fn assert_restored(log: &Log, count: u64) {
+    let state = log.read(|it| (it.last, it.attachments.concat().len()));
+    assert_eq!(state.await, Ok((count, 1_800_000)));
+    assert_eq!(ticket(log, 0).await, count + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires etcd"]
+async fn etcd_log_is_shared_and_trimmed() {
+    let etcd = etcd::Server::start();
+    let join = async |name| start(node(&etcd, name).toml(LONG_TTL)).await;
+    let mut nodes = join_all(["n1", "n2", "n3", "n4"].map(join)).await;
+    let logs = join_all(
+        nodes
+            .iter()
+            .map(async |it| it.log("tickets").await.unwrap()),
+    )
+    .await;
+    let prefix = "/greenroom/shop/logs/tickets/";
+    let keys = |kind| etcd.etcdctl(&["get", "--keys-only", "--prefix", &format!("{prefix}{kind}")]);
+    let count = fill(&logs, async || {
+        !keys("entries/00000000000000000000").contains(prefix)
+    })
+    .await;
+    eventually("only one snapshot remains", async || {
+        keys("chunks").matches(prefix).count() == 2
+    })
+    .await;
+    nodes.push(join("n5").await);
+    assert_restored(&nodes[4].log("tickets").await.unwrap(), count).await;
+    let too_large = logs[0].propose(&vec![0; 1 << 20].into()).await;
+    assert!(matches!(too_large, Err(ProposeError::TooLarge { .. })));
+
+    // A node that finds entries missing stops the others, even those that do not use the log.
+    nodes.push(start(node(&etcd, "n6")).await);
+    etcd.etcdctl(&["del", "--prefix", &format!("{prefix}entries")]);
+    assert_contains(&fatal_error(&nodes[5]).await, &["has_lost_data=true"]);
+    join_all(nodes.iter().map(fatal_error)).await;
+}
+
+/// An election that this node has won.
+#[derive(Debug)]
+struct Elected(Arc<LeaderLease>);
+
+impl Election for Elected {
+    fn lease(&self) -> &Arc<LeaderLease> {
+        &self.0
+    }
+
+    fn leader(&self) -> Option<LeaderInfo> {
+        None
+    }
+}
+
+/// Starts a replica that considers itself the leader, so that replicas race to write snapshots.
+async fn postgres_log(system: &System, url: &str) -> Log {
+    let postgres = Postgres::new(url).expect("the URL is valid");
+    let store = PostgresLogStore::open(&postgres, "tickets").await;
+    let lease = LeaderLease::new(Instant::now());
+    lease.on_elected(Epoch::first(GroupId(1)));
+    lease.extend(DEADLINE * 10);
+    Log::from_store(system, "tickets", store.expect("open"), Elected(lease), 0)
+}
+
+async fn connect(server: &postgres::Server) -> tokio_postgres::Client {
+    let url = server.connection_string();
+    let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+    let (client, connection) = connected.expect("connect");
+    tokio::spawn(connection);
+    client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn postgres_log_is_shared_trimmed_and_durable() {
+    // Only a synchronous commit survives the crash below.
+    let options = "-c fsync=off -c synchronous_commit=off -c wal_writer_delay=10s";
+    let server = postgres::Server::start_with_options(options).unwrap();
+    let (pooler, system) = (server.pgbouncer(), System::new("shop"));
+    let open = || postgres_log(&system, &pooler.connection_string);
+    let (logs, client) = (
+        join_all([open(), open(), open()]).await,
+        connect(&server).await,
+    );
+    let first = "SELECT FROM greenroom_log_entries WHERE index = 1";
+    let count = fill(&logs, async || {
+        client.query(first, &[]).await.unwrap().is_empty()
+    })
+    .await;
+    assert_restored(&open().await, count).await;
+
+    server.kill();
+    server.start_process();
+    eventually("it reconnects", async || logs[0].read(|_| ()).await.is_ok()).await;
+    assert_eq!(ticket(&logs[0], 0).await, count + 2);
+    system.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn replaced_entry_is_a_fatal_error() {
+    let server = postgres::Server::start_with_options("-c fsync=off").unwrap();
+    let system = System::new("shop");
+    let log = postgres_log(&system, &server.connection_string()).await;
+    assert_eq!([ticket(&log, 0).await, ticket(&log, 0).await], [1, 2]);
+    // As after a failover that has lost the second entry, once another node has appended one.
+    let replace = "UPDATE greenroom_log_entries
+        SET entry = (SELECT entry FROM greenroom_log_entries WHERE index = 1)";
+    connect(&server).await.batch_execute(replace).await.unwrap();
+    assert_eq!(log.propose(&Bytes::new()).await, Err(ProposeError::Stopped));
+    let failure = timeout(DEADLINE, system.failed()).await.unwrap();
+    assert_contains(&failure.to_string(), &["another entry at index 2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires etcd and PostgreSQL"]
+async fn events_and_decisions_are_in_postgres_and_outlast_all_nodes() {
+    let etcd = etcd::Server::start();
+    let server = postgres::Server::start_with_options("-c fsync=off").unwrap();
+    for (name, run) in [("n1", 1), ("n2", 2)] {
+        let builder = node(&etcd, name).toml("sharding.lease_duration = '1s'");
+        let cluster = start(builder.postgres(server.connection_string())).await;
+        assert_eq!(add(&counters(&cluster).await, "runs", 1).await, run);
+        let coordinator = timeout(DEADLINE, cluster.coordinator()).await;
+        coordinator.unwrap().unwrap();
+        wait_until_ready(std::slice::from_ref(&cluster)).await;
+        stop(&cluster).await;
+    }
+    let query = "SELECT FROM greenroom_shop.greenroom_logs WHERE log = 'greenroom.decisions'";
+    assert_eq!(
+        connect(&server)
+            .await
+            .query(query, &[])
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    let prefix = "/greenroom/shop/logs/greenroom.decisions";
+    assert_eq!(etcd.etcdctl(&["get", "--prefix", prefix]), "");
+}
