@@ -318,13 +318,12 @@ async fn client_certificates_load_without_a_global_crypto_provider() {
     assert_contains(&unverified, &["set `certificate-authority`"]);
     assert_contains(&refusal(node(ca, certificate)).await, &["`client-key`"]);
 
-    let had_provider = CryptoProvider::get_default().is_some();
     let cluster = start(node(ca, &format!("{certificate}, client-key-data: {key}"))).await;
     let readiness = async || cluster.readiness().await.unwrap_err().to_string();
     eventually("it fails", async || {
         readiness().await.contains("is unusable")
     })
     .await;
-    assert_eq!(CryptoProvider::get_default().is_some(), had_provider);
+    assert!(CryptoProvider::get_default().is_none());
     stop(&cluster).await;
 }
