@@ -170,3 +170,27 @@ async fn kubernetes_lease() {
     suite.holder(Resource::Election, is_new).await;
     suite.fail_nodes().await;
 }
+
+#[cfg(all(unix, feature = "etcd"))]
+#[tokio::test]
+#[ignore = "requires etcd and PostgreSQL"]
+async fn etcd_and_postgres() {
+    let etcd = greenroom_support::etcd::Server::start();
+    let postgres = greenroom_support::postgres::Server::start_with_options("-c fsync=off");
+    let postgres = postgres.expect("PostgreSQL is installed");
+    let configure = |_| {
+        Cluster::builder()
+            .etcd([etcd.url()])
+            .postgres(postgres.connection_string())
+            .toml(SHARDING)
+            .toml("etcd.lease_ttl = '2s'")
+    };
+    let mut suite = Suite::start(&configure, true).await;
+    etcd.kill();
+    postgres.kill();
+    suite.wait_for_expiry().await;
+    etcd.start_process();
+    postgres.start_process();
+    suite.settle().await;
+    suite.fail_nodes().await;
+}
