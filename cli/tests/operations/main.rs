@@ -11,4 +11,5 @@ mod members;
 mod recovery;
 mod rig;
 mod sagas;
+mod timers;
 mod transactions;

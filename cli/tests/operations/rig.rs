@@ -107,7 +107,7 @@ pub(crate) struct Rig {
     pub(crate) nodes: BTreeMap<String, Node>,
     /// The configuration keys for the nodes that start from now on.
     pub(crate) settings: BTreeMap<&'static str, String>,
-    client: reqwest::Client,
+    pub(crate) client: reqwest::Client,
 }
 
 /// Returns a loopback address that no other rig uses, so that nothing takes the ports of a stopped
