@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 
-/// Names such as entity keys come from clients. With Trusted Types, the browser refuses to parse any
-/// text of the script as HTML.
+/// Names such as entity keys come from clients. With Trusted Types, the browser refuses to parse
+/// any text of the script as HTML.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; require-trusted-types-for 'script'";
 

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The program replays orders from a CSV file and serves a dashboard that shows throughput,
-//! latency and the `Cluster::dashboard` of each node. With `--token TOKEN`, the dashboard can inject
-//! faults, such as killing, pausing or isolating a node.
+//! latency and the `Cluster::dashboard` of each node. With `--token TOKEN`, the dashboard can
+//! inject faults, such as killing, pausing or isolating a node.
 //!
 //! After each fault the program drains the in-flight orders and checks its invariants: reserved
 //! stock and funds, bank payments and shipment records must match the completed orders, and the sum

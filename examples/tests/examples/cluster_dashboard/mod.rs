@@ -13,6 +13,7 @@ mod process;
 use std::env;
 use std::error::Error;
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -162,7 +163,6 @@ async fn click(browser: &WebDriver, selector: &str) -> WebDriverResult<()> {
 
 /// Upgrades one node and kills another, then saves a screenshot to `file`.
 async fn take_screenshot(browser: &WebDriver, file: &Path) -> WebDriverResult<()> {
-    click(browser, "#nodes tr:nth-child(3) button").await?;
     sleep(Duration::from_secs(20)).await;
     click(browser, "#upgrade-2").await?;
     sleep(Duration::from_secs(5)).await;
@@ -252,13 +252,13 @@ async fn node_dashboard_shows_names_as_text_and_notices_outages() -> Result<(), 
         service.env("GREENROOM__NODE__DATA_DIR", data.path().join(name));
         service.env("GREENROOM__NODE__NAME", name);
         if !voters.is_empty() {
-            service.env("GREENROOM__NODE__LISTEN", "127.0.0.1:0");
             service.env("GREENROOM__CLUSTER__VOTERS", voters);
         }
         ProcessGuard::start(&mut service, "listening on ")
     };
 
-    let (_waiting, address) = start("a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "a")?;
+    let free = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let (_waiting, address) = start(&format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3"), "a")?;
     browser.goto(format!("{address}/dashboard/")).await?;
     wait_for_text(&browser, "#status", "✗ not ready").await?;
     wait_for_text(&browser, "#problems", "b at 127.0.0.1:2").await?;
