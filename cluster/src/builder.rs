@@ -131,7 +131,7 @@ impl ClusterBuilder {
     }
 
     /// Sets `node.name`, a lowercase host name that is unique in the cluster and stays the same
-    /// across restarts. Required if there are [voters](Self::voters). Default: `local`.
+    /// across restarts. Required in a cluster of several nodes. Default: `local`.
     pub fn node_name(mut self, name: impl Into<String>) -> Self {
         self.config.node_name = Some(name.into());
         self
@@ -286,13 +286,15 @@ impl ClusterBuilder {
         let membership = membership.map_err(|error| ClusterError::start("membership", error))?;
         let discovery = two_phase::enable_discovery(&node).await;
         discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
-        let replicas = Replicas {
+        let mut replicas = Replicas {
             system: system.clone(),
             node,
             topology,
             registry: Arc::new(Registry::new(system, config.is_election_only())),
             store: stores.replicated,
             raft: config.raft.clone(),
+            discovery: None,
+            voter_tracker: None,
             #[cfg(feature = "postgres")]
             database,
             is_recovered: config.cluster_id > 0,
@@ -304,6 +306,7 @@ impl ClusterBuilder {
             etcd.attach(&membership, &replicas.registry);
         }
         replicas.claim_data_location().await?;
+        replicas.start_discovery(&config, &membership).await?;
         let cluster = Cluster::new(replicas, membership, stores.local, config)?;
         #[cfg(feature = "axum")]
         crate::admin::start(&cluster, admin).await?;

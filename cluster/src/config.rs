@@ -11,6 +11,8 @@ use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
 
 use crate::admin_config::AdminConfig;
+use crate::bootstrap::ExpectedVoters;
+use crate::discovery::DiscoveryConfig;
 use crate::error::ClusterError;
 use crate::etcd_config::EtcdConfig;
 use crate::kubernetes::KubernetesConfig;
@@ -32,6 +34,8 @@ pub(crate) struct Config {
     pub(crate) cluster_name: String,
     pub(crate) cluster_id: u8,
     pub(crate) voters: Vec<(String, String)>,
+    pub(crate) expected_voters: Option<ExpectedVoters>,
+    pub(crate) discovery: DiscoveryConfig,
     pub(crate) node_name: Option<String>,
     pub(crate) listen: Option<String>,
     pub(crate) advertise: Option<String>,
@@ -56,6 +60,7 @@ pub(crate) struct TlsConfig {
     pub(crate) certificate: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
     pub(crate) ca: Option<PathBuf>,
+    pub(crate) spiffe_id: Option<String>,
 }
 
 /// A value from a configuration source.
@@ -66,6 +71,7 @@ pub(crate) enum Value {
     String(String),
     Integer(i128),
     Bool(bool),
+    Array(Vec<Self>),
     Table(Vec<(String, Self)>),
     /// A value of a type that no key accepts, with the name of the type.
     Other(&'static str),
@@ -85,6 +91,40 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
     }),
     ("cluster.voters", |config, value| {
         value.voters().map(|voters| config.voters = voters)
+    }),
+    ("cluster.expected_voters", |config, value| {
+        ExpectedVoters::parse(value).map(|voters| config.expected_voters = Some(voters))
+    }),
+    ("discovery.addresses", |config, value| {
+        value
+            .strings()
+            .map(|list| config.discovery.addresses = list)
+    }),
+    ("discovery.dns", |config, value| {
+        value.string().map(|name| config.discovery.dns = Some(name))
+    }),
+    ("discovery.dns_srv", |config, value| {
+        value
+            .string()
+            .map(|name| config.discovery.dns_srv = Some(name))
+    }),
+    ("discovery.name_servers", |config, value| {
+        config.discovery.set_name_servers(&value.strings()?)
+    }),
+    ("discovery.pod_selector", |config, value| {
+        value
+            .string()
+            .map(|text| config.discovery.pod_selector = Some(text))
+    }),
+    ("discovery.port", |config, value| {
+        value
+            .integer()
+            .map(|port| config.discovery.port = Some(port))
+    }),
+    ("discovery.interval", |config, value| {
+        value
+            .duration()
+            .map(|time| config.discovery.interval = time)
     }),
     ("node.name", |config, value| {
         value.string().map(|name| config.node_name = Some(name))
@@ -109,6 +149,9 @@ pub(crate) const KEYS: &[(&str, Setter)] = &[
     }),
     ("tls.ca", |config, value| {
         value.path().map(|path| config.tls.ca = Some(path))
+    }),
+    ("tls.spiffe_id", |config, value| {
+        value.string().map(|id| config.tls.spiffe_id = Some(id))
     }),
     ("etcd.endpoints", |config, value| {
         config.etcd.set_endpoints(value)
@@ -214,6 +257,8 @@ impl Default for Config {
             cluster_name: "greenroom".to_owned(),
             cluster_id: 0,
             voters: Vec::new(),
+            expected_voters: None,
+            discovery: DiscoveryConfig::default(),
             node_name: None,
             listen: None,
             advertise: None,
@@ -263,6 +308,7 @@ impl Config {
             return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
         }
         self.etcd.validate(self)?;
+        self.discovery.validate()?;
         self.kubernetes.validate()?;
         if self.is_election_only() && self.node_name.is_none() {
             let reason =
@@ -302,6 +348,22 @@ fn unknown_key(key: &str) -> String {
 impl TlsConfig {
     /// Returns the identity, or `None` if TLS is not configured.
     pub(crate) fn load(&self) -> Result<Option<TlsIdentity>, ClusterError> {
+        let refuse = |reason: String| ClusterError::config("tls.spiffe_id", reason);
+        match (self.load_certificate()?, &self.spiffe_id) {
+            (identity, None) => Ok(identity),
+            (Some(identity), Some(template)) => {
+                let identity = identity.spiffe_id(template);
+                identity
+                    .map(Some)
+                    .map_err(|error| refuse(error.to_string()))
+            }
+            (None, Some(_)) => Err(refuse(
+                "needs TLS; set `tls.certificate`, `tls.key` and `tls.ca`".to_owned(),
+            )),
+        }
+    }
+
+    fn load_certificate(&self) -> Result<Option<TlsIdentity>, ClusterError> {
         if self.certificate.is_none() && self.key.is_none() && self.ca.is_none() {
             return Ok(self.identity.clone());
         }
@@ -331,11 +393,12 @@ impl TlsConfig {
 }
 
 impl Value {
-    fn mismatch(&self, expected: &str) -> String {
+    pub(crate) fn mismatch(&self, expected: &str) -> String {
         let found = match self {
             Self::Untyped(text) | Self::String(text) => format!("{text:?}"),
             Self::Integer(number) => number.to_string(),
             Self::Bool(flag) => flag.to_string(),
+            Self::Array(_) => "an array".to_owned(),
             Self::Table(_) => "a table".to_owned(),
             Self::Other(kind) => (*kind).to_owned(),
         };
@@ -346,6 +409,23 @@ impl Value {
         match self {
             Self::Untyped(text) | Self::String(text) if !text.is_empty() => Ok(text.clone()),
             _ => Err(self.mismatch("a string that is not empty")),
+        }
+    }
+
+    /// Returns an array of strings, or the parts of an environment variable between its commas.
+    pub(crate) fn strings(&self) -> Result<Vec<String>, String> {
+        match self {
+            Self::Untyped(text) => {
+                let parts = text.split(',');
+                parts
+                    .map(|part| Self::String(part.trim().to_owned()).string())
+                    .collect()
+            }
+            Self::Array(values) if values.is_empty() => {
+                Err("the array is empty; add an entry, or remove the key".to_owned())
+            }
+            Self::Array(values) => values.iter().map(Self::string).collect(),
+            _ => Err(self.mismatch("an array of strings")),
         }
     }
 

@@ -82,6 +82,11 @@ fn to_value(value: &DeValue<'_>) -> Value {
         }
         DeValue::Float(_) => Value::Other("a floating-point number"),
         DeValue::Datetime(_) => Value::Other("a date or time"),
-        DeValue::Array(_) => Value::Other("an array"),
+        DeValue::Array(values) => Value::Array(
+            values
+                .iter()
+                .map(|value| to_value(value.get_ref()))
+                .collect(),
+        ),
     }
 }

@@ -8,7 +8,8 @@ use crate::error::ClusterError;
 
 impl Config {
     pub(crate) fn is_election_only(&self) -> bool {
-        self.kubernetes.lease.is_some() && self.voters.is_empty() && !self.etcd.is_enabled()
+        let has_voters = !self.voters.is_empty() || self.expected_voters.is_some();
+        self.kubernetes.lease.is_some() && !has_voters && !self.etcd.is_enabled()
     }
 }
 

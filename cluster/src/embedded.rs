@@ -6,6 +6,7 @@
 //! components. The built-in logs start with the node instead of on first use, because the first
 //! start of a log needs all voters: a lock that only one node takes would wait forever.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,13 +18,15 @@ use greenroom_protocols::event_sourcing::EventStoreState;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
-    MemberKind, RaftConfig, ReplicatedLog, Sessions, StateMachine,
+    MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, Sessions, StateMachine,
 };
 use greenroom_protocols::saga::SagaStoreState;
 use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
 use tokio::time::timeout;
 
+use crate::bootstrap::VoterTracker;
+use crate::discovery::Discovery;
 use crate::error::ClusterError;
 use crate::registry::Registry;
 use crate::timers::TimerTable;
@@ -43,6 +46,9 @@ pub(crate) struct Replicas {
     pub(crate) registry: Arc<Registry>,
     pub(crate) store: JournalStore,
     pub(crate) raft: RaftConfig,
+    pub(crate) discovery: Option<Arc<Discovery>>,
+    /// Replaces the voters of the topology if `cluster.expected_voters` is set.
+    pub(crate) voter_tracker: Option<Arc<VoterTracker>>,
     #[cfg(feature = "postgres")]
     pub(crate) database: Option<Arc<crate::database::Database>>,
     /// Whether the cluster continues from a backup or from a survivor of another one.
@@ -97,8 +103,29 @@ impl Replicas {
             }
             return Ok(etcd.start_log(name));
         }
+        let builder = ReplicatedLog::builder(&self.node, name)
+            .config(self.raft.clone())
+            .learner_timeout(LEARNER_TIMEOUT);
+        match &self.voter_tracker {
+            Some(tracker) => tracker.start_log(self, name, builder).await,
+            None => self.start_with_listed_voters(name, builder).await,
+        }
+    }
+
+    /// Returns the voters and their addresses, as far as they are configured or known.
+    pub(crate) fn voters(&self) -> BTreeMap<NodeName, String> {
+        match &self.voter_tracker {
+            Some(tracker) => tracker.voters(),
+            None => self.topology.voters.clone(),
+        }
+    }
+
+    async fn start_with_listed_voters<A: StateMachine>(
+        &self,
+        name: &str,
+        mut builder: ReplicatedLogBuilder<A>,
+    ) -> Result<ReplicatedLog<A>, Failure> {
         let topology = &self.topology;
-        let mut builder = ReplicatedLog::builder(&self.node, name).config(self.raft.clone());
         for (voter, address) in &topology.voters {
             builder = builder.initial_member(voter.clone(), MemberKind::Voter, address);
         }
@@ -114,7 +141,6 @@ impl Replicas {
             builder = builder.join_only();
         }
         let log = builder
-            .learner_timeout(LEARNER_TIMEOUT)
             .start(&self.system, self.store.journal(name))
             .await?;
         self.warn_if_role_differs(name, &log).await;

@@ -113,6 +113,13 @@ impl EtcdConfig {
                 "cluster.voters",
                 "a cluster on etcd has no voters; remove this key",
             )
+        } else if config.expected_voters.is_some() {
+            refuse(
+                "cluster.expected_voters",
+                "a cluster on etcd has no voters; remove this key",
+            )
+        } else if let Some(key) = config.discovery.sources().next() {
+            refuse(key, "nodes find each other through etcd; remove this key")
         } else if config.node_name.is_none() {
             refuse(
                 "node.name",

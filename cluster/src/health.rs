@@ -64,7 +64,7 @@ impl Cluster {
             Ok(Err(error)) => return Err(error.to_string()),
             Err(_) => return Err("membership does not respond".to_owned()),
         };
-        let voters = &self.0.replicas.topology.voters;
+        let voters = self.0.replicas.voters();
         let missing: Vec<_> = voters
             .iter()
             .filter(|(name, _)| members.iter().all(|member| member.id.name != **name))

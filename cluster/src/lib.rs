@@ -1,6 +1,7 @@
 //! One builder for a Greenroom cluster.
 //!
 #![doc = include_str!("../docs/guide.md")]
+#![doc = include_str!("../docs/discovery.md")]
 #![doc = include_str!("../docs/postgres.md")]
 #![doc = include_str!("../docs/takeover.md")]
 #![doc = include_str!("../docs/etcd.md")]
@@ -11,6 +12,7 @@ pub mod admin;
 mod admin_config;
 mod background_log;
 pub mod backup;
+mod bootstrap;
 mod builder;
 mod cluster;
 mod components;
@@ -21,6 +23,7 @@ mod dashboard;
 mod data_location;
 #[cfg(feature = "postgres")]
 mod database;
+mod discovery;
 mod election;
 mod election_only;
 mod embedded;

@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::error::ClusterError;
 
 const VOTERS: &str = "cluster.voters";
+const EXPECTED_VOTERS: &str = "cluster.expected_voters";
 const NAME: &str = "node.name";
 const LISTEN: &str = "node.listen";
 const ADVERTISE: &str = "node.advertise";
@@ -16,14 +17,15 @@ const ADVERTISE: &str = "node.advertise";
 /// The longest address: a DNS name, a colon and a port.
 const MAX_ADDRESS_LEN: usize = 253 + 6;
 
-/// This node's place in the cluster. It is the only source of peers for the other modules.
+/// This node's place in the cluster, as it is configured.
 #[derive(Debug)]
 pub(crate) struct Topology {
     pub(crate) name: NodeName,
     pub(crate) listen: String,
     /// The address at which peers reach this node, or `None` for the one that it binds.
     pub(crate) advertise: Option<String>,
-    /// The voters and their addresses. Empty if this node is the only voter.
+    /// The voters and their addresses. Empty if this node is the only voter, or if they are
+    /// found through discovery.
     pub(crate) voters: BTreeMap<NodeName, String>,
 }
 
@@ -37,6 +39,7 @@ struct Address {
 
 impl Topology {
     pub(crate) fn new(config: &Config) -> Result<Self, ClusterError> {
+        check_discovery(config)?;
         let voters = parse_voters(&config.voters)?;
         let name = match &config.node_name {
             Some(name) => parse_name(NAME, name)?,
@@ -93,6 +96,37 @@ impl Topology {
 
     pub(crate) fn is_voter(&self) -> bool {
         self.voters.is_empty() || self.voters.contains_key(&self.name)
+    }
+}
+
+/// Refuses discovery settings with which each node would form a cluster of its own.
+fn check_discovery(config: &Config) -> Result<(), ClusterError> {
+    let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
+    for address in &config.discovery.addresses {
+        Address::dialable("discovery.addresses", address)?;
+    }
+    let has_source = config.discovery.sources().next().is_some();
+    match (&config.expected_voters, config.voters.is_empty()) {
+        (None, true) if has_source => refuse(
+            EXPECTED_VOTERS,
+            "not set, so this node would form a cluster of its own; set it, for example to 3",
+        ),
+        (None, _) => Ok(()),
+        (Some(_), false) => refuse(EXPECTED_VOTERS, "`cluster.voters` is also set; remove one"),
+        (Some(_), true) if !has_source => refuse(
+            EXPECTED_VOTERS,
+            "needs discovery; set `discovery.addresses`, `discovery.dns`, `discovery.dns_srv` or \
+             `discovery.pod_selector`",
+        ),
+        (Some(_), true) if config.node_name.is_none() => refuse(
+            NAME,
+            "not set; give each node its own name, which stays the same across restarts",
+        ),
+        (Some(_), true) if config.listen.is_none() && config.advertise.is_none() => refuse(
+            LISTEN,
+            "not set; give the address at which discovery lists this node",
+        ),
+        (Some(_), true) => Ok(()),
     }
 }
 

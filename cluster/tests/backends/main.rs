@@ -1,6 +1,8 @@
 //! Tests of `greenroom-cluster` against real servers.
 
 mod conformance;
+#[cfg(unix)]
+mod discovery;
 #[cfg(all(unix, feature = "etcd"))]
 mod etcd;
 #[cfg(all(unix, feature = "etcd"))]

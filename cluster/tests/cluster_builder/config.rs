@@ -101,6 +101,74 @@ const BAD_TOML: &[(&str, &[&str])] = &[
         "node.listen = '192.0.2.1:7000'",
         &["`node.listen`", "needs TLS", "`node.insecure`"],
     ),
+    (
+        "cluster.expected_voters = 4",
+        &["`cluster.expected_voters`", "odd number"],
+    ),
+    (
+        "cluster.expected_voters = '3'",
+        &["a number or an array of node names"],
+    ),
+    (
+        "cluster.expected_voters = ['a', 'a', 'b']",
+        &["listed twice"],
+    ),
+    (
+        "cluster.expected_voters = 3",
+        &["needs discovery", "`discovery.dns`"],
+    ),
+    (
+        "cluster = {expected_voters = 1, voters = {a = 'a:1'}}",
+        &["`cluster.voters` is also set"],
+    ),
+    (
+        "cluster.expected_voters = 3\ndiscovery.dns = 'shop'",
+        &["`node.name`: not set"],
+    ),
+    (
+        "cluster.expected_voters = 3\ndiscovery.dns = 'shop'\nnode.name = 'a'",
+        &["`node.listen`: not set"],
+    ),
+    (
+        "cluster.voters.a = '127.0.0.1:1'\nnode.name = 'b'\ndiscovery.dns = 'shop:7000'",
+        &["`discovery.dns`", "without a port"],
+    ),
+    (
+        "discovery.dns = 'shop'",
+        &["`cluster.expected_voters`: not set"],
+    ),
+    (
+        "discovery.addresses = ['shop']",
+        &["`discovery.addresses`: expected HOST:PORT"],
+    ),
+    (
+        "discovery.addresses = 'a:1'",
+        &["expected an array of strings"],
+    ),
+    (
+        "discovery = {dns = 'a', pod_selector = 'b'}",
+        &["only one source"],
+    ),
+    (
+        "discovery = {dns_srv = 'a', port = 1}",
+        &["`discovery.port`: applies only"],
+    ),
+    (
+        "discovery = {dns = 'a', port = 70000}",
+        &["`discovery.port`", "from 1 to"],
+    ),
+    (
+        "discovery.name_servers = ['ns']",
+        &["expected IP or IP:PORT"],
+    ),
+    (
+        "discovery.interval = '0s'",
+        &["`discovery.interval`", "from 100 ms"],
+    ),
+    (
+        "tls.spiffe_id = 'spiffe://a/{node}'",
+        &["`tls.spiffe_id`: needs TLS"],
+    ),
     ("tls.key = 'key.pem'", &["`tls.certificate`: not set"]),
     (
         "tls = {certificate = 'no.pem', key = 'a', ca = 'b'}",

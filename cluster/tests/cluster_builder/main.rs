@@ -1,6 +1,7 @@
 //! Tests of the public API of `greenroom-cluster`.
 
 mod backup;
+mod bootstrap;
 mod components;
 mod config;
 mod data_dir;
@@ -12,5 +13,6 @@ mod scaling;
 mod seeds;
 mod shop;
 mod simulation;
+mod spiffe;
 mod timers;
 mod transactions;

@@ -1,6 +1,7 @@
 //! [`ReplicatedLogBuilder`]: configures and starts a replica.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::Arc;
@@ -51,11 +52,23 @@ pub struct ReplicatedLogBuilder<A> {
     transport: Transport,
     name: String,
     initial_members: Vec<(NodeName, MemberKind, String)>,
+    address_lookup: AddressLookup,
     config: RaftConfig,
     snapshot_every: u64,
     learner_timeout: Option<Duration>,
     may_create: bool,
     state_machine: PhantomData<fn() -> A>,
+}
+
+type LookupFn = dyn Fn(&NodeName) -> Option<String> + Send + Sync;
+
+/// Returns the current address of a node, if it is known.
+struct AddressLookup(Arc<LookupFn>);
+
+impl fmt::Debug for AddressLookup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AddressLookup").finish_non_exhaustive()
+    }
 }
 
 impl<A: StateMachine> ReplicatedLogBuilder<A> {
@@ -64,6 +77,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             transport,
             name: name.to_owned(),
             initial_members: Vec::new(),
+            address_lookup: AddressLookup(Arc::new(|_| None)),
             config: RaftConfig::default(),
             snapshot_every: 10_000,
             learner_timeout: None,
@@ -87,6 +101,19 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         address: impl Into<String>,
     ) -> Self {
         self.initial_members.push((node, kind, address.into()));
+        self
+    }
+
+    /// Sets a function that returns the current address of a node, for members that move or join
+    /// later. It is called for each connection attempt and must not block.
+    ///
+    /// If it returns `None`, the address of the [initial member](Self::initial_member) is used. If
+    /// that is empty, only an existing connection is.
+    pub fn address_lookup(
+        mut self,
+        lookup: impl Fn(&NodeName) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        self.address_lookup = AddressLookup(Arc::new(lookup));
         self
     }
 
@@ -175,11 +202,13 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let addresses = self.initial_members.iter();
         let addresses = addresses.map(|(name, _, address)| (name.clone(), address.clone()));
         let shared = Arc::new((transport, log_name, addresses.collect::<BTreeMap<_, _>>()));
+        let lookup = Arc::clone(&self.address_lookup.0);
         Arc::new(move |target| {
-            let shared = Arc::clone(&shared);
+            let (shared, current) = (Arc::clone(&shared), lookup(&target));
             async move {
                 let (transport, log_name, addresses) = &*shared;
-                let address = addresses.get(&target).map(String::as_str);
+                let initial = addresses.get(&target).filter(|address| !address.is_empty());
+                let address = current.as_ref().or(initial).map(String::as_str);
                 transport.resolve(log_name, &target, address).await
             }
             .boxed()

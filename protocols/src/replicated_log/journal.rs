@@ -95,6 +95,20 @@ const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
     (snapshot << CHUNK_INDEX_BITS) + offset / CHUNK_SIZE as u64
 }
 
+/// Returns whether `journal` has the replica of a log. Such a replica restarts with the membership
+/// in its log, and without waiting for peers.
+///
+/// # Errors
+///
+/// Returns [`JournalError`] if the journal cannot be read.
+///
+/// # Cancel safety
+///
+/// Cancel safe: it has no side effects.
+pub async fn has_replica(journal: &Journal) -> Result<bool, JournalError> {
+    Ok(!journal.read(META_KEYSPACE, 0..=0).await?.is_empty())
+}
+
 /// The decoded records of a replica's journal.
 pub(super) struct StoredReplica {
     /// The name of the log.

@@ -38,6 +38,7 @@ pub use greenroom_protocols_core::raft::{
     Configuration, ConfigurationError, Event, GroupId, MemberKind, RaftConfig, ReplicaId,
 };
 pub use handle::ReplicatedLog;
+pub use journal::has_replica;
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
 pub use leader_lease::{LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;

@@ -339,7 +339,14 @@ impl<A: StateMachine> ReplicaHost<A> {
                 ))));
                 None
             }
-            ReplicaRpc::Join(request) => self.handle_join(&request.0, raft),
+            ReplicaRpc::Join(request) => match raft.leader().filter(|_| !raft.is_leader()) {
+                // The sender may not know a leader that became a voter later. It retries on loss.
+                Some(leader) => {
+                    let _ = self.peers.send(&leader.node, ReplicaRpc::Join(request));
+                    None
+                }
+                None => self.handle_join(&request.0, raft),
+            },
         }
     }
 }

@@ -1,0 +1,71 @@
+//! [`ExpectedVoters`]: the value of `cluster.expected_voters`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use greenroom::remote::Node;
+use greenroom_protocols::replicated_log::NodeName;
+use serde::{Deserialize, Serialize};
+
+use super::agreement::Voters;
+use crate::config::Value;
+
+/// The voters with which a new cluster starts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ExpectedVoters {
+    /// This many of the nodes, with the lowest names.
+    Count(usize),
+    Names(Voters),
+}
+
+impl ExpectedVoters {
+    pub(crate) fn parse(value: &Value) -> Result<Self, String> {
+        let (count, expected) = match (value.integer(), value.strings()) {
+            (Ok(count), _) => (count as usize, Self::Count(count as usize)),
+            (_, Ok(list)) => {
+                let names = list.iter().map(|name| name.parse::<NodeName>());
+                let names: Result<Voters, _> = names.collect();
+                let names = names.map_err(|error| error.to_string())?;
+                if names.len() < list.len() {
+                    return Err("a name is listed twice; list each voter once".to_owned());
+                }
+                (names.len(), Self::Names(names))
+            }
+            _ => return Err(value.mismatch("a number or an array of node names")),
+        };
+        if count.is_multiple_of(2) || count > Node::MAX_PEERS {
+            return Err(format!(
+                "use an odd number of voters below {}, such as 3, instead of {count}",
+                Node::MAX_PEERS
+            ));
+        }
+        Ok(expected)
+    }
+
+    /// Returns the voters for a new cluster of `nodes`, or what is missing.
+    pub(super) fn choose(&self, nodes: &BTreeSet<NodeName>) -> Result<Voters, String> {
+        match self {
+            Self::Count(count) if nodes.len() < *count => Err(format!(
+                "found {} of {count} expected voters; start the others",
+                nodes.len()
+            )),
+            Self::Count(count) => Ok(nodes.iter().take(*count).cloned().collect()),
+            Self::Names(names) => match names.difference(nodes).next() {
+                Some(name) => Err(format!("the expected voter {name} was not found; start it")),
+                None => Ok(names.clone()),
+            },
+        }
+    }
+}
+
+impl fmt::Display for ExpectedVoters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Count(count) => write!(f, "{count}"),
+            Self::Names(names) => {
+                let names = names.iter().map(NodeName::as_str);
+                f.debug_list().entries(names).finish()
+            }
+        }
+    }
+}

@@ -1,0 +1,415 @@
+//! [`VoterTracker`]: learns the voters, follows their changes, and keeps them on disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use greenroom::remote::Node;
+use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, codec};
+use greenroom_protocols::Membership;
+use greenroom_protocols::journal::{Journal, WriteBatch};
+use greenroom_protocols::replicated_log::{
+    MemberKind, NodeName, ReplicatedLog, ReplicatedLogBuilder, StateMachine, has_replica,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::agreement::{self, Acceptor, Proposal, Voters};
+use super::expected_voters::ExpectedVoters;
+use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
+use crate::discovery::Discovery;
+use crate::embedded::Replicas;
+
+/// The log whose membership defines the voters.
+const REFERENCE_LOG: &str = "greenroom.locks";
+
+/// The journal of the [`Record`], in the store of the replicas so that both are lost together.
+const JOURNAL: &str = "greenroom/bootstrap";
+const RECORD_VERSION: u32 = 1;
+
+/// The time between two surveys, and between two updates of the voters and the addresses.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the group must stay the same before a proposal, so that nodes that start together all
+/// take part. Akka calls it the stable margin.
+const STABLE_MARGIN: Duration = Duration::from_secs(2);
+
+/// How long a linearizable read of the voters may take. Shorter than [`REQUEST_TIMEOUT`].
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The durable state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    stage: Stage,
+    acceptor: Acceptor,
+    /// The last known voters, and their last known addresses.
+    voters: BTreeMap<NodeName, Option<String>>,
+}
+
+/// The variant of [`Status`] that this node reports.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    #[default]
+    Undecided,
+    Founding,
+    Joined,
+}
+
+/// Returns the voters of the reference log, after a linearizable read if the argument is true.
+type ReadVoters = Box<dyn Fn(bool) -> BoxFuture<'static, Option<Voters>> + Send + Sync>;
+
+/// The source of the voters and their addresses if `cluster.expected_voters` is set.
+pub(crate) struct VoterTracker {
+    node: Node,
+    name: NodeName,
+    membership: Membership,
+    discovery: Arc<Discovery>,
+    expected: ExpectedVoters,
+    /// Whether `cluster.id` says that the cluster continues from a recovery.
+    is_recovered: bool,
+    journal: Journal,
+    /// Locked until a change is durable.
+    record: tokio::sync::Mutex<Record>,
+    /// The voters with which logs can start, or what this node is waiting for.
+    voters: watch::Sender<Result<Voters, String>>,
+    /// The addresses of the members, and the last known ones of voters that are down.
+    addresses: Arc<Mutex<BTreeMap<NodeName, String>>>,
+    reference: OnceLock<ReadVoters>,
+}
+
+/// The actor that answers other nodes, and owns the task of the tracker.
+struct Responder(Arc<VoterTracker>);
+
+impl Actor for Responder {
+    type Msg = Request;
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let (tracker, myself) = (Arc::clone(&self.0), ctx.myself());
+        tracker.node.publish(PUBLISHED_NAME, &myself);
+        ctx.spawn_task(async move {
+            if let Err(failure) = tracker.run(&myself).await {
+                // The node has left, or the journal has failed the system.
+                tracing::debug!(%failure, "stopped tracking the voters");
+            }
+        })?;
+        Ok(())
+    }
+
+    async fn handle(&mut self, request: Request, ctx: &mut Context<Self>) -> ActorResult {
+        let tracker = Arc::clone(&self.0);
+        // If there are too many tasks, the request is dropped and its sender tries again.
+        let _ = ctx.spawn_task(async move {
+            match request {
+                Request::Status(reply) => reply.send(tracker.status().await),
+                Request::Vote(proposal, reply) => reply.send(tracker.vote(proposal).await),
+            }
+        });
+        Ok(())
+    }
+}
+
+impl VoterTracker {
+    /// Loads the record, and starts to look for the cluster unless this node already belongs to it.
+    pub(crate) async fn start(
+        replicas: &Replicas,
+        membership: &Membership,
+        discovery: &Arc<Discovery>,
+        expected: &ExpectedVoters,
+    ) -> Result<Arc<Self>, Failure> {
+        let journal = replicas.store.journal(JOURNAL).claim("bootstrap").await?;
+        let mut record = match journal.read(0, ..).await?.first() {
+            Some((_, bytes)) => {
+                codec::decode(bytes, RECORD_VERSION, |stored| stored.unsupported())?
+            }
+            None => Record::default(),
+        };
+        // A replica exists without a record after a restore, or if `cluster.voters` was used.
+        let is_member = has_replica(&replicas.store.journal(REFERENCE_LOG)).await?;
+        if is_member {
+            record.stage = Stage::Joined;
+        }
+        let voters = match is_member || record.stage == Stage::Founding {
+            true => Ok(record.voters.keys().cloned().collect()),
+            false => Err("looking for other nodes".to_owned()),
+        };
+        let addresses = record.voters.clone().into_iter();
+        let addresses = addresses.filter_map(|(name, address)| Some((name, address?)));
+        let addresses: BTreeMap<_, _> = addresses.collect();
+        // These seeds let the node restart during an outage of discovery.
+        let seeds = addresses.values().cloned().collect();
+        membership.set_seeds(seeds).await?;
+        let tracker = Arc::new(Self {
+            node: replicas.node.clone(),
+            name: replicas.topology.name.clone(),
+            membership: membership.clone(),
+            discovery: Arc::clone(discovery),
+            expected: expected.clone(),
+            is_recovered: replicas.is_recovered,
+            journal,
+            record: record.into(),
+            voters: watch::Sender::new(voters),
+            addresses: Arc::new(Mutex::new(addresses)),
+            reference: OnceLock::new(),
+        });
+        let voters = tracker.voters.subscribe();
+        replicas.registry.add_check(Arc::new(move || {
+            let reason = voters.borrow().clone().err();
+            ready(reason.map(|reason| format!("bootstrap is waiting: {reason}"))).boxed()
+        }));
+        let shared = Arc::clone(&tracker);
+        let responder = move || Responder(Arc::clone(&shared));
+        let system = &replicas.system;
+        system.spawn("cluster-bootstrap", responder).await?;
+        Ok(tracker)
+    }
+
+    /// Returns the last known voters and their addresses. Empty while bootstrap waits.
+    pub(crate) fn voters(&self) -> BTreeMap<NodeName, String> {
+        let voters = self.voters.borrow().clone().unwrap_or_default();
+        let addresses = self.addresses.lock();
+        let voters = voters.into_iter().map(|name| {
+            let address = addresses.get(&name);
+            let address = address.map_or("an unknown address", String::as_str);
+            (name, address.to_owned())
+        });
+        voters.collect()
+    }
+
+    /// Waits until the voters are known, and starts the replica of the log `name` with them.
+    pub(crate) async fn start_log<A: StateMachine>(
+        &self,
+        replicas: &Replicas,
+        name: &str,
+        mut builder: ReplicatedLogBuilder<A>,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        let journal = replicas.store.journal(name);
+        let known = self.known_voters().await?;
+        let voters = match name == REFERENCE_LOG || has_replica(&journal).await? {
+            true => known,
+            false => self.wait_for_quorum(name).await,
+        };
+        if !voters.contains(&self.name) {
+            builder = builder.initial_member(self.name.clone(), MemberKind::Learner, "");
+        }
+        for voter in voters {
+            builder = builder.initial_member(voter, MemberKind::Voter, "");
+        }
+        let addresses = Arc::clone(&self.addresses);
+        let builder = builder.address_lookup(move |name| addresses.lock().get(name).cloned());
+        let log = builder.start(&replicas.system, journal).await?;
+        if name == REFERENCE_LOG {
+            let log = log.clone();
+            let read = move |is_linearizable| read_voters(log.clone(), is_linearizable).boxed();
+            self.reference.get_or_init(|| Box::new(read));
+        }
+        Ok(log)
+    }
+
+    async fn known_voters(&self) -> Result<Voters, Failure> {
+        let mut voters = self.voters.subscribe();
+        let voters = voters.wait_for(Result::is_ok).await?;
+        Ok(voters.clone().unwrap_or_default())
+    }
+
+    async fn wait_for_quorum(&self, log: &str) -> Voters {
+        let mut next_warning = Instant::now() + WARNING_INTERVAL;
+        loop {
+            if let Some(voters) = self.read_voters(true).await {
+                return voters;
+            }
+            if Instant::now() >= next_warning {
+                next_warning = Instant::now() + WARNING_INTERVAL;
+                tracing::warn!(log, "new replica is waiting for a majority of the voters");
+            }
+            sleep(POLL_INTERVAL / 10).await;
+        }
+    }
+
+    async fn read_voters(&self, is_linearizable: bool) -> Option<Voters> {
+        let voters = self.reference.get()?(is_linearizable);
+        timeout(READ_TIMEOUT, voters).await.ok()?
+    }
+
+    /// Returns the addresses that this node has from discovery and gossip.
+    async fn contacts(&self) -> Vec<String> {
+        let mut contacts = self.discovery.addresses();
+        for member in self.membership.members().await.unwrap_or_default() {
+            contacts.push(member.address.clone());
+        }
+        contacts
+    }
+
+    async fn status(&self) -> Status {
+        let record = self.record.lock().await.clone();
+        match record.stage {
+            Stage::Undecided => Status::Undecided {
+                expected: self.expected.clone(),
+                round: record.acceptor.round(),
+                contacts: self.contacts().await,
+            },
+            Stage::Founding if self.reference.get().is_none() => {
+                Status::Founding(record.voters.into_keys().collect())
+            }
+            Stage::Founding | Stage::Joined => Status::Joined(self.read_voters(true).await),
+        }
+    }
+
+    async fn vote(&self, proposal: Proposal) -> Option<Acceptor> {
+        let granted = self.update(|record| {
+            let is_undecided = record.stage == Stage::Undecided;
+            record.acceptor = record.acceptor.grant(proposal).filter(|_| is_undecided)?;
+            Some(record.acceptor.clone())
+        });
+        granted.await.ok()?
+    }
+
+    /// Applies `change` to the record, and returns its result once the record is durable.
+    async fn update<T>(&self, change: impl FnOnce(&mut Record) -> T) -> Result<T, Failure> {
+        let mut record = self.record.lock().await;
+        let mut next = record.clone();
+        let result = change(&mut next);
+        if next != *record {
+            let mut batch = WriteBatch::default();
+            batch.put(0, 0, codec::encode(RECORD_VERSION, &next)?);
+            self.journal.write(batch).await?;
+            *record = next;
+        }
+        Ok(result)
+    }
+
+    /// Records `voters` with their addresses, and then lets logs start with them.
+    async fn set_voters(&self, stage: Stage, voters: Voters) -> Result<(), Failure> {
+        let members = self.membership.members().await?;
+        let with_addresses = {
+            let mut addresses = self.addresses.lock();
+            addresses.retain(|name, _| voters.contains(name));
+            for member in members {
+                addresses.insert(member.id.name.clone(), member.address.clone());
+            }
+            let entry = |name: &NodeName| (name.clone(), addresses.get(name).cloned());
+            voters.iter().map(entry).collect()
+        };
+        let change = |record: &mut Record| (record.stage, record.voters) = (stage, with_addresses);
+        self.update(change).await?;
+        drop(self.voters.send_replace(Ok(voters)));
+        Ok(())
+    }
+
+    async fn run(&self, myself: &ActorRef<Request>) -> Result<(), Failure> {
+        if self.voters.borrow().is_err() {
+            let (stage, voters) = self.find_cluster(myself).await;
+            let names: Vec<_> = voters.iter().map(NodeName::as_str).collect();
+            let is_new = stage == Stage::Founding;
+            tracing::info!(node = %self.name, voters = ?names, is_new, "joining the cluster");
+            self.set_voters(stage, voters).await?;
+        }
+        loop {
+            let (stage, voters) = match self.read_voters(false).await {
+                Some(voters) => (Stage::Joined, voters),
+                None => {
+                    let stage = self.record.lock().await.stage;
+                    (stage, self.known_voters().await?)
+                }
+            };
+            self.set_voters(stage, voters).await?;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn find_cluster(&self, myself: &ActorRef<Request>) -> (Stage, Voters) {
+        let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
+        let mut group = (BTreeSet::new(), Instant::now());
+        loop {
+            let local = (self.name.clone(), (myself.clone(), self.status().await));
+            let survey = Survey::run(&self.node, local, self.contacts().await).await;
+            if !survey.nodes.keys().eq(&group.0) {
+                group = (survey.nodes.keys().cloned().collect(), Instant::now());
+            }
+            let is_stable = group.1.elapsed() >= STABLE_MARGIN;
+            let reason = match self.decide(&survey, is_stable).await {
+                Ok(decision) => return decision,
+                Err(reason) => reason,
+            };
+            if Instant::now() >= next_warning {
+                next_warning = Instant::now() + WARNING_INTERVAL;
+                tracing::warn!(node = %self.name, reason, "bootstrap is waiting");
+            }
+            drop(self.voters.send_replace(Err(reason)));
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the voters with which this node can start its logs, or what it has to wait for.
+    async fn decide(&self, survey: &Survey, is_stable: bool) -> Result<(Stage, Voters), String> {
+        if let Some(voters) = survey.existing_voters()? {
+            return Ok((Stage::Joined, voters));
+        }
+        match survey.chosen_voters() {
+            Some(voters) if voters.contains(&self.name) => return Ok((Stage::Founding, voters)),
+            Some(_) => return Err("the voters are creating the cluster".to_owned()),
+            None => {}
+        }
+        if let Some(problem) = self.discovery.problem() {
+            return Err(format!("discovery failed: {problem}"));
+        }
+        // Starting over without the recovered data would issue fencing tokens a second time.
+        if self.is_recovered {
+            return Err("`cluster.id` is set, but no node has the recovered data".to_owned());
+        }
+        let round = survey.next_round(&self.expected)?;
+        let names = survey.nodes.keys().cloned().collect();
+        let voters = self.expected.choose(&names)?;
+        // Any node could propose safely, but competing proposals would delay each other.
+        if let Some(first) = voters.first().filter(|first| **first != self.name) {
+            return Err(format!("{first} starts the cluster; see its readiness"));
+        }
+        if !is_stable {
+            return Err("nodes are still being found".to_owned());
+        }
+        let mut group = Vec::new();
+        for (actor, _) in survey.nodes.values() {
+            group.push(actor.clone());
+        }
+        let chosen = agreement::propose(&group, (round, self.name.clone()), voters, ask_to_vote);
+        let chosen = chosen.await.ok_or("a node did not confirm the voters")?;
+        Ok((Stage::Founding, chosen))
+    }
+}
+
+fn ask_to_vote(
+    node: &ActorRef<Request>,
+    proposal: Proposal,
+) -> BoxFuture<'static, Option<Acceptor>> {
+    let node = node.clone();
+    async move {
+        let request = node.ask(|reply| Request::Vote(proposal, reply));
+        request.timeout(REQUEST_TIMEOUT).await.ok()?
+    }
+    .boxed()
+}
+
+/// Returns the members of `log` that vote or will vote once they have caught up. Returns `None`
+/// while the membership changes, and before the replica has received it.
+async fn read_voters<A: StateMachine>(
+    log: ReplicatedLog<A>,
+    is_linearizable: bool,
+) -> Option<Voters> {
+    if is_linearizable {
+        log.read(|_| ()).await.ok()?;
+    }
+    let members = log.raft_handle()?.status().await.ok()?.members;
+    let mut voters = Voters::new();
+    for (replica, kind) in members.members() {
+        if kind != MemberKind::Learner {
+            voters.insert(replica.node.clone());
+        }
+    }
+    (!voters.is_empty() && !members.is_joint()).then_some(voters)
+}

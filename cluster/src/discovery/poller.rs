@@ -1,0 +1,178 @@
+//! [`Discovery`]: polls the source, and passes its addresses to gossip as seeds.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::remote::Node;
+use greenroom::{Actor, ActorResult, Context};
+use greenroom_protocols::Membership;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::source::{self, Answer, Source};
+use crate::bootstrap::VoterTracker;
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::embedded::Replicas;
+use crate::error::ClusterError;
+
+/// How long a lookup may take. It allows for one DNS query that times out after 5 s.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// For how long after its start a node polls faster, because others often start with it.
+const STARTUP_PERIOD: Duration = Duration::from_secs(60);
+const STARTUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time between two warnings about failed lookups.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A source and its latest results.
+pub(crate) struct Discovery {
+    source: Box<dyn Source>,
+    interval: Duration,
+    /// The addresses in `cluster.voters`, which are always seeds.
+    voters: Vec<String>,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The result of the last successful lookup.
+    addresses: BTreeSet<String>,
+    /// Why the last lookup failed.
+    problem: Option<String>,
+}
+
+/// The actor that owns the polling task, so that the task ends with the system.
+struct Poller(Arc<Discovery>, Membership);
+
+impl Actor for Poller {
+    type Msg = ();
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let (discovery, membership) = (Arc::clone(&self.0), self.1.clone());
+        ctx.spawn_task(async move { discovery.poll(&membership).await })?;
+        Ok(())
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+        Ok(())
+    }
+}
+
+impl Replicas {
+    /// Starts the configured source, and bootstrap if `cluster.expected_voters` is set. Waits for
+    /// neither.
+    pub(crate) async fn start_discovery(
+        &mut self,
+        config: &Config,
+        membership: &Membership,
+    ) -> Result<(), ClusterError> {
+        if config.discovery.sources().next().is_none() {
+            return Ok(());
+        }
+        let discovery = Arc::new(Discovery {
+            source: source::open(config, &self.topology, &self.node)?,
+            interval: config.discovery.interval,
+            voters: self.topology.voters.values().cloned().collect(),
+            state: Mutex::new(State {
+                addresses: BTreeSet::new(),
+                problem: Some("the first lookup has not finished".to_owned()),
+            }),
+        });
+        // The tracker goes first, so that the seeds from its record do not replace newer ones.
+        if let Some(expected) = &config.expected_voters {
+            let tracker = VoterTracker::start(self, membership, &discovery, expected).await;
+            let tracker = tracker.map_err(|error| ClusterError::start("bootstrap", error))?;
+            self.voter_tracker = Some(tracker);
+        }
+        self.discovery = Some(Arc::clone(&discovery));
+        let membership = membership.clone();
+        let poller = move || Poller(Arc::clone(&discovery), membership.clone());
+        let poller = self.system.spawn("cluster-discovery", poller).await;
+        poller.map_err(|error| ClusterError::start("discovery", error))?;
+        Ok(())
+    }
+}
+
+impl Discovery {
+    /// Returns the result of the last successful lookup.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.state.lock().addresses.iter().cloned().collect()
+    }
+
+    /// Returns why the addresses may be incomplete, unless the last lookup succeeded.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.state.lock().problem.clone()
+    }
+
+    async fn lookup(&self) -> Answer {
+        let Ok(answer) = timeout(LOOKUP_TIMEOUT, self.source.lookup()).await else {
+            let remedy = "check the connection to the name server or the API server";
+            return Err(format!("no answer within {LOOKUP_TIMEOUT:?}; {remedy}"));
+        };
+        match answer? {
+            addresses if addresses.len() > Node::MAX_PEERS => Err(format!(
+                "{} addresses exceed the limit of {} nodes; select only this cluster's nodes",
+                addresses.len(),
+                Node::MAX_PEERS
+            )),
+            addresses => Ok(addresses),
+        }
+    }
+
+    async fn poll(&self, membership: &Membership) {
+        let started_at = Instant::now();
+        let (mut next_warning, mut has_warned) = (started_at, false);
+        loop {
+            match self.lookup().await {
+                Ok(addresses) => {
+                    if std::mem::take(&mut has_warned) {
+                        tracing::info!("discovery has recovered");
+                    }
+                    if let Some(seeds) = self.update(addresses)
+                        && membership.set_seeds(seeds).await.is_err()
+                    {
+                        return;
+                    }
+                }
+                Err(problem) => {
+                    if Instant::now() >= next_warning {
+                        (next_warning, has_warned) = (Instant::now() + WARNING_INTERVAL, true);
+                        tracing::warn!(problem, "discovery failed; keeping the known addresses");
+                    }
+                    self.state.lock().problem = Some(problem);
+                }
+            }
+            let interval = match started_at.elapsed() < STARTUP_PERIOD {
+                true => self.interval.min(STARTUP_INTERVAL),
+                false => self.interval,
+            };
+            sleep(interval).await;
+        }
+    }
+
+    /// Records a successful lookup. Returns the new seeds if they have changed.
+    fn update(&self, addresses: BTreeSet<String>) -> Option<Vec<String>> {
+        let mut state = self.state.lock();
+        state.problem = None;
+        if state.addresses == addresses {
+            return None;
+        }
+        tracing::info!(count = addresses.len(), "discovered addresses changed");
+        state.addresses.clone_from(&addresses);
+        let mut seeds = addresses;
+        seeds.extend(self.voters.iter().cloned());
+        Some(seeds.into_iter().collect())
+    }
+}
+
+impl Cluster {
+    /// Returns the addresses that the last successful [discovery](crate#discovery) lookup found,
+    /// whether or not a node runs there. Empty until then, and if no source is configured.
+    #[must_use]
+    pub fn discovered_addresses(&self) -> Vec<String> {
+        let discovery = self.0.replicas.discovery.as_ref();
+        discovery.map_or_else(Vec::new, |discovery| discovery.addresses())
+    }
+}
