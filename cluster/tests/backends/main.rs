@@ -9,6 +9,9 @@ mod etcd;
 mod etcd_logs;
 #[cfg(unix)]
 mod lease;
+// Other systems have only one loopback address.
+#[cfg(target_os = "linux")]
+mod manifest;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../cluster_builder/orders.rs"]
 mod orders;

@@ -1,0 +1,191 @@
+//! Applies `deploy/kubernetes.yaml` to an API server, and runs its Pods in place of a kubelet.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+
+use futures::future::join_all;
+use greenroom_cluster::Cluster;
+use greenroom_support::kubernetes::Server;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use serde_json::{Value, json};
+
+use crate::shop::{add, counters, eventually, get, start, stop, wait_until_ready};
+
+const NAMESPACE: &str = "shop";
+
+/// Creates the objects of the manifest. Returns the last one of each kind, with its defaults.
+async fn apply(server: &Server) -> BTreeMap<String, Value> {
+    let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
+    let namespace = json!({ "metadata": { "name": NAMESPACE, "labels": labels } });
+    server.create("/api/v1/namespaces", &namespace).await;
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes.yaml");
+    let manifest = fs::read_to_string(path).expect("read the manifest");
+    let mut objects = BTreeMap::new();
+    for document in manifest.split("\n---\n") {
+        let field = |name| document.lines().find_map(|line| line.strip_prefix(name));
+        let version = field("apiVersion: ").expect("an API version");
+        let kind = field("kind: ").expect("a kind").to_lowercase();
+        let api = if version == "v1" { "api" } else { "apis" };
+        let path =
+            format!("/{api}/{version}/namespaces/{NAMESPACE}/{kind}s?fieldValidation=Strict");
+        let (status, object) = server
+            .request("POST", &path, "application/yaml", document)
+            .await;
+        assert_eq!(status, 201, "{kind}: {object}");
+        objects.insert(kind, object);
+    }
+    objects
+}
+
+/// Writes the files of the two Secrets in `deploy/README.md`.
+fn write_secret(secret: &str, directory: &Path, pod: &str, ca: &(String, Issuer<'_, KeyPair>)) {
+    let key = KeyPair::generate().expect("generate a key");
+    let params = CertificateParams::new([pod.to_owned()]).expect("a valid name");
+    let certificate = params.signed_by(&key, &ca.1).expect("sign");
+    let files = match secret {
+        "counters-admin" => vec![("token".to_owned(), "0f".repeat(32))],
+        "counters-tls" => vec![
+            ("ca.pem".to_owned(), ca.0.clone()),
+            (format!("{pod}.pem"), certificate.pem()),
+            (format!("{pod}.key"), key.serialize_pem()),
+        ],
+        _ => panic!("unknown Secret {secret}"),
+    };
+    for (name, content) in files {
+        fs::write(directory.join(name), content).expect("write the Secret");
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().expect("a list").iter()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("a string")
+}
+
+struct Kubelet {
+    server: Server,
+    objects: BTreeMap<String, Value>,
+    ca: (String, Issuer<'static, KeyPair>),
+    root: tempfile::TempDir,
+    /// Replaces the port 7000.
+    port: u16,
+}
+
+impl Kubelet {
+    fn template(&self) -> &Value {
+        &self.objects["statefulset"]["spec"]["template"]
+    }
+
+    /// Creates the Pod `name` as the StatefulSet's controller would, and gives it `ip`.
+    async fn create_pod(&self, name: &str, ip: &str) {
+        let mut pod = self.template().clone();
+        pod["metadata"]["name"] = json!(name);
+        let volumes = pod["spec"]["volumes"].as_array_mut().expect("a list");
+        for claim in items(&self.objects["statefulset"]["spec"]["volumeClaimTemplates"]) {
+            let source = json!({ "claimName": name });
+            volumes.push(
+                json!({ "name": claim["metadata"]["name"], "persistentVolumeClaim": source }),
+            );
+        }
+        let pods = format!("/api/v1/namespaces/{NAMESPACE}/pods");
+        self.server.create(&pods, &pod).await;
+        let status = json!({ "status": { "phase": "Running", "podIP": ip } });
+        self.server
+            .patch(&format!("{pods}/{name}/status"), &status)
+            .await;
+    }
+
+    /// Starts the node of the Pod `name`, with the volumes mounted in a temporary directory.
+    async fn run_pod(&self, name: &str, ip: &str) -> Cluster {
+        let spec = &self.template()["spec"];
+        let container = &spec["containers"][0];
+        let root = self.root.path().join(name).display().to_string();
+        let relocate = |value: &str| {
+            let value = value.replace("0.0.0.0", ip).replace(":7100", ":0");
+            let value = value.replace(":7000", &format!(":{}", self.port));
+            let paths = items(&container["volumeMounts"]).map(|mount| text(&mount["mountPath"]));
+            paths.fold(value, |value, path| {
+                value.replace(path, &format!("{root}{path}"))
+            })
+        };
+        for mount in items(&container["volumeMounts"]) {
+            let directory = relocate(text(&mount["mountPath"]));
+            fs::create_dir_all(&directory).expect("create the mount point");
+            for volume in items(&spec["volumes"]).filter(|volume| volume["name"] == mount["name"]) {
+                if let Some(secret) = volume["secret"]["secretName"].as_str() {
+                    write_secret(secret, directory.as_ref(), name, &self.ca);
+                    continue;
+                }
+                let map = &self.objects["configmap"];
+                assert_eq!(volume["configMap"]["name"], map["metadata"]["name"]);
+                for (file, content) in map["data"].as_object().expect("files") {
+                    let path = Path::new(&directory).join(file);
+                    fs::write(path, relocate(text(content))).expect("write the ConfigMap");
+                }
+            }
+        }
+        let mut env = BTreeMap::<&str, String>::new();
+        for variable in items(&container["env"]) {
+            let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
+                Some("metadata.name") => name.to_owned(),
+                Some("status.podIP") => ip.to_owned(),
+                _ => relocate(text(&variable["value"])),
+            };
+            let expand = |value: String, (name, known): (&&str, &String)| {
+                value.replace(&format!("$({name})"), known)
+            };
+            env.insert(text(&variable["name"]), env.iter().fold(value, expand));
+        }
+        let account = text(&spec["serviceAccountName"]);
+        let kubeconfig = self.server.kubeconfig_of(NAMESPACE, account).await;
+        // The first start would otherwise wait 15 s for the Lease.
+        let overrides = format!("[kubernetes]\nkubeconfig = {kubeconfig:?}\nlease_duration = '2s'");
+        let builder = Cluster::builder().file(&env["COUNTER_CONFIG"]);
+        start(builder.env(&env).toml(&overrides)).await
+    }
+}
+
+#[tokio::test]
+#[ignore = "requires kube-apiserver"]
+async fn stateful_set_is_accepted_and_its_pods_form_a_cluster() {
+    let server = Server::start().await;
+    let (key, mut ca) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.distinguished_name.push(rcgen::DnType::CommonName, "CA");
+    let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr();
+    let kubelet = Kubelet {
+        objects: apply(&server).await,
+        server,
+        ca: (ca.self_signed(&key).unwrap().pem(), Issuer::new(ca, key)),
+        root: tempfile::tempdir().unwrap(),
+        port: port.unwrap().port(),
+    };
+    let set = &kubelet.objects["statefulset"];
+    let pods = (0..set["spec"]["replicas"].as_u64().unwrap()).map(async |index| {
+        let name = format!("{}-{index}", text(&set["metadata"]["name"]));
+        let ip = format!("127.0.1.{}", index + 1);
+        kubelet.create_pod(&name, &ip).await;
+        kubelet.run_pod(&name, &ip).await
+    });
+    let nodes = join_all(pods).await;
+    wait_until_ready(&nodes).await;
+    let counters = join_all(nodes.iter().map(counters)).await;
+    for (count, counters) in (1..).zip(&counters) {
+        assert_eq!(add(counters, "visits", 1).await, count);
+    }
+    let election = nodes[0].election().await.unwrap();
+    eventually("the Lease has a holder", async || {
+        election.leader().await.is_some()
+    })
+    .await;
+    let container = &kubelet.template()["spec"]["containers"][0];
+    for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
+        let path = text(&container[probe]["httpGet"]["path"]);
+        eventually(probe, async || get(&nodes[0], path).await.0 == 200).await;
+    }
+    join_all(nodes.iter().map(stop)).await;
+}
