@@ -68,7 +68,11 @@ impl Node {
                 pending::<()>().await;
             };
             runtime.block_on(async {
-                tokio::select! { _ = crashed => {}, () = run => {} }
+                tokio::select! {
+                    biased;
+                    _ = crashed => {}
+                    () = run => {}
+                }
             });
             runtime.shutdown_background();
         });
