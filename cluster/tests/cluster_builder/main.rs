@@ -5,6 +5,7 @@ mod bootstrap;
 mod components;
 mod config;
 mod data_dir;
+mod failover;
 mod health;
 mod metrics;
 mod orders;

@@ -8,11 +8,12 @@
 //! extra message per send, even on the entity's own node.
 
 use std::fmt::Display;
+use std::pin::pin;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use greenroom::codec::{decode_key, encode_key};
 use greenroom::prelude::*;
 use greenroom::remote::{ReconnectingRef, RemoteLookupError, RemoteMessage, ResolveError};
@@ -96,7 +97,7 @@ type LocalLookup<M> = Arc<dyn Fn(&str) -> Option<ActorRef<M>> + Send + Sync>;
 
 /// Forwards messages in order to the entity for one key. During a handoff, they are buffered in
 /// this actor's mailbox.
-struct EntityProxy<M: Send + 'static> {
+struct EntityProxy<M: RemoteMessage> {
     routing: Arc<RoutingTable>,
     entity_type: Arc<str>,
     key: String,
@@ -104,7 +105,15 @@ struct EntityProxy<M: Send + 'static> {
     local_lookup: LocalLookup<M>,
     /// The cached reference to the entity, with its shard's ownership epoch at the time of the
     /// lookup.
-    cached: Option<(u64, ActorRef<M>)>,
+    cached: Option<(u64, Target<M>)>,
+}
+
+/// An entity on the node that owns its shard.
+enum Target<M: RemoteMessage> {
+    Local(ActorRef<M>),
+    /// Does not resolve while the owner is disconnected. Messages therefore wait in the proxy,
+    /// from where they can still go to the next owner, and not in the connection's buffer.
+    Remote(ReconnectingRef<M>),
 }
 
 impl<M: RemoteMessage> EntityProxy<M> {
@@ -115,26 +124,34 @@ impl<M: RemoteMessage> EntityProxy<M> {
         route: &RouteGuard<'_>,
     ) -> Result<Option<ActorRef<M>>, RemoteLookupError> {
         let epoch = route.owner.epoch;
-        if let Some((cached_epoch, entity)) = &self.cached
-            && *cached_epoch == epoch
-            && !entity.is_stopped()
-        {
-            return Ok(Some(entity.clone()));
+        self.cached.take_if(|(cached_epoch, target)| {
+            *cached_epoch != epoch || matches!(target, Target::Local(entity) if entity.is_stopped())
+        });
+        if self.cached.is_none() {
+            let target = if route.owner.node == self.routing.local_id {
+                (self.local_lookup)(&self.key).map(Target::Local)
+            } else {
+                let name = format!("{}/{}", self.entity_type, self.key);
+                let owner = route.owner.node.name();
+                let entity = ReconnectingRef::new(&self.routing.node, owner, &name);
+                Some(Target::Remote(entity))
+            };
+            self.cached = target.map(|target| (epoch, target));
         }
-        let resolved = if route.owner.node == self.routing.local_id {
-            (self.local_lookup)(&self.key)
-        } else {
-            let name = format!("{}/{}", self.entity_type, self.key);
-            let entity = ReconnectingRef::new(&self.routing.node, route.owner.node.name(), &name);
-            match entity.resolve().await {
-                Err(ResolveError::Lookup(error @ RemoteLookupError::TypeMismatch { .. })) => {
-                    return Err(error);
-                }
-                resolved => resolved.ok(),
-            }
+        let entity = match &self.cached {
+            None => return Ok(None),
+            Some((_, Target::Local(entity))) => return Ok(Some(entity.clone())),
+            Some((_, Target::Remote(entity))) => entity,
         };
-        self.cached = resolved.clone().map(|entity| (epoch, entity));
-        Ok(resolved)
+        let reassigned = self.routing.reassigned(self.shard, epoch);
+        match select(pin!(entity.resolve()), pin!(reassigned)).await {
+            Either::Left((
+                Err(ResolveError::Lookup(error @ RemoteLookupError::TypeMismatch { .. })),
+                _,
+            )) => Err(error),
+            Either::Left((resolved, _)) => Ok(resolved.ok()),
+            Either::Right(_) => Ok(None),
+        }
     }
 }
 
@@ -155,7 +172,7 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
                     "message deadline expired before it could be forwarded to the sharded entity",
                 ));
             }
-            // Bound the lookup: the owner may have failed, and its shard may have been reassigned.
+            // Bound the lookup: it holds the route, for which a handoff would wait.
             let resolved = timeout(ATTEMPT_TIMEOUT, self.resolve(&route)).await;
             let Some(entity) = resolved.unwrap_or(Ok(None))? else {
                 message = Some(next);

@@ -1,6 +1,7 @@
 //! [`RegionHost`]: renews this node's lease with the shard coordinator and runs its handoff steps.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::select_ok;
 use greenroom::prelude::*;
@@ -8,7 +9,7 @@ use greenroom::supervision::RestartType;
 use greenroom_protocols_core::sharding::{
     LeaseGrant, LeaseRenewal, RegionInput, RegionOutput, ShardMap,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::coordinator::{RenewLease, run_coordinator};
 use super::routing::{RoutingTable, SharedRegion};
@@ -70,9 +71,7 @@ impl RegionHost {
         let renew = async move {
             let coordinator = match coordinator {
                 Some((coordinator, _)) => coordinator,
-                None => timeout(lease / 5, find_coordinator(&routing, &name))
-                    .await
-                    .ok()??,
+                None => await_coordinator(&routing, &name, lease).await?,
             };
             let request =
                 coordinator.ask(|reply| RenewLease(routing.local_id.clone(), renewal, reply));
@@ -84,6 +83,31 @@ impl RegionHost {
         })?;
         Ok(())
     }
+}
+
+/// The number of lookups with which one renewal searches for the shard coordinator.
+const LOOKUPS_PER_RENEWAL: u32 = 5;
+
+/// Searches for the shard coordinator for a quarter of `lease`, which ends before the next renewal.
+///
+/// The lookups are staggered and overlap. A crashed peer keeps each one from failing, and a
+/// coordinator that is elected meanwhile must be found before this node's lease expires.
+async fn await_coordinator(
+    routing: &RoutingTable,
+    name: &str,
+    lease: Duration,
+) -> Option<ActorRef<RenewLease>> {
+    let limit = lease / 4;
+    let lookups = (0..LOOKUPS_PER_RENEWAL).map(|index| {
+        Box::pin(async move {
+            if index > 0 {
+                sleep(limit / LOOKUPS_PER_RENEWAL * index).await;
+            }
+            find_coordinator(routing, name).await.ok_or(())
+        })
+    });
+    let (coordinator, _) = timeout(limit, select_ok(lookups)).await.ok()?.ok()?;
+    Some(coordinator)
 }
 
 /// Finds the running shard coordinator on this node or on one of its peers.

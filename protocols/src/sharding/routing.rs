@@ -128,6 +128,18 @@ impl RoutingTable {
         }
     }
 
+    /// Waits until `shard` no longer has the owner of `epoch`.
+    pub(super) async fn reassigned(&self, shard: u32, epoch: u64) {
+        loop {
+            let changed = self.changed.notified();
+            let current = self.region.lock().last_owner(shard).map(|it| it.epoch);
+            if current != Some(epoch) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Performs this node's part of one phase of a shard handoff: flushes the messages sent to the
     /// shards, or stops their local entities.
     pub(super) async fn run_handoff_step(&self, handoff: &Handoff) {

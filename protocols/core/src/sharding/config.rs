@@ -11,9 +11,13 @@ pub struct ShardingConfig {
     /// The number of shards, which cannot be changed later. Default: 256, enough to keep each of 12
     /// nodes within 10% of its fair share.
     pub shard_count: u32,
-    /// The duration of a node's lease on its shards. A node that is unreachable for this long, or
-    /// is paused for this long on a busy host, loses its shards. Must be at least five times the
-    /// slowest round trip. Default: 3 s.
+    /// The duration of a node's lease on its shards, and so the time for which the entities of a
+    /// crashed node are unavailable. Default: 1.5 s.
+    ///
+    /// A node that cannot renew its lease for 70% of this time, because it is paused or
+    /// unreachable or the log has no leader, may have to stop its entities. The duration must be at
+    /// least five times the slowest round trip, and should be at least 1.5 times the longest
+    /// election timeout.
     pub lease_duration: Duration,
     /// The algorithm that ranks the nodes for each shard. Default: [`Hashing::Rendezvous`].
     pub hashing: Hashing,
@@ -23,7 +27,7 @@ impl Default for ShardingConfig {
     fn default() -> Self {
         Self {
             shard_count: 256,
-            lease_duration: Duration::from_secs(3),
+            lease_duration: Duration::from_millis(1_500),
             hashing: Hashing::default(),
         }
     }

@@ -12,6 +12,7 @@ pub(super) const SHARDS: u32 = 12;
 pub(super) fn test_config() -> ShardingConfig {
     ShardingConfig {
         shard_count: SHARDS,
+        lease_duration: Duration::from_secs(3),
         ..ShardingConfig::default()
     }
 }
