@@ -15,6 +15,7 @@ use greenroom_support::processes::{Net, ProcessCluster};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::backend::CONFIG_FILE;
 use crate::bank::{Bank, BankMode, BankMsg};
 use crate::fault::{Fault, FaultKind};
 use crate::gateway::{GATEWAY, GatewayCalls as _, GatewayMsg};
@@ -42,6 +43,7 @@ impl Deployment {
         count: usize,
         net: Net,
         data_dir: Option<PathBuf>,
+        (cluster_name, config): (String, String),
     ) -> Result<Self, Box<dyn Error>> {
         let mut nodes: ProcessCluster<NodeStatus> = ProcessCluster::new(count, net, data_dir)?;
         let count_file = nodes.data_dir.join("nodes");
@@ -54,10 +56,11 @@ impl Deployment {
             .into());
         }
         fs::write(count_file, count.to_string())?;
+        write_secret(&nodes.data_dir.join(CONFIG_FILE), &config)?;
         let ca = TestCa::new()?;
         let (bank_mode, bank_mode_rx) = watch::channel(BankMode::Healthy);
         let (external_node, bank) =
-            start_external_node(&ca, nodes.external_address(), bank_mode_rx).await?;
+            start_external_node(&ca, &cluster_name, nodes.external_address(), bank_mode_rx).await?;
         fs::write(
             nodes.data_dir.join(BANK),
             external_node.address().to_string(),
@@ -182,12 +185,15 @@ fn all_converged(nodes: &ProcessCluster<NodeStatus>) -> bool {
 /// Starts a node that is not a cluster member. It hosts the bank and submits the orders.
 async fn start_external_node(
     ca: &TestCa,
+    cluster_name: &str,
     address: String,
     mode: watch::Receiver<BankMode>,
 ) -> Result<(Node, ActorRef<BankMsg>), Box<dyn Error>> {
     let system = System::new("external");
     let node = Node::builder("external", address).down_after(Duration::from_secs(1));
-    let node = node.tls(ca.issue("external")?.identity());
+    let node = node
+        .cluster_name(cluster_name)
+        .tls(ca.issue("external")?.identity());
     let node = node.start(&system).await?;
     let bank = system.spawn("bank", move || Bank {
         mode: mode.clone(),

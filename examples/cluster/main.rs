@@ -13,6 +13,9 @@
 //! stock and funds, bank payments and shipment records must match the completed orders, and the sum
 //! of all wallets must be unchanged. It also checks that each Raft term has at most one leader.
 //!
+//! The nodes run embedded Raft on their own disks. With `--etcd URL --postgres URL` (cargo feature
+//! `etcd`), the same code runs on those servers instead, and the nodes have no disk.
+//!
 //! `--headless --chaos 1 --seconds 50` injects random faults and prints a report:
 //!
 //! ```text
@@ -36,6 +39,7 @@
     reason = "this is a command-line program"
 )]
 
+mod backend;
 mod bank;
 mod chaos;
 mod dashboard;
@@ -61,6 +65,7 @@ use std::io::{BufReader, stdout};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use backend::Backend;
 use chaos::FaultSchedule;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
@@ -108,9 +113,11 @@ struct Args {
     /// directory that is removed on exit.
     #[arg(long)]
     data: Option<PathBuf>,
+    #[command(flatten)]
+    backend: Backend,
     /// Run each node in its own network namespace, so that a partition drops packets silently
     /// instead of closing connections. Requires Linux, root and iproute2.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "postgres")]
     netns: bool,
     /// Port of the dashboard on 127.0.0.1.
     #[arg(long, default_value_t = 8080)]
@@ -136,7 +143,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if args.generate {
         return Ok(order::generate(stdout().lock())?);
     }
-    let nodes = args.nodes.into();
+    let (nodes, config) = (args.nodes.into(), args.backend.config()?);
     let orders = load_orders(args.orders)?;
     let mut schedule = match (args.script, args.chaos) {
         (Some(file), _) => Some(FaultSchedule::from_script(
@@ -156,7 +163,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         true => Net::with_namespaces(nodes)?,
         false => Net::with_relays(nodes).await?,
     };
-    let deployment = Deployment::start(nodes, net, args.data).await?;
+    let deployment = Deployment::start(nodes, net, args.data, config).await?;
     let boot_secs = boot_start.elapsed().as_secs_f64();
     println!("cluster of {nodes} nodes converged after {boot_secs:.1} s");
 

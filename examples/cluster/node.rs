@@ -1,8 +1,8 @@
 //! A node process: hosts a subset of the customer and article shards, and processes orders.
 
 use std::error::Error;
-use std::fs;
 use std::sync::Arc;
+use std::{fs, io};
 
 use greenroom::prelude::*;
 use greenroom::remote::ReconnectingRef;
@@ -12,6 +12,7 @@ use greenroom_support::processes::NodeSpec;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::backend::{CONFIG_FILE, ETCD_KEY};
 use crate::gateway::{GATEWAY, Gateway};
 use crate::inventory::Inventory;
 use crate::saga::{bank_pipeline, order_saga};
@@ -31,7 +32,7 @@ pub const UPGRADED: &str = "upgraded";
 pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let name = spec.name();
     let system = System::new(&name);
-    let cluster = configure(spec).start(&system).await?;
+    let cluster = configure(spec)?.start(&system).await?;
     // The parent process reads the address from the first line.
     println!("{}", cluster.node().address());
 
@@ -82,32 +83,30 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     Ok(system.shutdown().await?)
 }
 
-fn configure(spec: &NodeSpec) -> ClusterBuilder {
+fn configure(spec: &NodeSpec) -> io::Result<ClusterBuilder> {
     let (name, listen) = (spec.name(), spec.listen_address());
     let config = format!(
         r#"
         [node]
         name = "{name}"
         listen = "{listen}"
-        data_dir = "{name}"
+        advertise = "{name}:7000"
 
         [tls]
         certificate = "{name}.certificate"
         key = "{name}.key"
         ca = "{name}.authority"
-
-        # The nodes may share as few as two cores. Longer timeouts keep scheduling delays from
-        # triggering elections.
-        [raft]
-        election_timeout_min = "1s"
-        election_timeout_max = "2s"
         "#
     );
-    // To inject network faults, each voter's address is mapped to a link that can be blocked.
-    let voters = spec.node_names().map(|name| (name.clone(), name + ":7000"));
+    let shared = fs::read_to_string(CONFIG_FILE)?;
+    let mut cluster = Cluster::builder().toml(&shared).toml(&config);
+    if !shared.contains(ETCD_KEY) {
+        let voters = spec.node_names().map(|name| (name.clone(), name + ":7000"));
+        cluster = cluster.voters(voters).data_dir(name);
+    }
+    // To inject network faults, each node's address is mapped to a link that can be blocked.
     let links = spec.address_map();
-    let cluster = Cluster::builder().toml(&config).voters(voters);
-    cluster.configure_node(|node| node.map_address(links))
+    Ok(cluster.configure_node(|node| node.map_address(links)))
 }
 
 /// Serves the cluster's routes, its dashboard and Prometheus `/metrics` on a free port. Returns the

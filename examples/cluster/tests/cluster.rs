@@ -124,3 +124,29 @@ fn node_rejoins_after_partition_between_network_namespaces() {
         "{stdout}"
     );
 }
+
+#[test]
+#[cfg(not(feature = "etcd"))]
+fn etcd_without_the_feature_is_refused_with_the_command() {
+    let mut cluster = programs::example("cluster");
+    let output = cluster.args(["--etcd", "a", "--postgres", "b"]).output();
+    let stderr = output.expect("run the example").stderr;
+    let stderr = String::from_utf8_lossy(&stderr);
+    assert!(stderr.contains("--features etcd --example"), "{stderr}");
+}
+
+/// The second run uses the same servers, which still have the first cluster's state.
+#[test]
+#[cfg(feature = "etcd")]
+#[ignore = "requires etcd and PostgreSQL"]
+fn invariants_hold_on_etcd_and_postgres() {
+    use greenroom_support::{etcd, postgres};
+
+    let etcd = etcd::Server::start();
+    let postgres = postgres::Server::start().expect("PostgreSQL is installed");
+    let url = postgres.connection_string();
+    let args = ["--nodes", "3", "--etcd", etcd.url(), "--postgres", &url];
+    let stdout = run("kill 1 4\npause 2 4\npower-loss 1", &args);
+    assert!(stdout.contains("  1 PowerLoss"), "{stdout}");
+    run("", &[&args[..], &["--seconds", "1"]].concat());
+}

@@ -1,0 +1,51 @@
+//! The options that select where the cluster keeps its state.
+
+use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
+
+use clap::Args;
+use serde_json::json;
+
+/// The file in the nodes' working directory that has the settings which they share.
+pub const CONFIG_FILE: &str = "cluster.toml";
+
+/// The key in [`CONFIG_FILE`] that selects etcd.
+pub const ETCD_KEY: &str = "etcd.endpoints";
+
+#[derive(Args)]
+pub struct Backend {
+    /// Run elections and shard ownership on the etcd server at this URL instead of on embedded
+    /// Raft. The nodes then have no data directory. Requires the cargo feature `etcd`.
+    #[arg(long, value_name = "URL", requires = "postgres")]
+    etcd: Option<String>,
+    /// Store events, sagas and wallets in this PostgreSQL database. Each run creates a schema of
+    /// its own and leaves it behind. Paths in the URL must be absolute.
+    #[arg(long, value_name = "URL", conflicts_with = "data")]
+    postgres: Option<String>,
+}
+
+impl Backend {
+    /// Returns the name of the cluster and the contents of [`CONFIG_FILE`].
+    pub fn config(&self) -> Result<(String, String), Box<dyn Error>> {
+        if self.etcd.is_some() && !cfg!(feature = "etcd") {
+            let command = "cargo run --release -p greenroom-cluster-example --features etcd \
+                           --example cluster -- --etcd URL --postgres URL";
+            return Err(format!("--etcd needs the `etcd` feature and protoc: {command}").into());
+        }
+        let mut name = "shop".to_owned();
+        if self.postgres.is_some() {
+            // The servers outlive the run, and still have the state of earlier clusters.
+            name += &format!("_{:016x}", RandomState::new().hash_one(()));
+            println!("the cluster is named {name}");
+        }
+        // A JSON string is also a TOML string.
+        let mut config = format!("cluster.name = {}\n", json!(name));
+        if let Some(url) = &self.etcd {
+            config += &format!("{ETCD_KEY} = {}\n", json!(url));
+        }
+        if let Some(url) = &self.postgres {
+            config += &format!("postgres.url = {}\n", json!(url));
+        }
+        Ok((name, config))
+    }
+}
