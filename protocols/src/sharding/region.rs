@@ -88,7 +88,7 @@ impl RegionHost {
 /// The number of lookups with which one renewal searches for the shard coordinator.
 const LOOKUPS_PER_RENEWAL: u32 = 5;
 
-/// Searches for the shard coordinator for a quarter of `lease`, which ends before the next renewal.
+/// Searches for the shard coordinator until the next renewal, a third of `lease` later.
 ///
 /// The lookups are staggered and overlap. A crashed peer keeps each one from failing, and a
 /// coordinator that is elected meanwhile must be found before this node's lease expires.
@@ -97,16 +97,16 @@ async fn await_coordinator(
     name: &str,
     lease: Duration,
 ) -> Option<ActorRef<RenewLease>> {
-    let limit = lease / 4;
+    let interval = lease / 3 / LOOKUPS_PER_RENEWAL;
     let lookups = (0..LOOKUPS_PER_RENEWAL).map(|index| {
         Box::pin(async move {
             if index > 0 {
-                sleep(limit / LOOKUPS_PER_RENEWAL * index).await;
+                sleep(interval * index).await;
             }
             find_coordinator(routing, name).await.ok_or(())
         })
     });
-    let (coordinator, _) = timeout(limit, select_ok(lookups)).await.ok()?.ok()?;
+    let (coordinator, _) = timeout(lease / 2, select_ok(lookups)).await.ok()?.ok()?;
     Some(coordinator)
 }
 

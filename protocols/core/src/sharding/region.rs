@@ -25,8 +25,13 @@ pub struct ShardRegion<N> {
     has_eligible_owner: bool,
     /// The next lease renewal request to send to the shard coordinator.
     renewal: LeaseRenewal,
-    /// The sequence number and send time of the latest renewal.
-    last_sent: (u64, Duration),
+    /// The sequence number of the latest renewal.
+    last_seq: u64,
+    /// The sequence numbers and send times of the renewals since the latest accepted grant.
+    ///
+    /// A grant for any of them is accepted, so that a slow coordinator does not cost the node its
+    /// lease. One for an earlier renewal is not, because it may be older than the accepted grant.
+    unanswered: Vec<(u64, Duration)>,
     /// The time at which to send another renewal if no grant has arrived.
     next_renewal: Duration,
     outputs: VecDeque<RegionOutput>,
@@ -78,7 +83,8 @@ impl<N: Clone + Ord> ShardRegion<N> {
             handoff: None,
             has_eligible_owner: true,
             renewal,
-            last_sent: (0, Duration::ZERO),
+            last_seq: 0,
+            unanswered: Vec::new(),
             next_renewal: now,
             outputs: VecDeque::new(),
         };
@@ -150,9 +156,13 @@ impl<N: Clone + Ord> ShardRegion<N> {
     }
 
     fn renew(&mut self, now: Duration) {
-        self.last_sent = (self.last_sent.0 + 1, now);
+        let lease = self.config.local_lease_duration();
+        self.unanswered
+            .retain(|(_, sent_at)| now < *sent_at + lease);
+        self.last_seq += 1;
+        self.unanswered.push((self.last_seq, now));
         self.next_renewal = now + self.config.renewal_timeout();
-        let renew = RegionOutput::RenewLease(self.last_sent.0, self.renewal.clone());
+        let renew = RegionOutput::RenewLease(self.last_seq, self.renewal.clone());
         self.outputs.push_back(renew);
     }
 
@@ -166,13 +176,13 @@ impl<N: Clone + Ord> ShardRegion<N> {
         has_expired
     }
 
-    fn handle_grant(&mut self, now: Duration, grant: LeaseGrant<N>) {
+    fn handle_grant(&mut self, now: Duration, sent_at: Duration, grant: LeaseGrant<N>) {
         let step = grant.handoff.as_ref().map(|handoff| handoff.step);
         let has_changed = grant.version != self.renewal.version || step != self.renewal.seen_step;
         let needs_refresh = has_changed
             || now >= self.lease_expiry
             || grant.has_eligible_owner != self.has_eligible_owner;
-        self.lease_expiry = self.last_sent.1 + self.config.local_lease_duration();
+        self.lease_expiry = sent_at + self.config.local_lease_duration();
         self.holds_lease = true;
         (self.renewal.version, self.renewal.seen_step) = (grant.version, step);
         for (node, shards) in grant.owners {
@@ -201,15 +211,19 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
     fn handle(&mut self, now: Duration, input: RegionInput<N>) {
         let has_expired = self.check_lease_expiry(now);
         match input {
-            RegionInput::Granted(seq, grant) if seq == self.last_sent.0 => {
+            RegionInput::Granted(seq, grant) => {
+                let Some(&(_, sent_at)) = self.unanswered.iter().find(|(it, _)| *it == seq) else {
+                    return;
+                };
+                self.unanswered.clear();
                 // After an expiry, local entities must be evicted before a grant is accepted.
                 if !has_expired {
-                    self.handle_grant(now, grant);
+                    self.handle_grant(now, sent_at, grant);
                 }
                 self.renew(now);
             }
             // Retry soon, since another node may be about to become the leader.
-            RegionInput::NotLeader(seq) if seq == self.last_sent.0 => {
+            RegionInput::NotLeader(seq) if seq == self.last_seq => {
                 self.next_renewal = self
                     .next_renewal
                     .min(now + self.config.rebalance_delay() / 2);
@@ -222,7 +236,7 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
                 self.renewal.weight = weight;
                 self.renew(now);
             }
-            RegionInput::Granted(..) | RegionInput::NotLeader(_) => {}
+            RegionInput::NotLeader(_) => {}
         }
     }
 

@@ -90,6 +90,23 @@ fn region_with_expired_lease_evicts_before_accepting_a_grant() {
 }
 
 #[test]
+fn late_grant_is_accepted_unless_it_may_predate_an_accepted_one() {
+    let mut region = ShardRegion::new(ms(0), 1, 1, cluster::test_config());
+    let grant = |version| LeaseGrant {
+        version,
+        owners: vec![(1, vec![(0, version)])],
+        handoff: None,
+        has_eligible_owner: true,
+    };
+    // The second renewal is sent before the first is answered, and may reach the coordinator first.
+    region.handle_timeout(ms(1_000));
+    region.handle(ms(1_100), RegionInput::Granted(1, grant(2)));
+    region.handle(ms(1_200), RegionInput::Granted(2, grant(1)));
+    assert_eq!(region.owned_epoch(ms(2_699), 0), Some(2));
+    assert_eq!(region.owned_epoch(ms(2_700), 0), None);
+}
+
+#[test]
 fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
     let mut shard_map = ShardMap::default();
     shard_map
