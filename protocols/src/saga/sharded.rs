@@ -13,11 +13,12 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{Either, select, try_join_all};
 use greenroom::Entities;
 use greenroom::codec::CodecError;
 use greenroom::prelude::*;
@@ -159,7 +160,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
             ))));
         }
         let start = |id, reply| PartitionMsg::Start(id, record.clone(), reply);
-        self.call_saga(&id, start).await
+        let partition = shard_of(&id, PARTITIONS);
+        self.follow(partition, || self.call_saga(&id, &start)).await
     }
 
     /// [Starts](Self::start) the saga `id` and waits for its [outcome](Self::outcome). Repeating
@@ -193,8 +195,9 @@ impl<I> Sagas<I> {
     pub async fn outcome(&self, id: impl Into<String>) -> Result<Option<SagaOutcome>, SagaError> {
         let id = id.into();
         loop {
+            let partition = shard_of(&id, PARTITIONS);
             let wait = |reply| PartitionMsg::Outcome(id.clone(), reply);
-            match self.ask(shard_of(&id, PARTITIONS), wait).await {
+            match self.follow(partition, || self.ask(partition, &wait)).await {
                 Err(SagaError::Unavailable(_)) => sleep(RETRY_DELAY).await,
                 result => return result,
             }
@@ -347,6 +350,17 @@ impl<I> Sagas<I> {
         let mut sagas = try_join_all(calls).await?.concat();
         sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
         Ok(sagas)
+    }
+
+    /// Runs the idempotent `request`, and starts it again whenever `partition` moves. A request
+    /// that was lost with its node would otherwise be repeated only after its timeout.
+    async fn follow<F: Future>(&self, partition: u32, request: impl Fn() -> F) -> F::Output {
+        loop {
+            let moved = self.shared.sharding.reassigned(&partition);
+            if let Either::Left((output, _)) = select(pin!(request()), pin!(moved)).await {
+                return output;
+            }
+        }
     }
 
     async fn call_saga<T: Send + 'static>(

@@ -70,6 +70,13 @@ impl Sharding {
             .is_some()
     }
 
+    /// Waits until the shard of `key` has lost the owner that it has when this is first polled.
+    pub(crate) async fn reassigned(&self, key: &(impl Display + Sync + ?Sized)) {
+        let shard = self.routing.shard_of(key);
+        let epoch = self.routing.last_epoch(shard);
+        self.routing.reassigned(shard, epoch).await;
+    }
+
     pub(crate) fn local_shard_count(&self) -> usize {
         let shards = 0..self.routing.config.shard_count;
         let owned = shards.filter_map(|shard| self.routing.owned_epoch(shard));

@@ -143,7 +143,7 @@ impl<M: RemoteMessage> EntityProxy<M> {
             Some((_, Target::Local(entity))) => return Ok(Some(entity.clone())),
             Some((_, Target::Remote(entity))) => entity,
         };
-        let reassigned = self.routing.reassigned(self.shard, epoch);
+        let reassigned = self.routing.reassigned(self.shard, Some(epoch));
         match select(pin!(entity.resolve()), pin!(reassigned)).await {
             Either::Left((
                 Err(ResolveError::Lookup(error @ RemoteLookupError::TypeMismatch { .. })),

@@ -128,12 +128,16 @@ impl RoutingTable {
         }
     }
 
-    /// Waits until `shard` no longer has the owner of `epoch`.
-    pub(super) async fn reassigned(&self, shard: u32, epoch: u64) {
+    /// Returns the epoch of the last known owner of `shard`.
+    pub(super) fn last_epoch(&self, shard: u32) -> Option<u64> {
+        self.region.lock().last_owner(shard).map(|it| it.epoch)
+    }
+
+    /// Waits until the [last epoch](Self::last_epoch) of `shard` differs from `epoch`.
+    pub(super) async fn reassigned(&self, shard: u32, epoch: Option<u64>) {
         loop {
             let changed = self.changed.notified();
-            let current = self.region.lock().last_owner(shard).map(|it| it.epoch);
-            if current != Some(epoch) {
+            if self.last_epoch(shard) != epoch {
                 return;
             }
             changed.await;
