@@ -1,5 +1,7 @@
 //! Tests of `greenroom-cluster` against real servers.
 
+#[cfg(all(unix, feature = "etcd"))]
+mod admin;
 mod conformance;
 #[cfg(unix)]
 mod discovery;

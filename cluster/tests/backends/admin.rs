@@ -1,0 +1,34 @@
+//! The admin API of nodes on etcd.
+
+use greenroom_support::etcd::Server;
+use reqwest::Method;
+
+use crate::etcd::node;
+use crate::shop::{assert_contains, start, stop, wait_until_ready};
+
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires etcd"]
+async fn raft_commands_are_refused_on_etcd() {
+    let etcd = Server::start();
+    let admin = format!("[admin]\nlisten = '127.0.0.1:0'\ntoken = '{TOKEN}'\nallow_writes = true");
+    let nodes = [start(node(&etcd, "n1").toml(&admin)).await];
+    wait_until_ready(&nodes).await;
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
+    let (client, address) = (client.build().unwrap(), nodes[0].admin_address().unwrap());
+    for (method, route, status, part) in [
+        (Method::GET, "members", 200, "\"is_embedded\":false"),
+        (Method::PUT, "voters/n1", 409, "only to the embedded Raft"),
+        (Method::DELETE, "members/n2", 409, "on etcd"),
+        (Method::PUT, "leader/n1", 409, "on etcd"),
+        (Method::PUT, "drain", 200, "n1"),
+        (Method::GET, "status", 200, "the node is drained"),
+    ] {
+        let request = client.request(method, format!("http://{address}/v1/{route}"));
+        let response = request.bearer_auth(TOKEN).send().await.unwrap();
+        assert_eq!(response.status(), status, "{route}");
+        assert_contains(&response.text().await.unwrap(), &[part]);
+    }
+    stop(&nodes[0]).await;
+}
