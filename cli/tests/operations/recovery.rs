@@ -221,3 +221,44 @@ async fn survivor_grows_back_to_three_and_refuses_the_old_nodes() {
     assert_eq!(counts(&rig, "n1").await, written);
     assert_risen(&old_tokens, &tokens(&rig, "n1").await);
 }
+
+/// Starts `first`, which has the recovered data, and makes the empty `others` voters.
+async fn grow_by_discovery(rig: &mut Rig, first: &str, others: [&str; 2]) {
+    rig.start(&[first]).await;
+    rig.start(&others).await;
+    for node in others {
+        rig.cli(first).ok(&format!("voter add {node}")).await;
+    }
+    wait_for_voters(rig, &[first, others[0], others[1]]).await;
+}
+
+#[tokio::test]
+async fn cluster_with_expected_voters_is_restored_and_then_forced() {
+    let mut rig = rig(6, 0);
+    let discover = |rig: &mut Rig, nodes: [&str; 3]| {
+        let seeds = nodes.map(|node| rig.nodes[node].address.to_string());
+        rig.settings.insert("discovery.addresses", seeds.join(","));
+    };
+    rig.settings
+        .insert("cluster.expected_voters", "3".to_owned());
+    discover(&mut rig, OLD);
+    rig.start(&OLD).await;
+    assert_eq!(rig.increment("n1", "a", "1").await, 1);
+    let save = format!("backup save {}", backup_file(&rig));
+    rig.cli("n1").ok(&save).await;
+    kill_all(&mut rig, &OLD).await;
+
+    restore(&mut rig, "n6", 1).await;
+    discover(&mut rig, NEW);
+    grow_by_discovery(&mut rig, "n6", ["n4", "n5"]).await;
+    assert_eq!(rig.increment("n4", "a", "2").await, 2);
+    rig.cli("n4").ok(&save).await;
+    kill_all(&mut rig, &NEW).await;
+
+    lose_disk(&rig, "n5");
+    lose_disk(&rig, "n6");
+    Cli::default().ok(&force_new_cluster(&rig, "n4", 2)).await;
+    rig.settings.insert("cluster.id", "2".to_owned());
+    grow_by_discovery(&mut rig, "n4", ["n5", "n6"]).await;
+    assert_eq!(rig.increment("n5", "a", "3").await, 3);
+}
