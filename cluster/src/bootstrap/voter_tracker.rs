@@ -15,7 +15,6 @@ use greenroom_protocols::replicated_log::{
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agreement::{self, Acceptor, Proposal, Voters};
@@ -78,7 +77,7 @@ pub(crate) struct VoterTracker {
     /// Locked until a change is durable.
     record: tokio::sync::Mutex<Record>,
     /// The voters with which logs can start, or what this node is waiting for.
-    voters: watch::Sender<Result<Voters, String>>,
+    voters: Arc<Mutex<Result<Voters, String>>>,
     /// The addresses of the members, and the last known ones of voters that are down.
     addresses: Arc<Mutex<BTreeMap<NodeName, String>>>,
     reference: OnceLock<ReadVoters>,
@@ -154,13 +153,13 @@ impl VoterTracker {
             is_recovered: replicas.is_recovered,
             journal,
             record: record.into(),
-            voters: watch::Sender::new(voters),
+            voters: Arc::new(Mutex::new(voters)),
             addresses: Arc::new(Mutex::new(addresses)),
             reference: OnceLock::new(),
         });
-        let voters = tracker.voters.subscribe();
+        let voters = Arc::clone(&tracker.voters);
         replicas.registry.add_check(Arc::new(move || {
-            let reason = voters.borrow().clone().err();
+            let reason = voters.lock().clone().err();
             ready(reason.map(|reason| format!("bootstrap is waiting: {reason}"))).boxed()
         }));
         let shared = Arc::clone(&tracker);
@@ -172,7 +171,7 @@ impl VoterTracker {
 
     /// Returns the last known voters and their addresses. Empty while bootstrap waits.
     pub(crate) fn voters(&self) -> BTreeMap<NodeName, String> {
-        let voters = self.voters.borrow().clone().unwrap_or_default();
+        let voters = self.voters.lock().clone().unwrap_or_default();
         let addresses = self.addresses.lock();
         let voters = voters.into_iter().map(|name| {
             let address = addresses.get(&name);
@@ -190,7 +189,7 @@ impl VoterTracker {
         mut builder: ReplicatedLogBuilder<A>,
     ) -> Result<ReplicatedLog<A>, Failure> {
         let journal = replicas.store.journal(name);
-        let known = self.known_voters().await?;
+        let known = self.known_voters().await;
         let voters = match name == REFERENCE_LOG || has_replica(&journal).await? {
             true => known,
             false => self.wait_for_quorum(name).await,
@@ -212,10 +211,14 @@ impl VoterTracker {
         Ok(log)
     }
 
-    async fn known_voters(&self) -> Result<Voters, Failure> {
-        let mut voters = self.voters.subscribe();
-        let voters = voters.wait_for(Result::is_ok).await?;
-        Ok(voters.clone().unwrap_or_default())
+    async fn known_voters(&self) -> Voters {
+        loop {
+            let voters = self.voters.lock().clone();
+            if let Ok(voters) = voters {
+                return voters;
+            }
+            sleep(POLL_INTERVAL / 10).await;
+        }
     }
 
     async fn wait_for_quorum(&self, log: &str) -> Voters {
@@ -298,12 +301,12 @@ impl VoterTracker {
         };
         let change = |record: &mut Record| (record.stage, record.voters) = (stage, with_addresses);
         self.update(change).await?;
-        drop(self.voters.send_replace(Ok(voters)));
+        *self.voters.lock() = Ok(voters);
         Ok(())
     }
 
     async fn run(&self, myself: &ActorRef<Request>) -> Result<(), Failure> {
-        if self.voters.borrow().is_err() {
+        if self.voters.lock().is_err() {
             let (stage, voters) = self.find_cluster(myself).await;
             let names: Vec<_> = voters.iter().map(NodeName::as_str).collect();
             let is_new = stage == Stage::Founding;
@@ -315,7 +318,7 @@ impl VoterTracker {
                 Some(voters) => (Stage::Joined, voters),
                 None => {
                     let stage = self.record.lock().await.stage;
-                    (stage, self.known_voters().await?)
+                    (stage, self.known_voters().await)
                 }
             };
             self.set_voters(stage, voters).await?;
@@ -341,7 +344,7 @@ impl VoterTracker {
                 next_warning = Instant::now() + WARNING_INTERVAL;
                 tracing::warn!(node = %self.name, reason, "bootstrap is waiting");
             }
-            drop(self.voters.send_replace(Err(reason)));
+            *self.voters.lock() = Err(reason);
             sleep(POLL_INTERVAL).await;
         }
     }
