@@ -159,12 +159,12 @@ fn entities_of_a_killed_leader_answer_one_election_later() {
 }
 
 #[test]
-fn node_that_stalls_for_half_a_lease_keeps_its_entities() {
+fn node_that_stalls_for_a_second_keeps_its_entities() {
     run_cluster(0, async |world| {
         let members = start(world, 0).await;
         for (round, stalled) in (1..).zip(&members[1..]) {
             world.pause(stalled.cluster.node().name());
-            sleep(ms(750)).await;
+            sleep(ms(1_000)).await;
             world.resume(stalled.cluster.node().name());
             sleep(ms(2_040)).await;
             let activations = members[1].activations().await;

@@ -1,6 +1,7 @@
 //! [`RegionHost`]: renews this node's lease with the shard coordinator and runs its handoff steps.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::select_ok;
@@ -25,6 +26,8 @@ pub(super) struct RegionHost {
     coordinator_name: String,
     /// The shard coordinator that last answered a lease renewal, and the time of its response.
     coordinator: Option<(ActorRef<RenewLease>, Instant)>,
+    /// The highest sequence number of a renewal that has been sent to a coordinator.
+    last_sent: Arc<AtomicU64>,
     /// This node's replica, if any, of the replicated log that stores the shard assignments. The
     /// node runs the shard coordinator while it is the leader of that log.
     coordinator_log: Option<ReplicatedLog<ShardMap<MemberId>>>,
@@ -49,6 +52,7 @@ impl RegionHost {
                 routing: Arc::clone(&routing),
                 coordinator_name: name.clone(),
                 coordinator: None,
+                last_sent: Arc::default(),
                 coordinator_log: log.clone(),
             };
             Driver::with_start_time(routing.started_at, SharedRegion(Arc::clone(&routing)), host)
@@ -67,12 +71,17 @@ impl RegionHost {
         // Look up an unresponsive coordinator again, because the leader may have changed.
         self.coordinator
             .take_if(|(_, responded_at)| responded_at.elapsed() >= lease / 3);
-        let coordinator = self.coordinator.clone();
+        let (coordinator, last_sent) = (self.coordinator.clone(), Arc::clone(&self.last_sent));
         let renew = async move {
             let coordinator = match coordinator {
                 Some((coordinator, _)) => coordinator,
                 None => await_coordinator(&routing, &name, lease).await?,
             };
+            // The coordinator answers only the renewal that it received last. One that was
+            // overtaken during its lookup would displace the newer one, and its grant be ignored.
+            if last_sent.fetch_max(seq, Ordering::Relaxed) > seq {
+                return None;
+            }
             let request =
                 coordinator.ask(|reply| RenewLease(routing.local_id.clone(), renewal, reply));
             let grant = request.timeout(lease).await.ok()?;

@@ -14,7 +14,7 @@ pub struct ShardingConfig {
     /// The duration of a node's lease on its shards, and so the time for which the entities of a
     /// crashed node are unavailable. Default: 1.5 s.
     ///
-    /// A node that cannot renew its lease for more than half of this time, because it is paused or
+    /// A node that cannot renew its lease for over two thirds of this time, because it is paused or
     /// unreachable or the log has no leader, may have to stop its entities. The duration must be at
     /// least five times the slowest round trip, and should be at least 1.5 times the longest
     /// election timeout.
