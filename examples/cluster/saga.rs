@@ -30,12 +30,15 @@ type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
 /// Builds the resilience pipeline for calls to the bank. Its circuit breaker opens at a failure
 /// rate of 50%.
 pub fn bank_pipeline() -> Result<Pipeline, PipelineError> {
+    // By default, the open duration doubles until 10 trial calls succeed. A node has too few orders
+    // for that between two faults, so each outage of the bank would take longer to recover from.
+    let breaker = CircuitBreakerConfig::failure_rate(0.5).open_duration(Duration::from_secs(2));
     Pipeline::builder("bank")
         .timeout(Duration::from_secs(2))
         .retry(RetryConfig::exponential(
             Duration::from_millis(50)..=Duration::from_millis(500),
         ))
-        .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+        .circuit_breaker(breaker)
         .attempt_timeout(Duration::from_millis(500))
         .idempotent()
         .build()
