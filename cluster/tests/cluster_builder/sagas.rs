@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
@@ -11,9 +12,11 @@ use greenroom_cluster::Cluster;
 use greenroom_protocols::backup::force_new_cluster;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::saga::{
-    HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas, StepError,
+    HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas, StepContext,
+    StepError,
 };
-use tokio::time::{Instant, sleep, timeout};
+use parking_lot::Mutex;
+use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::orders::{Services, check_shipments, expected_outcome, start_all};
 use crate::shop::{Deployment, VOTERS, assert_contains, eventually, start, stop};
@@ -155,6 +158,38 @@ fn sagas_leave_a_node_that_is_paused_killed_or_stopped() {
         check_shipments(&orders, numbers()).await;
         assert!(services.check() > 0);
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn attempt_does_not_start_after_the_lease_has_expired() {
+    let node = start_alone(&mut Deployment::default()).await;
+    // Returns a handler that records its epochs. Its first attempt stalls the process beyond the
+    // lease, while the attempt of the other step is ready to run.
+    let stalling = |epochs: &Arc<Mutex<Vec<u64>>>| {
+        let epochs = Arc::clone(epochs);
+        move |step: StepContext<()>| {
+            epochs.lock().push(step.idempotency_key().epoch);
+            let is_first = epochs.lock().len() == 1;
+            async move {
+                if is_first {
+                    advance(10 * SECOND).await;
+                }
+                Ok(())
+            }
+        }
+    };
+    let (booked, released) = (Arc::default(), Arc::default());
+    let refuse = async |_| Err::<(), _>(StepError::Refused("no funds".to_owned()));
+    let trip = SagaDefinition::builder("trip")
+        .compensatable("car", [], stalling(&booked), stalling(&released))
+        .compensatable("room", [], stalling(&booked), stalling(&released))
+        .pivot("pay", ["car", "room"], refuse, refuse);
+    let trips = node.sagas("trips", trip.build().unwrap()).await.unwrap();
+    assert_eq!(trips.run("a", ()).await.unwrap(), SagaOutcome::Compensated);
+    for epochs in [booked, released] {
+        let epochs = epochs.lock();
+        assert!(epochs[0] < epochs[1], "{epochs:?}");
+    }
 }
 
 #[test]
@@ -314,6 +349,9 @@ async fn results_may_exceed_a_log_entry_and_large_inputs_are_refused() {
         assert_eq!(outcome.is_ok_and(|outcome| outcome.is_ok()), !is_first_run);
         let error = reports.start("b", "x".repeat(1 << 20)).await.unwrap_err();
         assert_contains(&error.to_string(), &["the limit is 1048576"]);
+        let id = "x".repeat(1_025);
+        let error = reports.start(id, String::new()).await.unwrap_err();
+        assert_contains(&error.to_string(), &["ID", "the limit is 1024"]);
         stop(&node).await;
     }
 }

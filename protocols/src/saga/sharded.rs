@@ -42,8 +42,11 @@ use crate::sharding::Sharding;
 /// has an entry in every receiver's idempotency table, so more of them cost more.
 const PARTITIONS: u32 = 16;
 
-/// The most bytes in the ID and the encoded input of a saga, which must fit in a remote message.
-const MAX_START_SIZE: usize = 1 << 20;
+/// The most bytes in the ID of a saga. A partition lists its unfinished ones in one remote message.
+const MAX_ID_SIZE: usize = 1_024;
+
+/// The most bytes in the encoded input of a saga, which must fit in a remote message.
+const MAX_INPUT_SIZE: usize = 1 << 20;
 
 /// How often a node checks for partitions that it has been assigned.
 const WAKE_INTERVAL: Duration = Duration::from_millis(200);
@@ -143,8 +146,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     /// # Errors
     ///
     /// Returns [`SagaError::DuplicateId`] if `id` was used with a different input, and
-    /// [`SagaError::Input`] if `input` and `id` exceed 1 MiB or the saga's node cannot decode
-    /// `input`. Otherwise, it fails like [`cancel`](Self::cancel), and can be repeated.
+    /// [`SagaError::Input`] if `id` exceeds 1 KiB, `input` exceeds 1 MiB or the saga's node cannot
+    /// decode `input`. Otherwise, it fails like [`cancel`](Self::cancel), and can be repeated.
     ///
     /// # Cancel safety
     ///
@@ -152,12 +155,16 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     pub async fn start(&self, id: impl Into<String>, input: I) -> Result<(), SagaError> {
         let id = id.into();
         let record = Bytes::from(SagaInput::encode(&id, self.shared.version, &input)?.0);
-        let size = id.len() + record.len();
-        if size > MAX_START_SIZE {
-            return Err(SagaError::Input(CodecError::new(format!(
-                "the ID and the input of a saga take {size} bytes, but the limit is \
-                 {MAX_START_SIZE}; store the data elsewhere and pass a reference"
-            ))));
+        for (part, size, limit) in [
+            ("ID", id.len(), MAX_ID_SIZE),
+            ("input", record.len(), MAX_INPUT_SIZE),
+        ] {
+            if size > limit {
+                return Err(SagaError::Input(CodecError::new(format!(
+                    "the {part} of a saga takes {size} bytes, but the limit is {limit}; store the \
+                     data elsewhere and pass a reference"
+                ))));
+            }
         }
         let start = |id, reply| PartitionMsg::Start(id, record.clone(), reply);
         let partition = shard_of(&id, PARTITIONS);
