@@ -36,14 +36,15 @@ const APPEND_SQL: &str = "
         THEN set_config('synchronous_commit', 'on', true) END";
 
 const READ_SQL: &str = "
-    SELECT pg_is_in_recovery(),
+    SELECT pg_is_in_recovery() AS is_standby,
         coalesce((SELECT last_index FROM greenroom_logs WHERE log = $1), 0),
         coalesce((SELECT index FROM greenroom_log_snapshots WHERE log = $1), 0),
         coalesce((SELECT trimmed_index FROM greenroom_log_snapshots WHERE log = $1), 0),
         ARRAY(SELECT entry FROM greenroom_log_entries
             WHERE log = $1 AND index >= $2 AND index < $2 + $3 ORDER BY index)";
 
-const READ_SNAPSHOT_SQL: &str = "SELECT snapshot FROM greenroom_log_snapshots WHERE log = $1";
+const READ_SNAPSHOT_SQL: &str = "
+    SELECT snapshot, pg_is_in_recovery() AS is_standby FROM greenroom_log_snapshots WHERE log = $1";
 
 const WRITE_SNAPSHOT_SQL: &str = "
     WITH saved AS (
@@ -107,6 +108,10 @@ impl PostgresLogStore {
         let name: (&(dyn ToSql + Sync), _) = (&self.name, Type::TEXT);
         let parameters = [&[name], parameters].concat();
         let error = match timeout(limit, client.query_typed_one(&sql, &parameters)).await {
+            Ok(Ok(row)) if row.try_get("is_standby").unwrap_or(false) => {
+                let remedy = "add `target_session_attrs=primary` to the URL";
+                PostgresError::Unavailable(format!("the server is a standby; {remedy}"))
+            }
             Ok(Ok(row)) => return Ok(row),
             // Class 40 is a rollback, which a stricter default isolation level causes.
             Ok(Err(error)) if error.code().is_some_and(|it| it.code().starts_with("40")) => {
@@ -131,10 +136,6 @@ impl PostgresLogStore {
                 TIMEOUT,
             )
             .await?;
-        if column(&row, 0)? {
-            let reason = "PostgreSQL is a standby; add `target_session_attrs=primary` to the URL";
-            return Err(StoreError::Unavailable(reason.to_owned()));
-        }
         let index = |at| column(&row, at).map(i64::cast_unsigned);
         let entries = column::<Vec<Vec<u8>>>(&row, 4)?.into_iter();
         Ok(Page {
