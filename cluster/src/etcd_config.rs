@@ -56,8 +56,9 @@ impl EtcdConfig {
         if !cfg!(feature = "etcd") {
             return Err("enable the `etcd` feature of greenroom-cluster".to_owned());
         }
-        let text = value.string();
-        let text = text.map_err(|_| "expected one string of URLs, separated by commas")?;
+        let text = value
+            .string()
+            .or_else(|_| value.strings().map(|urls| urls.join(",")))?;
         if text.contains('@') {
             return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
         }

@@ -241,7 +241,10 @@ async fn delay_start(
         Instant::now()
     });
     if since.elapsed() >= START_TIMEOUT {
-        let remedy = "check that etcd runs and has a quorum, and the URL and the TLS files";
+        let remedy = match text.contains("database space exceeded") {
+            true => "free space or raise etcd's quota, and run `etcdctl alarm disarm`",
+            false => "check that etcd runs and has a quorum, and the URL and the TLS files",
+        };
         return Err(ClusterError::config(
             "etcd.endpoints",
             format!("{text}; {remedy}"),

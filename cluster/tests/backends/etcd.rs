@@ -343,6 +343,23 @@ const BAD_SETTINGS: &[(&str, &[&str])] = &[
         "endpoints = 'http://a:s3cret@etcd:2379'",
         &["`etcd.password`"],
     ),
+    ("endpoints = []", &["`etcd.endpoints`", "empty"]),
+    (
+        "endpoints = ['http://a:2379', 'b:2379']",
+        &["found \"b:2379\""],
+    ),
+    (
+        "endpoints = ['http://a:2379', 'https://b:2379']",
+        &["`etcd.ca`: not set"],
+    ),
+    (
+        "[cluster]\nexpected_voters = 3",
+        &["`cluster.expected_voters`", "no voters"],
+    ),
+    (
+        "[discovery]\naddresses = ['a:7000']",
+        &["`discovery.addresses`", "through etcd"],
+    ),
     ("endpoints = 'https://etcd:2379'", &["`etcd.ca`: not set"]),
     (
         "endpoints = 'https://etcd:2379'\nca = 'none.pem'",

@@ -19,8 +19,12 @@ pub enum ProposeError {
     #[error("proposal outcome unknown: lost the leader before it responded")]
     Unknown,
     /// No leader served the request: none is elected, it is unreachable from this replica, or it is
-    /// transferring leadership. The request had no effect.
-    #[error("no Raft leader is available; check that a quorum of replicas is reachable and retry")]
+    /// transferring leadership. For an [external](super::external) log, its store is unavailable.
+    /// The request had no effect.
+    #[error(
+        "no leader is available; check that a quorum of replicas, or the log's external store, is \
+         reachable and retry"
+    )]
     NoLeader,
     /// The encoded command exceeds the size limit. It was not applied.
     #[error("command of {bytes} bytes exceeds the limit of {limit} bytes")]
