@@ -13,6 +13,7 @@ use greenroom_protocols::journal::Storage;
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
+use tokio::sync::SetOnce;
 
 use crate::cluster::Cluster;
 use crate::config::{Config, TlsConfig};
@@ -293,6 +294,7 @@ impl ClusterBuilder {
             registry: Arc::new(Registry::new(system, config.is_election_only())),
             store: stores.replicated,
             raft: config.raft.clone(),
+            events: SetOnce::new(),
             discovery: None,
             voter_tracker: None,
             #[cfg(feature = "postgres")]

@@ -29,8 +29,8 @@ use crate::sagas::SagaRegistry;
 /// runs until its system shuts down.
 ///
 /// A name has 1 to 30 ASCII letters, digits, hyphens, dots or underscores, and each can be started
-/// once per node. On the first start of a cluster, the methods that use replicated state wait until
-/// all voters are running. The [guide](crate) has examples.
+/// once per node. On the first start of a cluster with embedded Raft, the methods that use
+/// replicated state wait until all voters are running. The [guide](crate) has examples.
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Inner>);
 
@@ -109,7 +109,7 @@ impl Cluster {
             is_shutting_down,
         }));
         let checker = cluster.clone();
-        tokio::spawn(async move { checker.check_data_location().await });
+        tokio::spawn(async move { checker.check_data_location_at_start().await });
         Ok(cluster)
     }
 

@@ -24,6 +24,8 @@ impl Cluster {
     /// logs in the same order on all nodes. To add a log in a rolling upgrade, use
     /// [`log_in_background`](Self::log_in_background).
     ///
+    /// On [etcd](crate#etcd), call it only on the nodes that use the log. It waits for no others.
+    ///
     /// # Errors
     ///
     /// Returns [`ClusterError`] if `name` is invalid or in use, or the journal is unusable.
@@ -95,7 +97,8 @@ impl Cluster {
     /// Like [`entities`](Self::entities), but passes `factory` the entity's
     /// [event-sourced](greenroom_protocols::event_sourcing) state, which is stored in the cluster
     /// or in [PostgreSQL](crate#postgresql). The actor must call [`Journaled::recover`] when it
-    /// starts. Waits until a majority of the voters is running.
+    /// starts. Waits until a majority of the voters is running, or on [etcd](crate#etcd), until
+    /// etcd responds. A cluster on etcd needs `postgres.url` for this method.
     ///
     /// # Errors
     ///
@@ -192,8 +195,8 @@ impl Cluster {
     }
 
     /// Returns this node's [two-phase commit](greenroom_protocols::two_phase) coordinator, which
-    /// the first call starts. Its decisions are replicated, so a voter finishes its transactions if
-    /// this node is down for 10 s.
+    /// the first call starts. Its decisions are replicated, so a voter, or on [etcd](crate#etcd)
+    /// any other node, finishes its transactions if this node is down for 10 s.
     ///
     /// # Errors
     ///
@@ -204,7 +207,7 @@ impl Cluster {
     /// If cancelled, the coordinator is not started.
     pub async fn coordinator(&self) -> Result<Coordinator, ClusterError> {
         let start = async {
-            let log = self.services().await?.decisions;
+            let log = self.checked_services().await?.decisions;
             let node = self.node().name();
             // The name must be unique in the cluster, and is shorter than a node's name can be.
             let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));

@@ -5,11 +5,16 @@
 //! A node that used another store would show empty entities. The location is therefore recorded
 //! twice: next to the node's replicas, which refuses a changed setting before the node starts, and
 //! in the log `greenroom.events`, which also covers new nodes and nodes without a disk.
+//!
+//! A node on etcd without a database records it only when it first uses timers or transactions.
+//! Until then it has no data that could be left behind, so a missing `postgres.url` can be added.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use greenroom::Failure;
 #[cfg(feature = "postgres")]
 use greenroom_protocols::event_sourcing::PostgresEventStore;
@@ -22,7 +27,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::embedded::Replicas;
+use crate::embedded::{Replicas, Services};
 use crate::error::ClusterError;
 use crate::storage;
 
@@ -64,11 +69,12 @@ impl Replicas {
         }
     }
 
-    /// Records the location in `store`, or checks it against the recorded one. The outer error is
-    /// transient.
+    /// Checks the location against the one in `store`. If there is none, records it if
+    /// `should_record`. The outer error is transient.
     async fn agree_on_data_location(
         &self,
         store: &ReplicatedEventStore,
+        should_record: bool,
     ) -> Result<Result<(), ClusterError>, Failure> {
         // Read first: another node may record the location and claim shards at any time.
         #[cfg(feature = "postgres")]
@@ -82,6 +88,9 @@ impl Replicas {
                 true => Ok(()),
                 false => Err(moved(&String::from_utf8_lossy(recorded), &location)),
             });
+        }
+        if !should_record {
+            return Ok(Ok(()));
         }
         #[cfg(feature = "postgres")]
         if let Some(schema) = used_schema {
@@ -114,14 +123,42 @@ fn moved(recorded: &str, configured: &str) -> ClusterError {
 }
 
 impl Cluster {
+    /// Checks the location of a node that has just started. A mismatch ends the system.
+    pub(crate) async fn check_data_location_at_start(&self) -> Result<(), ClusterError> {
+        match self.0.config.require_database() {
+            Ok(()) => self.check_data_location().await,
+            Err(_) => self.retry_data_location(false).await,
+        }
+    }
+
     /// Waits until the cluster has confirmed this node's location. A mismatch ends the system.
     pub(crate) async fn check_data_location(&self) -> Result<(), ClusterError> {
+        let check = &self.0.event_stores.location_check;
+        let result = check.get_or_init(|| self.retry_data_location(true));
+        result.await.clone()
+    }
+
+    /// Returns the services once the logs of timers and decisions are known to be those of the
+    /// other nodes. On etcd, `postgres.url` selects where they are.
+    pub(crate) async fn checked_services(&self) -> Result<Services, ClusterError> {
+        if self.0.config.etcd.is_enabled() {
+            self.check_data_location().await?;
+        }
+        self.services().await
+    }
+
+    async fn retry_data_location(&self, should_record: bool) -> Result<(), ClusterError> {
         let check = async {
-            let store = ReplicatedEventStore::new(&self.services().await?.events, RECORD);
-            let mut attempts = 0_u64;
+            let (replicas, mut attempts) = (&self.0.replicas, 0_u64);
+            // If only this node lacks the database, it waits forever for the log of the sagas.
+            let events = match select(pin!(self.services()), pin!(replicas.events.wait())).await {
+                Either::Left((services, _)) => services?.events,
+                Either::Right((events, _)) => events.clone(),
+            };
+            let store = ReplicatedEventStore::new(&events, RECORD);
             loop {
                 attempts += 1;
-                match self.0.replicas.agree_on_data_location(&store).await {
+                match replicas.agree_on_data_location(&store, should_record).await {
                     Ok(result) => {
                         return result.inspect_err(|error| self.system().fail(error.clone()));
                     }
@@ -133,13 +170,12 @@ impl Cluster {
                 sleep(RETRY_DELAY).await;
             }
         };
-        let check = async || self.registry().until_shutdown(check).await?;
-        let result = self.0.event_stores.location_check.get_or_init(check);
-        result.await.clone()
+        self.registry().until_shutdown(check).await?
     }
 
     /// Returns the event store of the entity type `name`, which the first call opens.
     pub(crate) async fn event_store(&self, name: &str) -> Result<SharedEventStore, Failure> {
+        self.0.config.require_database()?;
         self.check_data_location().await?;
         let mut stores = self.0.event_stores.by_entity_type.lock().await;
         if let Some(store) = stores.get(name) {
@@ -156,7 +192,6 @@ impl Cluster {
             let store = PostgresEventStore::open(self.system(), name, &database.postgres).await?;
             return Ok(Box::new(store));
         }
-        self.0.config.require_database()?;
         let log = self.services().await?.events;
         Ok(Box::new(ReplicatedEventStore::new(&log, name)))
     }

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{try_join, try_join5};
+use futures::{FutureExt, TryFutureExt};
 use greenroom::remote::Node;
 use greenroom::{Failure, System};
 use greenroom_protocols::event_sourcing::EventStoreState;
@@ -23,6 +23,7 @@ use greenroom_protocols::replicated_log::{
 use greenroom_protocols::saga::SagaStoreState;
 use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
+use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
 use crate::bootstrap::VoterTracker;
@@ -46,6 +47,8 @@ pub(crate) struct Replicas {
     pub(crate) registry: Arc<Registry>,
     pub(crate) store: JournalStore,
     pub(crate) raft: RaftConfig,
+    /// The log `greenroom.events`, as soon as it has started.
+    pub(crate) events: SetOnce<ReplicatedLog<EventStoreState>>,
     pub(crate) discovery: Option<Arc<Discovery>>,
     /// Replaces the voters of the topology if `cluster.expected_voters` is set.
     pub(crate) voter_tracker: Option<Arc<VoterTracker>>,
@@ -99,7 +102,8 @@ impl Replicas {
             {
                 use greenroom_protocols::replicated_log::external::PostgresLogStore;
                 let store = PostgresLogStore::open(&database.postgres, name).await?;
-                return Ok(etcd.start_log_in(name, store));
+                // A node without the database has another log of this name, and must not lead.
+                return Ok(etcd.start_log_in(&format!("postgres/{name}"), store));
             }
             return Ok(etcd.start_log(name));
         }
@@ -191,7 +195,8 @@ impl Replicas {
     ) -> Result<Services, ClusterError> {
         let logs = try_join5(
             self.start_built_in("greenroom.shards"),
-            self.start_built_in("greenroom.events"),
+            self.start_built_in("greenroom.events")
+                .inspect_ok(|log| drop(self.events.set(log.clone()))),
             self.start_built_in("greenroom.locks"),
             self.start_built_in("greenroom.decisions"),
             self.start_built_in("greenroom.timers"),

@@ -23,7 +23,8 @@ impl Cluster {
     /// Starts this node's part of the [sagas](greenroom_protocols::saga#sagas-in-a-cluster) `name`.
     /// They are stored in the cluster or in [PostgreSQL](crate#postgresql), and another node
     /// [takes them over](crate#takeover) if theirs fails or leaves. Waits until a majority of the
-    /// voters is running.
+    /// voters is running, or on [etcd](crate#etcd), until etcd responds. A cluster on etcd needs
+    /// `postgres.url` for this method.
     ///
     /// Sagas share the shards of the [entities](Self::entities), so call it on every node that
     /// hosts those, right after starting them.

@@ -9,6 +9,7 @@
 //! | `settings` | What must be the same on all nodes. Running nodes stop if it changes. |
 //! | `members/NODE` | The node's address, under its lease. |
 //! | `leaders/LOG` | The name of the leader, under its lease. The revision is the term. |
+//! | `leaders/postgres/LOG` | The same for a log in PostgreSQL. |
 //! | `logs/LOG/...` | The entries and the snapshot. See `log_store.rs`. |
 //!
 //! Nothing reads an old revision or uses a watch, so compaction cannot make a node miss a change.

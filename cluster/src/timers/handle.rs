@@ -161,11 +161,11 @@ impl Cluster {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: it has no side effects.
+    /// Cancel safe: it can be called again.
     pub async fn timers<K>(&self, name: &str) -> Result<DurableTimers<K>, ClusterError> {
         validate_name("timers", name)?;
         Ok(DurableTimers {
-            log: self.services().await?.timers,
+            log: self.checked_services().await?.timers,
             clock: self.0.config.clock.clone(),
             entity_type: name.to_owned(),
             key_type: PhantomData,

@@ -1,6 +1,8 @@
 //! Logs whose entries are in etcd or in PostgreSQL: contention, snapshots and lost entries.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,16 +10,21 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom_protocols::Epoch;
 use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::replicated_log::external::{Election, PostgresLogStore};
+use greenroom_protocols::replicated_log::external::{
+    Election, LogStore, Position, PostgresLogStore,
+};
 use greenroom_protocols::replicated_log::{
     GroupId, LeaderInfo, LeaderLease, ProposeError, ReplicatedLog, StateMachine,
 };
 use greenroom_support::{etcd, postgres};
 use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 
 use crate::etcd::{DEADLINE, LONG_TTL, fatal_error, node};
-use crate::shop::{add, assert_contains, counters, eventually, start, stop, wait_until_ready};
+use crate::shop::{
+    Counter, add, assert_contains, counters, eventually, start, stop, wait_until_ready,
+};
 
 /// Issues numbered tickets, and keeps the first attachments.
 #[derive(Default, Serialize, Deserialize)]
@@ -99,6 +106,10 @@ async fn etcd_log_is_shared_and_trimmed() {
         keys("chunks").matches(prefix).count() == 2
     })
     .await;
+    // The nodes have raced for each leadership, and none may have overwritten the winner.
+    let leaders = etcd.etcdctl(&["get", "--prefix", "/greenroom/shop/leaders/", "-w=fields"]);
+    let versions = leaders.lines().filter(|it| it.starts_with("\"Version\""));
+    assert_eq!(BTreeSet::from_iter(versions), ["\"Version\" : 1"].into());
     nodes.push(join("n5").await);
     assert_restored(&nodes[4].log("tickets").await.unwrap(), count).await;
     let too_large = logs[0].propose(&vec![0; 1 << 20].into()).await;
@@ -211,4 +222,114 @@ async fn events_and_decisions_are_in_postgres_and_outlast_all_nodes() {
     );
     let prefix = "/greenroom/shop/logs/greenroom.decisions";
     assert_eq!(etcd.etcdctl(&["get", "--prefix", prefix]), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires etcd and PostgreSQL"]
+async fn database_can_be_added_until_timers_or_decisions_are_in_etcd() {
+    let etcd = etcd::Server::start();
+    let server = postgres::Server::start_with_options("-c fsync=off").unwrap();
+    let without = |name: &str| node(&etcd, "n1").cluster_name(name).toml(LONG_TTL);
+    let with = |name| {
+        without(name)
+            .node_name("n2")
+            .postgres(server.connection_string())
+    };
+
+    let forgetful = start(without("shop")).await;
+    let refused = forgetful.event_sourced("counters", |_: &String, count| Counter(count));
+    assert_contains(
+        &refused.await.err().unwrap().to_string(),
+        &["give a database"],
+    );
+    wait_until_ready(std::slice::from_ref(&forgetful)).await;
+    let corrected = start(with("shop")).await;
+    corrected.timers::<String>("counters").await.unwrap();
+    eventually("the node with the database leads its logs", async || {
+        let leader = corrected.inspect().await.logs.remove("greenroom.decisions");
+        leader.flatten().is_some_and(|it| it.node == "n2")
+    })
+    .await;
+    // Its timers and decisions would be in logs that no other node reads.
+    assert!(forgetful.timers::<String>("counters").await.is_err());
+    assert_contains(&fatal_error(&forgetful).await, &["is in the PostgreSQL"]);
+    let idle = start(without("shop")).await;
+    assert_contains(&fatal_error(&idle).await, &["is in the PostgreSQL"]);
+    stop(&corrected).await;
+
+    let first = start(without("bank")).await;
+    first.coordinator().await.unwrap();
+    let second = start(with("bank")).await;
+    assert!(second.coordinator().await.is_err());
+    assert_contains(&fatal_error(&second).await, &["is in the replicated logs"]);
+    stop(&first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn postgres_log_leaves_a_standby_when_the_address_moves() {
+    let server = || postgres::Server::start_with_options("-c fsync=off").unwrap();
+    let (old, new, dir) = (server(), server(), TempDir::new().unwrap());
+    let socket_dir = |server: &postgres::Server| {
+        let url = server.connection_string();
+        url.split([' ', '=']).nth(1).unwrap().to_owned()
+    };
+    let open = async |url: &str| {
+        let postgres = Postgres::new(url).unwrap();
+        PostgresLogStore::open(&postgres, "tickets").await.unwrap()
+    };
+    open(&new.connection_string()).await;
+    // The link stands in for a DNS name that follows the primary with a delay.
+    let link = dir.path().join("primary");
+    symlink(socket_dir(&old), &link).unwrap();
+    let url = old.connection_string();
+    let store = open(&url.replace(&socket_dir(&old), link.to_str().unwrap())).await;
+    let read = async || store.sync(Position::default(), None).await;
+
+    fs::write(format!("{}/data/standby.signal", socket_dir(&old)), "").unwrap();
+    old.kill();
+    old.start_process();
+    eventually("it refuses the standby", async || {
+        read()
+            .await
+            .is_err_and(|it| it.to_string().contains("standby"))
+    })
+    .await;
+    fs::remove_file(&link).unwrap();
+    symlink(socket_dir(&new), &link).unwrap();
+    eventually("it reads from the primary", async || read().await.is_ok()).await;
+}
+
+/// With one thread, the command is queued before the replica's first request.
+#[tokio::test]
+#[ignore = "requires etcd"]
+async fn replica_that_is_far_behind_catches_up_before_it_appends() {
+    let etcd = etcd::Server::start();
+    let join = async |name| start(node(&etcd, name).toml(LONG_TTL)).await;
+    let nodes = join_all(["n1", "n2"].map(join)).await;
+    let busy: Log = nodes[0].log("tickets").await.unwrap();
+    for _ in 0..200 {
+        ticket(&busy, 0).await;
+    }
+    // Readers would not find an entry that is keyed by the start of the log.
+    let late: Log = nodes[1].log("tickets").await.unwrap();
+    assert_eq!(ticket(&late, 0).await, 201);
+    assert_eq!(ticket(&busy, 0).await, 202);
+    join_all(nodes.iter().map(stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires etcd"]
+async fn command_above_the_quota_is_unknown_and_the_log_recovers() {
+    let etcd = etcd::Server::start_with("http", &["--quota-backend-bytes=900000"]);
+    let cluster = start(node(&etcd, "n1").toml(LONG_TTL)).await;
+    let log: Log = cluster.log("tickets").await.unwrap();
+    assert_eq!(ticket(&log, 0).await, 1);
+    // etcd can apply a write that it answers with "database space exceeded".
+    let large = Bytes::from(vec![7; 1_000_000]);
+    assert_eq!(log.propose(&large).await, Err(ProposeError::Unknown));
+    etcd.etcdctl(&["alarm", "disarm"]);
+    let last = log.read(|it| it.last).await.unwrap();
+    assert_eq!(ticket(&log, 0).await, last + 1);
+    stop(&cluster).await;
 }

@@ -41,7 +41,9 @@ async fn count_run(cluster: &Cluster) -> u64 {
 async fn late_refusal(builder: ClusterBuilder) -> String {
     let cluster = start(builder).await;
     let counters = cluster.event_sourced("counters", |_: &String, count| Counter(count));
-    assert!(counters.await.is_err(), "the entities have started");
+    let counters = timeout(Duration::from_secs(60), counters).await;
+    let counters = counters.expect("the node is refused in time");
+    assert!(counters.is_err(), "the entities have started");
     let failure = timeout(Duration::from_secs(60), cluster.system().failed()).await;
     let _ = cluster.system().shutdown().await;
     failure.expect("the system has failed").to_string()
