@@ -80,12 +80,12 @@ impl Cluster {
         let replicas = Arc::new(replicas);
         let (starter, flag) = (Arc::clone(&replicas), Arc::clone(&is_shutting_down));
         let (sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
-        let is_election_only = config.is_election_only();
+        let (is_election_only, members) = (config.is_election_only(), membership.clone());
         let services = async move {
             if is_election_only {
                 return Err(election_only::refusal());
             }
-            let services = starter.start_services(sharding, two_phase).await;
+            let services = starter.start_services(sharding, two_phase, members).await;
             if let Err(error) = &services
                 && !flag.load(Ordering::Relaxed)
             {

@@ -14,6 +14,7 @@ use futures::future::{try_join, try_join5};
 use futures::{FutureExt, TryFutureExt};
 use greenroom::remote::Node;
 use greenroom::{Failure, System};
+use greenroom_protocols::Membership;
 use greenroom_protocols::event_sourcing::EventStoreState;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::lock::Locks;
@@ -30,6 +31,7 @@ use crate::bootstrap::VoterTracker;
 use crate::discovery::Discovery;
 use crate::error::ClusterError;
 use crate::registry::Registry;
+use crate::split_detector;
 use crate::timers::TimerTable;
 use crate::topology::Topology;
 
@@ -192,6 +194,7 @@ impl Replicas {
         &self,
         sharding: ShardingConfig,
         two_phase: TwoPhaseConfig,
+        membership: Membership,
     ) -> Result<Services, ClusterError> {
         let logs = try_join5(
             self.start_built_in("greenroom.shards"),
@@ -203,6 +206,7 @@ impl Replicas {
         );
         let ((shards, events, locks, decisions, timers), sagas) =
             try_join(logs, self.start_saga_log()).await?;
+        split_detector::start(self, membership, &locks).await?;
         // The node must not receive shards until it has entities to host in them.
         let region = Sharding::builder(&self.node, "greenroom")
             .config(sharding)

@@ -38,6 +38,7 @@ mod lock;
 mod metrics;
 mod registry;
 mod sagas;
+mod split_detector;
 mod storage;
 pub mod timers;
 mod topology;

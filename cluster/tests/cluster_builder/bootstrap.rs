@@ -115,6 +115,12 @@ impl<'a> Hosts<'a> {
         assert_contains(&error, &["bootstrap is waiting", reason]);
     }
 
+    async fn failure_of(&self, id: usize) -> String {
+        let node = self.get(id);
+        let failure = timeout(Duration::from_secs(30), node.system().failed()).await;
+        failure.expect("the node fails").to_string()
+    }
+
     /// Waits until the nodes are ready, see each other, and have the same leaders.
     async fn wait_for_one_cluster(&self, ids: &[usize]) {
         let deadline = Instant::now() + Duration::from_secs(150);
@@ -287,6 +293,48 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         }
         sleep(Duration::from_secs(12)).await;
         hosts.assert_waiting(3, "has no leader").await;
+    });
+}
+
+#[test]
+fn the_smaller_of_two_clusters_stops_when_they_meet() {
+    run_cluster(8, async |network| {
+        let (hosts, three) = (Hosts::new(network), [1, 2, 3]);
+        hosts.start(0, String::new()).await;
+        hosts.start_all(&three, &expecting("3", &three)).await;
+        hosts.wait_for_one_cluster(&[0]).await;
+        hosts.wait_for_one_cluster(&three).await;
+
+        // A node that has run alone keeps its own logs when it gets the cluster's settings.
+        hosts
+            .restart(0, |host| host.toml = expecting("3", &three))
+            .await;
+        let failure = hosts.failure_of(0).await;
+        assert_contains(&failure, &["separate clusters", r#"{"n1", "n2", "n3"}"#]);
+        hosts.wait_for_one_cluster(&three).await;
+        hosts.restart_empty(0).await;
+        hosts.wait_for_one_cluster(&[0, 1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn a_cluster_that_formed_while_another_was_stopped_does_not_run_beside_it() {
+    run_cluster(9, async |network| {
+        let (hosts, all) = (Hosts::new(network), [0, 1, 2, 3, 4, 5]);
+        for ids in [[0, 1, 2], [3, 4, 5]] {
+            hosts.start_all(&ids, &expecting("3", &ids)).await;
+            hosts.wait_for_one_cluster(&ids).await;
+            hosts.kill(&ids);
+        }
+        for id in all {
+            hosts
+                .restart(id, |host| host.toml = expecting("3", &all))
+                .await;
+        }
+        sleep(Duration::from_secs(30)).await;
+        let runs = |id: &usize| hosts.get(*id).system().failed().now_or_never().is_none();
+        assert!(!(all[..3].iter().any(runs) && all[3..].iter().any(runs)));
+        hosts.kill(&all);
     });
 }
 

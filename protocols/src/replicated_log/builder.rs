@@ -330,6 +330,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         system.watch_critical(&driver);
         Ok(ReplicatedLog::from_backend(RaftHandle {
             driver,
+            group,
             events,
             lease,
             halted,

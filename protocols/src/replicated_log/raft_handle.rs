@@ -12,7 +12,9 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, AskError, Outcome, Reply, Topic};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::raft::{Configuration, Event, Input, MemberKind, Raft, ReplicaId};
+use greenroom_protocols_core::raft::{
+    Configuration, Event, GroupId, Input, MemberKind, Raft, ReplicaId,
+};
 use tokio::time::sleep;
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
@@ -27,6 +29,7 @@ use crate::driver::DriverMsg;
 /// Returned by [`ReplicatedLog::raft_handle`](super::ReplicatedLog::raft_handle).
 pub struct RaftHandle<A: StateMachine> {
     pub(super) driver: ActorRef<DriverMsg<ReplicaHost<A>>>,
+    pub(super) group: GroupId,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
@@ -52,6 +55,13 @@ pub struct Status {
 const LEADER_CHANGE_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 impl<A: StateMachine> RaftHandle<A> {
+    /// Returns the ID of the Raft group. Logs that were created separately have different IDs, even
+    /// if they have the same name.
+    #[must_use]
+    pub const fn group(&self) -> GroupId {
+        self.group
+    }
+
     /// Returns the topic of this replica's Raft events.
     #[must_use]
     pub fn events(&self) -> Topic<Event> {

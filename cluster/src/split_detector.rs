@@ -1,0 +1,143 @@
+//! Detects that two clusters of the same name have met, and stops the smaller one.
+//!
+//! # Design
+//!
+//! Bootstrap cannot see a cluster whose nodes are all stopped, and nodes that once ran alone each
+//! have their own logs. Gossip merges such clusters, and both would then grant the same locks and
+//! shards. Each node therefore compares its Raft group with those of the members that its log does
+//! not list. In a healthy cluster, those are only the nodes that are joining.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use greenroom::prelude::*;
+use greenroom::remote::{Node, ReconnectingRef};
+use greenroom_protocols::Membership;
+use greenroom_protocols::lock::Locks;
+use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog, Sessions};
+use tokio::time::{sleep, timeout};
+
+use crate::embedded::Replicas;
+use crate::error::ClusterError;
+
+const PUBLISHED_NAME: &str = "greenroom/split-detector";
+
+/// The time between two checks, and how long a member may take to answer.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of consecutive checks after which a node stops. One that has just started may see a
+/// node of the other cluster before those of its own.
+const MAX_LOST_CHECKS: u32 = 3;
+
+#[derive(Clone)]
+struct SplitDetector {
+    system: System,
+    node: Node,
+    membership: Membership,
+    locks: ReplicatedLog<Sessions<Locks>>,
+    group: GroupId,
+}
+
+#[actor(remote = "greenroom/split-detector@1")]
+impl SplitDetector {
+    #[started]
+    fn start_checks(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        self.node.publish(PUBLISHED_NAME, &ctx.myself());
+        let detector = self.clone();
+        ctx.spawn_task(async move { detector.run().await })?;
+        Ok(())
+    }
+
+    #[message]
+    fn group(&mut self) -> u64 {
+        self.group.0
+    }
+}
+
+/// Starts the detector, unless `locks` is in an external store.
+pub(crate) async fn start(
+    replicas: &Replicas,
+    membership: Membership,
+    locks: &ReplicatedLog<Sessions<Locks>>,
+) -> Result<(), ClusterError> {
+    let Some(raft) = locks.raft_handle() else {
+        return Ok(());
+    };
+    let detector = SplitDetector {
+        system: replicas.system.clone(),
+        node: replicas.node.clone(),
+        membership,
+        locks: locks.clone(),
+        group: raft.group(),
+    };
+    let system = &replicas.system;
+    let spawned = system.spawn("cluster-split-detector", move || detector.clone());
+    let failed = |error| ClusterError::start("the split detector", error);
+    spawned.await.map(drop).map_err(failed)
+}
+
+impl SplitDetector {
+    async fn run(&self) {
+        let (mut lost_checks, mut reported) = (0, BTreeSet::new());
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Some(mut groups) = self.members_by_group().await else {
+                continue;
+            };
+            let own = groups.remove(&self.group).unwrap_or_default();
+            let other = groups.into_values().max_by_key(BTreeSet::len);
+            let other = other.unwrap_or_default();
+            let is_lost = !other.is_empty() && other.len() >= own.len();
+            lost_checks = if is_lost { lost_checks + 1 } else { 0 };
+            if lost_checks >= MAX_LOST_CHECKS {
+                let reason = format!(
+                    "the data of {own:?} and that of {other:?} are from separate clusters with \
+                     the same name; decide which one to keep, and move the data directories of \
+                     the other one aside, or separate them by `cluster.name`"
+                );
+                let error = ClusterError::config("node.data_dir", reason);
+                return self.system.fail(error);
+            }
+            if !other.is_empty() && other != reported {
+                tracing::error!(nodes = ?other, "members belong to another cluster of this name");
+            }
+            reported = other;
+        }
+    }
+
+    /// Returns the names of the members by their Raft group, without those that do not answer.
+    async fn members_by_group(&self) -> Option<BTreeMap<GroupId, BTreeSet<String>>> {
+        let replicas = self.locks.raft_handle()?.status().await.ok()?.members;
+        let listed = replicas.members().map(|(id, _)| id.node.as_str());
+        let listed: BTreeSet<_> = listed.collect();
+        let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+        // A replica that is joining has not received the list yet.
+        if listed.is_empty() {
+            return Some(groups);
+        }
+        let members = self.membership.members().await.ok()?;
+        let mut queries = Vec::new();
+        for member in &members {
+            let name = member.id.name();
+            let is_own = name == self.node.name() || listed.contains(name);
+            queries.push(async move {
+                match is_own {
+                    true => Some((self.group, name)),
+                    false => Some((self.ask_group(name, &member.address).await?, name)),
+                }
+            });
+        }
+        for (group, name) in join_all(queries).await.into_iter().flatten() {
+            groups.entry(group).or_default().insert(name.to_owned());
+        }
+        Some(groups)
+    }
+
+    async fn ask_group(&self, name: &str, address: &str) -> Option<GroupId> {
+        let peer = ReconnectingRef::<SplitDetectorMsg>::new(&self.node, name, PUBLISHED_NAME);
+        let peer = peer.address(address);
+        let ask = async { peer.resolve().await.ok()?.group().await.ok() };
+        timeout(CHECK_INTERVAL, ask).await.ok()?.map(GroupId)
+    }
+}
