@@ -309,7 +309,8 @@ impl Config {
         }
         self.etcd.validate(self)?;
         self.discovery.validate()?;
-        self.kubernetes.validate()?;
+        self.kubernetes
+            .validate(self.discovery.pod_selector.is_some())?;
         if self.is_election_only() && self.node_name.is_none() {
             let reason =
                 "not set; give each candidate for the Lease its own name, such as its Pod's";
@@ -468,6 +469,9 @@ impl Value {
                 });
                 let voters: Option<_> = voters.collect();
                 voters.ok_or_else(|| self.mismatch("NAME=HOST:PORT pairs, separated by commas"))
+            }
+            Self::Table(entries) if entries.is_empty() => {
+                Err("the table is empty; list the voters, or remove it".to_owned())
             }
             Self::Table(entries) => {
                 let voters = entries.iter().map(|(name, address)| match address {

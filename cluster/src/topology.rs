@@ -39,6 +39,9 @@ struct Address {
 
 impl Topology {
     pub(crate) fn new(config: &Config) -> Result<Self, ClusterError> {
+        let listed = config.discovery.addresses.iter();
+        let listed = listed.map(|text| Address::dialable("discovery.addresses", text));
+        let listed: Vec<_> = listed.collect::<Result<_, _>>()?;
         check_discovery(config)?;
         let voters = parse_voters(&config.voters)?;
         let name = match &config.node_name {
@@ -82,6 +85,7 @@ impl Topology {
             }
         };
         check_reachable(&name, &listen, advertise.as_ref(), &voters)?;
+        check_discoverable(&listed, advertise.as_ref().unwrap_or(&listen))?;
         let advertise = advertise.or_else(|| (listen.port != 0).then(|| listen.clone()));
         let voters = voters
             .into_iter()
@@ -102,9 +106,6 @@ impl Topology {
 /// Refuses discovery settings with which each node would form a cluster of its own.
 fn check_discovery(config: &Config) -> Result<(), ClusterError> {
     let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
-    for address in &config.discovery.addresses {
-        Address::dialable("discovery.addresses", address)?;
-    }
     let has_source = config.discovery.sources().next().is_some();
     match (&config.expected_voters, config.voters.is_empty()) {
         (None, true) if has_source => refuse(
@@ -127,6 +128,21 @@ fn check_discovery(config: &Config) -> Result<(), ClusterError> {
             "not set; give the address at which discovery lists this node",
         ),
         (Some(_), true) => Ok(()),
+    }
+}
+
+/// Refuses a loopback address as the `public` one if discovery lists nodes on other hosts.
+fn check_discoverable(listed: &[Address], public: &Address) -> Result<(), ClusterError> {
+    match listed.iter().find(|address| address.is_external()) {
+        Some(other) if public.is_loopback() => {
+            let reason = format!(
+                "the node at {} cannot reach the loopback address {}; use an address of the \
+                 network that they share",
+                other.text, public.text
+            );
+            Err(ClusterError::config(LISTEN, reason))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -84,6 +84,10 @@ impl DiscoveryConfig {
         if !(Duration::from_millis(100)..=Duration::from_hours(1)).contains(&self.interval) {
             return refuse("discovery.interval", "use a duration from 100 ms to 1 hour");
         }
+        if self.interval != Self::default().interval && self.sources().next().is_none() {
+            let reason = "needs a source, such as `discovery.dns`; set one, or remove this key";
+            return refuse("discovery.interval", reason);
+        }
         Ok(())
     }
 }

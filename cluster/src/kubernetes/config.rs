@@ -30,8 +30,9 @@ impl Default for KubernetesConfig {
 }
 
 impl KubernetesConfig {
-    /// Refuses a missing feature, and the values that the API server would refuse.
-    pub(crate) fn validate(&self) -> Result<(), ClusterError> {
+    /// Refuses a missing feature, keys that would be ignored, and the values that the API server
+    /// would refuse. `lists_pods` tells whether discovery uses the client.
+    pub(crate) fn validate(&self, lists_pods: bool) -> Result<(), ClusterError> {
         let refuse = |key, reason: &str| Err(ClusterError::config(key, reason));
         let keys = [
             ("kubernetes.lease", self.lease.is_some()),
@@ -42,6 +43,13 @@ impl KubernetesConfig {
             && !cfg!(feature = "kubernetes")
         {
             return refuse(key, "enable the `kubernetes` feature of greenroom-cluster");
+        }
+        // Without its Lease, each Pod would be the leader of a cluster of its own.
+        let has_client_keys = self.kubeconfig.is_some() || self.namespace.is_some();
+        let has_duration = self.lease_duration != Self::default().lease_duration;
+        if self.lease.is_none() && (has_duration || has_client_keys && !lists_pods) {
+            let reason = "not set; set it, or remove the other `kubernetes` keys";
+            return refuse("kubernetes.lease", reason);
         }
         if !self.namespace.as_deref().is_none_or(is_label) {
             let reason = "use at most 63 lowercase letters, digits and inner hyphens";

@@ -166,6 +166,27 @@ const BAD_TOML: &[(&str, &[&str])] = &[
         &["`discovery.interval`", "from 100 ms"],
     ),
     (
+        "discovery.interval = '1s'",
+        &["`discovery.interval`: needs a source"],
+    ),
+    (
+        "cluster.expected_voters = 3\ndiscovery.addresses = ['192.0.2.1:1']\n\
+         node = {name = 'a', listen = '127.0.0.1:0'}",
+        &["`node.listen`", "192.0.2.1:1 cannot reach"],
+    ),
+    (
+        "[cluster.voters]",
+        &["`cluster.voters`: the table is empty"],
+    ),
+    (
+        "kubernetes.lease_duration = '5s'",
+        &["`kubernetes.lease`: not set"],
+    ),
+    (
+        "kubernetes.namespace = 'shop'",
+        &["`kubernetes.lease`: not set"],
+    ),
+    (
         "tls.spiffe_id = 'spiffe://a/{node}'",
         &["`tls.spiffe_id`: needs TLS"],
     ),
