@@ -10,6 +10,10 @@ use greenroom::MailboxConfig;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
+/// The messages in a time slice while the clock is paused. With a running clock, a slice ends after
+/// 100 µs, so its size would depend on the speed of the machine.
+const SLICE: u64 = 4_096;
+
 /// Counts messages and spins for `work_per_message` on each.
 struct Busy {
     count: Arc<AtomicU64>,
@@ -65,7 +69,7 @@ async fn spawn_busy(
     (spawn.await.expect("actor starts"), count)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn flooded_actor_does_not_starve_another_actor() {
     let system = System::new("fairness");
     let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
@@ -83,7 +87,7 @@ async fn flooded_actor_does_not_starve_another_actor() {
         // An ask round trip takes a few scheduler turns, and the flooded actor gets a time slice in
         // each.
         assert!(
-            delta <= 4 * 256,
+            delta <= 4 * SLICE,
             "round {round}: the flooded actor handled {delta} messages during one ask"
         );
     }
@@ -95,7 +99,7 @@ async fn flooded_actor_does_not_starve_another_actor() {
     system.shutdown().await.expect("clean shutdown");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cancelled_asks_do_not_starve_a_task() {
     let system = System::new("fairness");
     let (flooded, _) = spawn_busy(&system, "loud", Duration::ZERO).await;
@@ -109,7 +113,7 @@ async fn cancelled_asks_do_not_starve_a_task() {
         let before = expired();
         tokio::task::yield_now().await;
         let delta = expired() - before;
-        assert!(delta <= 4 * 256, "{delta} messages in one scheduler turn");
+        assert!(delta <= SLICE, "{delta} messages in one scheduler turn");
     }
     system.shutdown().await.expect("clean shutdown");
 }
@@ -139,7 +143,7 @@ async fn actor_with_slow_handlers_yields_when_time_slice_expires() {
     system.shutdown().await.expect("clean shutdown");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn flooded_actor_does_not_starve_a_task() {
     let system = System::new("fairness");
     let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
@@ -150,7 +154,7 @@ async fn flooded_actor_does_not_starve_a_task() {
         let before = handled.load(Ordering::Relaxed);
         tokio::task::yield_now().await;
         let delta = handled.load(Ordering::Relaxed) - before;
-        assert!(delta <= 2 * 256, "{delta} messages in one scheduler turn");
+        assert!(delta <= SLICE, "{delta} messages in one scheduler turn");
     }
     flooded.kill();
     system.shutdown().await.expect("clean shutdown");
