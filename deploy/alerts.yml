@@ -95,7 +95,7 @@ groups:
           severity: warning
         annotations:
           summary: "Sagas of {{ $labels.orchestrator }} on {{ $labels.instance }} cannot be compensated."
-          description: GET /cluster lists them. Fix the cause, then call Orchestrator::resume.
+          description: Find them with "greenroom sagas list", fix the cause, and resume them.
 
       - alert: GreenroomTransactionInDoubt
         expr: greenroom_transactions_in_doubt_max_age_seconds > 60

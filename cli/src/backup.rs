@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand, value_parser};
 use greenroom_cluster::admin::BACKUP_WARNING_HEADER;
 use greenroom_cluster::backup::{self, BackupInfo, Recovery};
@@ -96,6 +96,12 @@ async fn save(
     output: &Output,
 ) -> Result<BackupInfo> {
     let client = connection.client()?;
+    // The rename would replace a device or a link such as `/dev/stdout`, and not write to it.
+    ensure!(
+        path.symlink_metadata().map_or(true, |it| it.is_file()),
+        "{} is not a regular file; give the path of the file to create or replace",
+        path.display()
+    );
     let unwritable = || format!("cannot write {}", path.display());
     let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
     let directory = directory.unwrap_or_else(|| Path::new("."));

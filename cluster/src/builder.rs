@@ -257,12 +257,13 @@ impl ClusterBuilder {
         let config = self.config;
         config.validate()?;
         let topology = Arc::new(Topology::new(&config)?);
-        let node = (self.configure_node)(node_builder(&config, &topology)?);
+        let identity = config.tls.load()?;
+        let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
         // The node starts before the data is claimed, so that a name for which the certificate is
         // invalid is not recorded.
         let node = node.start(system).await.map_err(node_error)?;
         #[cfg(feature = "axum")]
-        let admin = crate::admin::Server::bind(&config).await?;
+        let admin = crate::admin::Server::bind(&config, identity).await?;
         #[cfg(feature = "etcd")]
         let etcd = Etcd::join(system, &config, &node, topology.advertise.as_deref()).await?;
         let open_stores = match self.storage {
@@ -300,6 +301,7 @@ impl ClusterBuilder {
             #[cfg(feature = "postgres")]
             database,
             is_recovered: config.cluster_id > 0,
+            has_joined: SetOnce::new(),
             #[cfg(feature = "etcd")]
             etcd,
         };
@@ -316,7 +318,7 @@ impl ClusterBuilder {
     }
 }
 
-fn node_builder(config: &Config, topology: &Topology) -> Result<NodeBuilder, ClusterError> {
+fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>) -> NodeBuilder {
     // Refusing the handshake keeps a node from before a recovery out of every protocol at once.
     let cluster_name = match config.cluster_id {
         0 => config.cluster_name.clone(),
@@ -326,13 +328,13 @@ fn node_builder(config: &Config, topology: &Topology) -> Result<NodeBuilder, Clu
         .cluster_name(cluster_name)
         // Gossip decides for all nodes which members are down.
         .down_after(Duration::MAX);
-    if let Some(identity) = config.tls.load()? {
-        node = node.tls(identity);
+    if let Some(identity) = tls {
+        node = node.tls(identity.clone());
     }
     if config.insecure {
         node = node.insecure();
     }
-    Ok(node)
+    node
 }
 
 fn node_error(error: NodeError) -> ClusterError {

@@ -41,6 +41,9 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long a learner that is gone stays a member of the logs. A restart usually takes less.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The log that every backup has, and that the nodes of a recovered cluster therefore only join.
+const SHARDS_LOG: &str = "greenroom.shards";
+
 /// Starts this node's replicas.
 pub(crate) struct Replicas {
     pub(crate) system: System,
@@ -58,6 +61,8 @@ pub(crate) struct Replicas {
     pub(crate) database: Option<Arc<crate::database::Database>>,
     /// Whether the cluster continues from a backup or from a survivor of another one.
     pub(crate) is_recovered: bool,
+    /// Set once the replica of [`SHARDS_LOG`] has started with the listed voters.
+    pub(crate) has_joined: SetOnce<()>,
     #[cfg(feature = "etcd")]
     pub(crate) etcd: Option<Arc<crate::etcd::Etcd>>,
 }
@@ -143,12 +148,18 @@ impl Replicas {
             builder = builder.initial_member(topology.name.clone(), kind, &topology.listen);
         }
         // Starting over without the recovered data would issue fencing tokens a second time.
-        if self.is_recovered && name == "greenroom.shards" {
+        // Other logs may be new, so they can be created, but only once that data has been found.
+        if self.is_recovered && name == SHARDS_LOG {
             builder = builder.join_only();
+        } else if self.is_recovered {
+            self.has_joined.wait().await;
         }
         let log = builder
             .start(&self.system, self.store.journal(name))
             .await?;
+        if name == SHARDS_LOG {
+            let _ = self.has_joined.set(());
+        }
         self.warn_if_role_differs(name, &log).await;
         Ok(log)
     }
@@ -197,7 +208,7 @@ impl Replicas {
         membership: Membership,
     ) -> Result<Services, ClusterError> {
         let logs = try_join5(
-            self.start_built_in("greenroom.shards"),
+            self.start_built_in(SHARDS_LOG),
             self.start_built_in("greenroom.events")
                 .inspect_ok(|log| drop(self.events.set(log.clone()))),
             self.start_built_in("greenroom.locks"),

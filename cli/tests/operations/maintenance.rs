@@ -178,5 +178,16 @@ async fn certificates_and_their_ca_are_replaced() {
         rig.start(&["n3"]).await;
         load.make_progress().await;
     }
+    let (dir, admin) = (rig.dir.path().display(), rig.nodes["n1"].admin);
+    let cli = Cli::at(&format!("https://{admin}"));
+    let status = format!("status --no-verify-hostname --ca {dir}/new/ca.pem");
+    let has_reloaded = async || cli.run(&status).await.is_ok();
+    eventually("the admin API has the new certificate", has_reloaded).await;
+
+    // The admin API also keeps its certificate if the node refuses the files.
+    install_certificates(&rig, "old", &["new"]);
+    let is_refused = async || rig.log("n1").contains("failed to reload TLS credentials");
+    eventually("the files are refused", is_refused).await;
+    cli.ok(&status).await;
     load.finish(&rig, "n3").await;
 }

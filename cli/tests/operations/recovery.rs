@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::load::{Load, counts, rig};
 use crate::rig::{Cli, Rig, assert_contains, eventually, send};
@@ -125,6 +125,12 @@ async fn backup_under_load_is_restored_twice_with_other_names_and_sizes() {
     let status = rig.cli("n2").json("status").await;
     let logs = status["logs"].as_object().unwrap().keys().cloned();
     assert_eq!(saved["current_logs"], Value::from_iter(logs));
+    rig.cli("n2")
+        .fails(
+            &format!("backup save {}", rig.data_dir("n2").display()),
+            &["not a regular file"],
+        )
+        .await;
     let local = rig
         .cli("n2")
         .json(&format!("backup save --local {file}.local"))
@@ -261,4 +267,60 @@ async fn cluster_with_expected_voters_is_restored_and_then_forced() {
     rig.settings.insert("cluster.id", "2".to_owned());
     grow_by_discovery(&mut rig, "n4", ["n5", "n6"]).await;
     assert_eq!(rig.increment("n5", "a", "3").await, 3);
+}
+
+#[tokio::test]
+async fn nodes_that_start_before_the_restore_wait_for_it() {
+    let mut rig = rig(3, 1);
+    rig.start(&["n1"]).await;
+    assert_eq!(rig.increment("n1", "visits", "a").await, 1);
+    let save = format!("backup save {}", backup_file(&rig));
+    rig.cli("n1").ok(&save).await;
+    rig.kill("n1").await;
+    lose_disk(&rig, "n1");
+
+    rig.set_voters(&OLD);
+    rig.settings.insert("cluster.id", "1".to_owned());
+    for node in OLD {
+        rig.spawn(node);
+    }
+    let is_waiting = async || rig.log("n2").contains("such as a restored node");
+    eventually("n2 waits for the data", is_waiting).await;
+    assert_eq!(rig.cli("n2").json("status").await["logs"], json!({}));
+    rig.kill("n1").await;
+    lose_disk(&rig, "n1");
+    restore(&mut rig, "n1", 1).await;
+    rig.start(&["n1"]).await;
+    wait_for_voters(&rig, &OLD).await;
+    assert_eq!(rig.increment("n2", "visits", "b").await, 2);
+}
+
+#[tokio::test]
+async fn discovered_nodes_refuse_a_second_recovery_and_join_the_first() {
+    let mut rig = rig(2, 0);
+    let addresses = ["n1", "n2"].map(|node| rig.nodes[node].address.to_string());
+    rig.start(&["n1"]).await;
+    assert_eq!(rig.increment("n1", "visits", "a").await, 1);
+    let save = format!("backup save {}", backup_file(&rig));
+    rig.cli("n1").ok(&save).await;
+    rig.kill("n1").await;
+    lose_disk(&rig, "n1");
+
+    rig.settings.extend([
+        ("cluster.expected_voters", "3".to_owned()),
+        ("discovery.addresses", addresses.join(",")),
+    ]);
+    for node in ["n1", "n2"] {
+        restore(&mut rig, node, 1).await;
+        rig.spawn(node);
+    }
+    let is_refused = async || (rig.log("n1") + &rig.log("n2")).contains("recovered separately");
+    eventually("a node notices the other", is_refused).await;
+    kill_all(&mut rig, &["n1", "n2"]).await;
+
+    lose_disk(&rig, "n2");
+    rig.start(&["n1", "n2"]).await;
+    let is_voter = async || rig.cli("n1").run("voter add n2").await.is_ok();
+    eventually("n2 is a voter", is_voter).await;
+    assert_eq!(rig.increment("n2", "visits", "b").await, 2);
 }

@@ -9,6 +9,7 @@ use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit};
 use axum::middleware::from_fn_with_state;
 use futures::future::select;
+use greenroom::remote::TlsIdentity;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -79,12 +80,15 @@ impl Cluster {
 
 impl Server {
     /// Validates the `admin` keys and binds the address. Returns `None` if there is none.
-    pub(crate) async fn bind(config: &Config) -> Result<Option<Self>, ClusterError> {
+    pub(crate) async fn bind(
+        config: &Config,
+        identity: Option<TlsIdentity>,
+    ) -> Result<Option<Self>, ClusterError> {
         let Some(listen) = &config.admin.listen else {
             return Ok(None);
         };
         let access = Arc::new(Access::new(&config.admin)?);
-        let tls = ServerTls::new(&config.tls)?;
+        let tls = ServerTls::new(&config.tls, identity)?;
         let unusable = |error| {
             let remedy = "choose the HOST:PORT of this host and a free port";
             ClusterError::config(LISTEN, format!("cannot bind {listen}: {error}; {remedy}"))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::Failure;
+use greenroom::remote::TlsIdentity;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
@@ -26,23 +27,32 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_FILE_SIZE: u64 = 1 << 20;
 
 pub(super) struct ServerTls {
-    /// The certificate and the key.
-    files: [PathBuf; 2],
+    /// The certificate, the key and the CAs.
+    files: [PathBuf; 3],
+    /// The node's identity, which decides whether the files are usable.
+    identity: TlsIdentity,
     acceptor: TlsAcceptor,
     loaded_at: Instant,
 }
 
 impl ServerTls {
-    /// Returns `None` unless the node's certificate comes from files.
-    pub(super) fn new(config: &TlsConfig) -> Result<Option<Self>, ClusterError> {
-        let (Some(certificate), Some(key)) = (&config.certificate, &config.key) else {
+    /// Returns `None` unless the node's `identity` comes from files.
+    pub(super) fn new(
+        config: &TlsConfig,
+        identity: Option<TlsIdentity>,
+    ) -> Result<Option<Self>, ClusterError> {
+        let (Some(certificate), Some(key), Some(ca), Some(identity)) =
+            (&config.certificate, &config.key, &config.ca, identity)
+        else {
             return Ok(None);
         };
-        let files = [certificate.clone(), key.clone()];
-        let acceptor = load(&files).map_err(|error| ClusterError::config("tls", error.to_string()));
+        let files = [certificate.clone(), key.clone(), ca.clone()];
+        let acceptor = load(&files, &identity);
+        let acceptor = acceptor.map_err(|error| ClusterError::config("tls", error.to_string()))?;
         Ok(Some(Self {
             files,
-            acceptor: acceptor?,
+            identity,
+            acceptor,
             loaded_at: Instant::now(),
         }))
     }
@@ -51,9 +61,9 @@ impl ServerTls {
     pub(super) async fn acceptor(&mut self) -> TlsAcceptor {
         if self.loaded_at.elapsed() >= RELOAD_INTERVAL {
             self.loaded_at = Instant::now();
-            let files = self.files.clone();
+            let (files, identity) = (self.files.clone(), self.identity.clone());
             // The node reloads the same files, and warns if they are unusable.
-            if let Ok(Ok(acceptor)) = spawn_blocking(move || load(&files)).await {
+            if let Ok(Ok(acceptor)) = spawn_blocking(move || load(&files, &identity)).await {
                 self.acceptor = acceptor;
             }
         }
@@ -61,13 +71,18 @@ impl ServerTls {
     }
 }
 
-fn load([certificate, key]: &[PathBuf; 2]) -> Result<TlsAcceptor, Failure> {
-    let chain = read_file(certificate, MAX_FILE_SIZE)?;
+/// Fails unless the node accepts `files` too, so that a bad renewal does not lock out the operator.
+fn load(files: &[PathBuf; 3], identity: &TlsIdentity) -> Result<TlsAcceptor, Failure> {
+    let [chain, key, ca] = files.each_ref().map(|path| read_file(path, MAX_FILE_SIZE));
+    let (chain, key) = (chain?, key?);
+    if identity.rotate(&TlsIdentity::from_pem(&chain, &key, ca?)?)? {
+        // The node's next reload finds no change, and does not log this.
+        tracing::info!(path = %files[0].display(), "TLS credentials reloaded");
+    }
     let chain = CertificateDer::pem_slice_iter(&chain).collect::<Result<_, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(&read_file(key, MAX_FILE_SIZE)?)?;
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&TLS13])?
         .with_no_client_auth()
-        .with_single_cert(chain, key)?;
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&key)?)?;
     Ok(Arc::new(config).into())
 }

@@ -22,6 +22,7 @@ use super::expected_voters::ExpectedVoters;
 use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
 use crate::discovery::Discovery;
 use crate::embedded::Replicas;
+use crate::error::ClusterError;
 
 /// The log whose membership defines the voters.
 const REFERENCE_LOG: &str = "greenroom.locks";
@@ -39,6 +40,9 @@ const STABLE_MARGIN: Duration = Duration::from_secs(2);
 
 /// How long a linearizable read of the voters may take. Shorter than [`REQUEST_TIMEOUT`].
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest time between two searches for a node that was recovered separately.
+const MAX_RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -98,6 +102,14 @@ impl Actor for Responder {
                 tracing::debug!(%failure, "stopped tracking the voters");
             }
         })?;
+        if self.0.is_recovered {
+            let (tracker, myself, system) = (Arc::clone(&self.0), ctx.myself(), ctx.system());
+            ctx.spawn_task(async move {
+                if let Some(error) = tracker.find_second_recovery(&myself).await {
+                    system.fail(error);
+                }
+            })?;
+        }
         Ok(())
     }
 
@@ -323,6 +335,32 @@ impl VoterTracker {
             };
             self.set_voters(stage, voters).await?;
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns an error if another cluster has this `cluster.id` while this node is the only voter.
+    /// Two nodes that were both recovered are in none of each other's logs, so no log notices it.
+    async fn find_second_recovery(&self, myself: &ActorRef<Request>) -> Option<ClusterError> {
+        let mut delay = POLL_INTERVAL;
+        loop {
+            let local = (self.name.clone(), (myself.clone(), Status::Joined(None)));
+            let survey = Survey::run(&self.node, local, self.contacts().await).await;
+            // Read last, because this node may have given up its vote in the meantime.
+            match (survey.existing_voters(), self.read_voters(true).await) {
+                (_, Some(ours)) if !ours.iter().eq([&self.name]) => return None,
+                (Ok(Some(theirs)), Some(_)) if !theirs.contains(&self.name) => {
+                    let names: Vec<_> = theirs.iter().map(NodeName::as_str).collect();
+                    let reason = format!(
+                        "this node was recovered separately from {}; recover only one node, and \
+                         start the others without a replicated.redb",
+                        names.join(", ")
+                    );
+                    return Some(ClusterError::config("cluster.id", reason));
+                }
+                _ => sleep(delay).await,
+            }
+            // A cluster may have one voter for good.
+            delay = (delay + POLL_INTERVAL).min(MAX_RECOVERY_CHECK_INTERVAL);
         }
     }
 
