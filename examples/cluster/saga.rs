@@ -93,7 +93,21 @@ fn release_step(
 
 /// Builds the order saga. The old release reserves stock and funds concurrently. The new release
 /// (`is_upgraded`) reserves the stock first.
+///
+/// Sagas move between nodes, so each release can also continue the sagas of the other one. A real
+/// service ships the new steps one release before it starts sagas with them.
 pub fn order_saga(
+    is_upgraded: bool,
+    articles: &Inventories,
+    customers: &Inventories,
+    bank: &ReconnectingRef<BankMsg>,
+    pipeline: &Pipeline,
+) -> Result<SagaDefinition<Order>, StepGraphError> {
+    let release = |is_upgraded| definition(is_upgraded, articles, customers, bank, pipeline);
+    Ok(release(is_upgraded)?.with_previous_version(release(!is_upgraded)?))
+}
+
+fn definition(
     is_upgraded: bool,
     articles: &Inventories,
     customers: &Inventories,
@@ -117,7 +131,7 @@ pub fn order_saga(
         }
     };
     let (pay_bank, resolve_bank) = (guarded_bank.clone(), guarded_bank);
-    let saga = SagaDefinition::builder("order")
+    SagaDefinition::builder("order")
         .config(config)
         .compensatable(
             "stock",
@@ -159,10 +173,5 @@ pub fn order_saga(
             ctx.persist_with_step(SHIPMENTS_KEYSPACE, ctx.input().id, b"shipped".to_vec());
             Ok::<_, StepError>(())
         })
-        .build()?;
-    Ok(match is_upgraded {
-        false => saga,
-        // Sagas started before the upgrade continue with the old definition.
-        true => saga.with_previous_version(order_saga(false, articles, customers, bank, pipeline)?),
-    })
+        .build()
 }

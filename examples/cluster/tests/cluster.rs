@@ -64,12 +64,13 @@ fn invalid_order_rows_are_reported_with_line_numbers() {
     assert!(!output.status.success());
 }
 
-/// The new release changes the saga definition while sagas of the old version are in flight.
+/// The new release changes the saga definition while sagas of the old version are in flight. The
+/// second restart of node 2 moves sagas of the new version to nodes of the old release.
 #[test]
 fn rolling_upgrade_reaches_every_node() {
-    let upgrades: String = (1..=5).map(|node| format!("upgrade {node} 1\n")).collect();
-    let stdout = run(&upgrades, &[]);
-    assert!(stdout.contains("  5 Upgrade"), "{stdout}");
+    let upgrades = [2, 2, 1, 3, 4, 5].map(|node| format!("upgrade {node} 1"));
+    let stdout = run(&upgrades.join("\n"), &[]);
+    assert!(stdout.contains("  6 Upgrade"), "{stdout}");
     assert!(stdout.contains("5 nodes run the new release"), "{stdout}");
 }
 
