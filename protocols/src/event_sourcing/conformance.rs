@@ -6,7 +6,9 @@ use futures::future::join_all;
 use greenroom_protocols_core::{Epoch, Fenced};
 
 use super::outbox::{OutboxBatch, OutboxMessage};
-use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
+use super::store::{
+    AppendRequest, EncodedRecord, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE,
+};
 
 /// Tests that a custom [`EventStore`] is suitable for sharded entities.
 ///
@@ -192,11 +194,12 @@ async fn all_pending_messages(store: &dyn EventStore) -> Vec<OutboxMessage> {
             .pending_messages(last)
             .await
             .expect("pending outbox messages can be read");
-        let Some(message) = page.last() else {
-            return messages;
-        };
-        last = Some(message.id.clone());
+        let is_last = page.len() < OUTBOX_PAGE_SIZE;
+        last = page.last().map(|message| message.id.clone());
         messages.extend(page);
+        if is_last {
+            return messages;
+        }
     }
 }
 

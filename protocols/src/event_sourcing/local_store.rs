@@ -8,7 +8,9 @@ use greenroom_protocols_core::sharding::stable_hash;
 use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 
 use super::outbox::{OutboxMessage, OutboxMessageId};
-use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
+use super::store::{
+    AppendRequest, EncodedRecord, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE,
+};
 use crate::journal::{Journal, JournalError, JournalStore, RecordKey, StorageError, WriteBatch};
 
 /// The keyspaces (sections) of an entity's journal. They store its name, its latest snapshot, and
@@ -160,17 +162,23 @@ impl EventStore for LocalEventStore {
         &self,
         after: Option<OutboxMessageId>,
     ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
-        let start = after.map_or(Bound::Unbounded, |id| Bound::Excluded(stable_hash(&id.0)));
+        let mut start = after.map_or(Bound::Unbounded, |id| Bound::Excluded(stable_hash(&id.0)));
         Box::pin(async move {
-            let journal = self.outbox_journal(&self.entity_type);
-            let records = journal
-                .read(OUTBOX_KEYSPACE, (start, Bound::Unbounded))
-                .await?;
-            let decode = |(_, record): (u64, Vec<u8>)| {
-                let corrupt = || StorageError::new("cannot decode a stored outbox message");
-                postcard::from_bytes(&record).map_err(|_| JournalError::from(corrupt()).into())
-            };
-            records.into_iter().map(decode).collect()
+            let (journal, mut page) = (self.outbox_journal(&self.entity_type), Vec::new());
+            while page.len() < OUTBOX_PAGE_SIZE {
+                let records = journal.read(OUTBOX_KEYSPACE, (start, Bound::Unbounded));
+                let records = records.await?;
+                let Some((last, _)) = records.last() else {
+                    break;
+                };
+                start = Bound::Excluded(*last);
+                for (_, record) in records {
+                    let corrupt = |_| StorageError::new("cannot decode a stored outbox message");
+                    let message = postcard::from_bytes(&record).map_err(corrupt);
+                    page.push(message.map_err(JournalError::from)?);
+                }
+            }
+            Ok(page)
         })
     }
 }

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::store::{EventError, EventStore};
+use super::store::{EventError, EventStore, OUTBOX_PAGE_SIZE};
 use crate::sharding::Sharding;
 
 /// A message from one entity to another. It is stored with the sender's event, and deleted when an
@@ -149,6 +149,17 @@ impl OutboxBatch {
     }
 }
 
+impl OutboxMessageId {
+    fn sender(&self) -> &str {
+        self.0.rsplit_once(' ').map_or("", |(sender, _)| sender)
+    }
+
+    /// Returns an ID that sorts directly after those of all messages of the same sender.
+    fn end_of_sender(&self) -> Self {
+        Self(format!("{} {:016x}", self.sender(), 1_u64 << 48))
+    }
+}
+
 impl Display for OutboxMessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -157,6 +168,9 @@ impl Display for OutboxMessageId {
 
 /// The interval between polls for pending messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of pages of one sender after which a pass moves on to the next sender.
+const MAX_PAGES_PER_SENDER: u32 = 10;
 
 /// The time after which a delivered message that has not been consumed is delivered again.
 const REDELIVERY_DELAY: Duration = Duration::from_secs(5);
@@ -181,6 +195,36 @@ pub struct OutboxRelay<K, M> {
     convert: Arc<dyn Fn(OutboxMessage) -> M + Send + Sync>,
 }
 
+/// The position of a pass over the outbox. Each pass ends, however fast messages are added.
+#[derive(Default)]
+struct Cursor {
+    /// The ID after which the next page starts, or `None` at the start of a pass.
+    after: Option<OutboxMessageId>,
+    /// The number of consecutive pages that one sender has filled.
+    single_sender_pages: u32,
+}
+
+impl Cursor {
+    fn advance(&mut self, page: &[OutboxMessage]) {
+        // Waiting for an empty page would let a busy sender keep the pass from ending.
+        let ([first, .., last], OUTBOX_PAGE_SIZE..) = (page, page.len()) else {
+            *self = Self::default();
+            return;
+        };
+        // Only a store that returns messages by ID can skip a sender.
+        let has_one_sender =
+            first.id.sender() == last.id.sender() && page.is_sorted_by_key(|it| &it.id);
+        self.single_sender_pages = match has_one_sender {
+            true => (self.single_sender_pages + 1) % MAX_PAGES_PER_SENDER,
+            false => 0,
+        };
+        self.after = Some(match has_one_sender && self.single_sender_pages == 0 {
+            true => last.id.end_of_sender(),
+            false => last.id.clone(),
+        });
+    }
+}
+
 /// Polls the store for pending messages and delivers them.
 struct RelayActor<K, M> {
     relay: OutboxRelay<K, M>,
@@ -189,8 +233,7 @@ struct RelayActor<K, M> {
     /// The keys of the entities that could not accept a message in the current scan of the outbox.
     /// Their later messages are held back to preserve the order.
     blocked: BTreeSet<String>,
-    /// The ID of the last outbox message read, after which the relay reads the next page.
-    cursor: Option<OutboxMessageId>,
+    cursor: Cursor,
     /// The time of the last warning about a failed poll.
     warned_at: Option<Instant>,
     /// The number of failed polls of the outbox since the last warning was logged.
@@ -238,7 +281,7 @@ where
             relay: self.clone(),
             redeliver_at: BTreeMap::new(),
             blocked: BTreeSet::new(),
-            cursor: None,
+            cursor: Cursor::default(),
             warned_at: None,
             failed_polls: 0,
         });
@@ -251,6 +294,19 @@ where
     K: Display + FromStr + Send + Sync + 'static,
     M: Send + 'static,
 {
+    /// Delivers the next page of the current pass over the outbox.
+    async fn scan(&mut self) -> Result<(), EventError> {
+        let after = self.cursor.after.take();
+        if after.is_none() {
+            self.blocked.clear();
+        }
+        let mut messages = self.relay.store.pending_messages(after).await?;
+        self.cursor.advance(&messages);
+        messages.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        messages.into_iter().for_each(|it| self.deliver(it));
+        Ok(())
+    }
+
     fn deliver(&mut self, message: OutboxMessage) {
         let OutboxRelay {
             entities,
@@ -300,31 +356,18 @@ where
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
         self.redeliver_at
             .retain(|_, deadline| Instant::now() < *deadline);
-        if self.cursor.is_none() {
-            self.blocked.clear();
-        }
-        match self.relay.store.pending_messages(self.cursor.take()).await {
-            Ok(mut messages) => {
-                // An empty page resets the cursor, which starts the next pass.
-                self.cursor = messages.last().map(|message| message.id.clone());
-                messages.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-                messages
-                    .into_iter()
-                    .for_each(|message| self.deliver(message));
-            }
-            Err(error) => {
-                self.failed_polls += 1;
-                if self
-                    .warned_at
-                    .is_none_or(|at| at.elapsed() >= POLL_WARNING_INTERVAL)
-                {
-                    self.warned_at = Some(Instant::now());
-                    let failed_polls = std::mem::take(&mut self.failed_polls);
-                    tracing::warn!(
-                        relay = %ctx.path(), failed_polls, %error,
-                        "outbox poll failed; messages are delayed until the event store recovers"
-                    );
-                }
+        if let Err(error) = self.scan().await {
+            self.failed_polls += 1;
+            if self
+                .warned_at
+                .is_none_or(|at| at.elapsed() >= POLL_WARNING_INTERVAL)
+            {
+                self.warned_at = Some(Instant::now());
+                let failed_polls = std::mem::take(&mut self.failed_polls);
+                tracing::warn!(
+                    relay = %ctx.path(), failed_polls, %error,
+                    "outbox poll failed; messages are delayed until the event store recovers"
+                );
             }
         }
         Ok(())
@@ -353,6 +396,34 @@ impl<K, M> fmt::Debug for OutboxRelay<K, M> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pass_reaches_every_sender_next_to_a_busy_one() {
+        for per_poll in [1, 999, 1_000, 3_000] {
+            let mut outbox = BTreeMap::new();
+            let send = |outbox: &mut BTreeMap<_, _>, sender, seq, count| {
+                let batch = (0..count).fold(OutboxBatch::default(), |it, _| it.send("a", "b", &0));
+                let messages = batch.into_messages("a", sender, seq);
+                outbox.extend(messages.map(|(_, it)| (it.id.clone(), it)));
+            };
+            let mut cursor = Cursor::default();
+            for poll in 0..15 {
+                send(&mut outbox, "mia", poll, per_poll);
+                if poll == 1 {
+                    for quiet in ["ann", "mia b", "zoe"] {
+                        send(&mut outbox, quiet, 0, 1);
+                    }
+                }
+                let pending = outbox.values();
+                let page = pending.filter(|it| Some(&it.id) > cursor.after.as_ref());
+                let page: Vec<_> = page.take(OUTBOX_PAGE_SIZE).cloned().collect();
+                cursor.advance(&page);
+                page.iter().for_each(|it| drop(outbox.remove(&it.id)));
+            }
+            let starved = outbox.keys().find(|id| id.sender() != "a/mia");
+            assert_eq!(starved, None, "with {per_poll} messages per poll");
+        }
+    }
 
     #[test]
     fn key_that_does_not_round_trip_invalidates_the_batch() {

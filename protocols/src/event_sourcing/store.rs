@@ -13,7 +13,7 @@ use super::outbox::{OutboxBatch, OutboxMessage, OutboxMessageId};
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 
-/// The maximum number of outbox messages returned by one read.
+/// The number of outbox messages in a full page.
 pub(super) const OUTBOX_PAGE_SIZE: usize = 1_000;
 
 /// Storage for the event streams of one entity type, such as a replicated log, a file or a
@@ -38,8 +38,8 @@ pub trait EventStore: fmt::Debug + Send + Sync + 'static {
     /// Returns a page of the unconsumed outbox messages addressed to this entity type, in a stable
     /// order.
     ///
-    /// The page starts after the message `after`, or at the first message if `after` is `None`. An
-    /// empty page means that there are no more messages.
+    /// The page starts after the message `after`, or at the first message if `after` is `None`. It has
+    /// at least 1,000 messages, unless there are no more.
     fn pending_messages(
         &self,
         after: Option<OutboxMessageId>,
