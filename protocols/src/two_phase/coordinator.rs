@@ -295,7 +295,8 @@ impl Transaction<'_> {
                 return outcome;
             }
             let jitter = f64::from(system.random() as u32) / f64::from(u32::MAX);
-            sleep(backoff.delay(conflict_retries, None, jitter)).await;
+            let remaining = retry_timeout.saturating_sub(started_at.elapsed());
+            sleep(backoff.delay(conflict_retries, None, jitter).min(remaining)).await;
             conflict_retries += 1;
         }
     }

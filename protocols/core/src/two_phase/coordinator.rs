@@ -234,7 +234,17 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         };
         let delay = self.config.backoff(transaction.attempts);
         transaction.attempts += 1;
-        self.timers.set(id.clone(), now.saturating_add(delay));
+        let mut wake_at = now.saturating_add(delay);
+        if let Phase::Voting(deadline) = transaction.phase {
+            // A sole participant gets a second period, in which it is asked for its decision.
+            let timeouts = [
+                deadline,
+                deadline.saturating_add(self.config.prepare_timeout),
+            ];
+            let timeouts = timeouts.into_iter().filter(|timeout| *timeout > now);
+            wake_at = timeouts.fold(wake_at, Duration::min);
+        }
+        self.timers.set(id.clone(), wake_at);
         let transaction = transaction.clone();
         match transaction.phase {
             Phase::Voting(deadline) if deadline > now => {
