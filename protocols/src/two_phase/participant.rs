@@ -19,6 +19,7 @@ use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
 use crate::driver::{Driver, DriverMsg, Host};
+use crate::inspect::Sample;
 
 /// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to
 /// clone.
@@ -96,6 +97,28 @@ impl<P: ResourceManager> Participant<P> {
         }
         in_doubt.sort_by_key(|transaction| std::cmp::Reverse(transaction.age));
         Ok(in_doubt)
+    }
+
+    pub(crate) async fn samples(&self) -> Result<Vec<Sample>, AskError> {
+        let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, _| {
+            machine.coordinator_usage()
+        });
+        let usage = self
+            .supervisor
+            .ask(|reply| RecoveryMsg::Forward(query(reply)));
+        let (count, limit) = usage.await?;
+        Ok(vec![
+            Sample::new(
+                "greenroom_participant_coordinators",
+                "Coordinators whose transactions the participant remembers.",
+                count as u64,
+            ),
+            Sample::new(
+                "greenroom_participant_coordinators_limit",
+                "The number of coordinators at which the participant refuses new ones.",
+                limit as u64,
+            ),
+        ])
     }
 
     /// Forces `decision` on the [in-doubt](Self::in_doubt) transaction `id` (a heuristic decision).
@@ -188,6 +211,7 @@ struct ParticipantHost<P> {
     directory: EndpointDirectory,
     /// The number of resource manager calls in progress.
     tasks_in_flight: usize,
+    has_reported_limit: bool,
 }
 
 /// The resource manager and configuration from which a participant is recovered.
@@ -209,6 +233,7 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
             resource: Arc::clone(resource),
             directory: EndpointDirectory::new(Arc::clone(name)),
             tasks_in_flight: 0,
+            has_reported_limit: false,
         };
         Ok((EndpointName::clone(name), Driver::new(machine, host)))
     }
@@ -291,6 +316,17 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
                 }
                 Ok(None)
             }
+        }
+    }
+
+    fn before_outputs(&mut self, machine: &Self::Machine) {
+        let (count, limit) = machine.coordinator_usage();
+        if count >= limit && !std::mem::replace(&mut self.has_reported_limit, true) {
+            tracing::error!(
+                limit,
+                "participant refuses the transactions of new coordinators; raise \
+                 `TwoPhaseConfig::max_coordinators`, and give coordinators stable names"
+            );
         }
     }
 

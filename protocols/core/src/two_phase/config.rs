@@ -25,6 +25,10 @@ pub struct TwoPhaseConfig {
     /// The maximum number of concurrent transactions per coordinator or participant. Further
     /// transactions are refused. Default: 5,000.
     pub max_in_flight: usize,
+    /// The maximum number of coordinators whose transactions a participant remembers. It never
+    /// forgets one, so it refuses the transactions of further coordinators. A coordinator counts
+    /// again if it starts with another name or an empty journal. Default: 100,000.
+    pub max_coordinators: usize,
 }
 
 impl Default for TwoPhaseConfig {
@@ -35,6 +39,7 @@ impl Default for TwoPhaseConfig {
             presumption: Presumption::Abort,
             read_only_optimization: false,
             max_in_flight: 5_000,
+            max_coordinators: 100_000,
         }
     }
 }

@@ -50,10 +50,6 @@ impl<N: Ord + Clone> CoordinatorLog<N> {
 /// unfinished. This covers several minutes of a busy coordinator.
 const MAX_FINISHED_TRANSACTIONS: usize = 100_000;
 
-/// The maximum number of coordinators remembered. Beyond it, the least recently active coordinator
-/// with no in-doubt transaction is evicted.
-const MAX_COORDINATORS: usize = 5_000;
-
 /// A record in a participant's log. It must be persisted atomically with the participant's changes
 /// for the transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -77,10 +73,9 @@ impl<N: Ord> ParticipantRecord<N> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ParticipantLog<N: Ord> {
     /// The participant's history of each coordinator's transactions, which keeps it from preparing
-    /// a transaction twice.
+    /// a transaction twice. None is ever removed, because any coordinator may return.
     pub(super) coordinators: BTreeMap<N, CoordinatorHistory>,
-    /// The number of log records applied. Serves as a logical clock to find the least recently
-    /// active coordinator, whose history is evicted first.
+    /// The number of log records applied.
     record_count: u64,
     /// The in-doubt transactions: the participant voted yes and does not know the decision.
     pub(super) prepared: BTreeMap<TransactionId<N>, PrepareInfo<N>>,
@@ -90,9 +85,7 @@ pub struct ParticipantLog<N: Ord> {
 /// transaction twice.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CoordinatorHistory {
-    /// The position in the participant's log of the latest record for this coordinator. When too
-    /// many coordinators are remembered, the one with the lowest position and no in-doubt
-    /// transaction is forgotten.
+    /// The position in the participant's log of the latest record for this coordinator.
     last_record: u64,
     /// The coordinator's highest epoch seen. Its earlier epochs can start no more transactions.
     pub(super) epoch: u64,
@@ -183,21 +176,6 @@ impl<N: Ord + Clone> ParticipantLog<N> {
                 self.history_mut(transaction)
                     .record_outcome(epoch, number, *outcome);
             }
-        }
-        if self.coordinators.len() > MAX_COORDINATORS {
-            self.evict_oldest_coordinator();
-        }
-    }
-
-    fn evict_oldest_coordinator(&mut self) {
-        let is_evictable = |name: &N| !self.prepared.keys().any(|id| id.coordinator == *name);
-        let candidates = self
-            .coordinators
-            .iter()
-            .filter(|(name, _)| is_evictable(name));
-        let oldest = candidates.min_by_key(|(_, history)| history.last_record);
-        if let Some(name) = oldest.map(|(name, _)| name.clone()) {
-            self.coordinators.remove(&name);
         }
     }
 

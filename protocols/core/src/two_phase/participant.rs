@@ -148,6 +148,13 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             })
     }
 
+    /// Returns the number of coordinators that this participant remembers, and its
+    /// [limit](TwoPhaseConfig::max_coordinators).
+    #[must_use]
+    pub fn coordinator_usage(&self) -> (usize, usize) {
+        (self.log.coordinators.len(), self.config.max_coordinators)
+    }
+
     /// Returns `true` if there are no active transactions and no pending outputs.
     #[must_use]
     pub fn is_idle(&self) -> bool {
@@ -423,8 +430,23 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
     }
 
+    /// Returns `true` if there is no room for the history of the coordinator of `id`. Nothing needs
+    /// to be recorded to refuse such a transaction, because room is never freed.
+    fn is_beyond_limit(&self, id: &TransactionId<N>) -> bool {
+        let coordinators = &self.log.coordinators;
+        coordinators.len() >= self.config.max_coordinators
+            && !coordinators.contains_key(&id.coordinator)
+    }
+
     fn handle_message(&mut self, from: N, message: Message<N, W>) {
         match message {
+            Message::Prepare(id, ..) if self.is_beyond_limit(&id) => {
+                self.send(&from, Message::Vote(id, Vote::No(NoVoteReason::Overloaded)));
+            }
+            Message::Decision(id, Decision::Abort) if self.is_beyond_limit(&id) => {
+                self.send(&from, Message::Ack(id));
+            }
+            Message::Inquiry(id, _) if self.is_beyond_limit(&id) => {}
             Message::Prepare(id, info, operation) if from == id.coordinator => {
                 self.handle_prepare(id, info, operation);
             }

@@ -45,8 +45,8 @@ pub enum NoVoteReason {
     /// [`conflict_retries`](super::PrepareInfo::conflict_retries).
     #[error("lock conflict: another transaction holds a required lock")]
     LockConflict,
-    /// The participant has reached its `max_in_flight` limit.
-    #[error("participant is overloaded: the `max_in_flight` limit is reached")]
+    /// The participant has reached its `max_in_flight` or `max_coordinators` limit.
+    #[error("participant is overloaded: its `max_in_flight` or `max_coordinators` is reached")]
     Overloaded,
     /// The prepare request arrived too late, or the participant had already refused the
     /// transaction.

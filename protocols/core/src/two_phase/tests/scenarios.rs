@@ -212,3 +212,72 @@ fn overloaded_participant_is_sent_abort_under_presumed_commit() {
     let mut outputs = std::iter::from_fn(|| bank.poll_output());
     assert!(outputs.any(|output| output == CoordinatorOutput::Send("north", abort.clone())));
 }
+
+#[test]
+fn coordinator_beyond_the_limit_is_refused_and_none_is_forgotten() {
+    let mut participant = new_participant(TwoPhaseConfig {
+        max_coordinators: 1,
+        ..TwoPhaseConfig::default()
+    });
+    deliver(&mut participant, prepare(1, 7));
+    deliver(
+        &mut participant,
+        Message::Decision(id(1, 7), Decision::Commit),
+    );
+    let (Message::Prepare(_, info, work), mut other) = (prepare(1, 7), id(1, 7)) else {
+        unreachable!()
+    };
+    other.coordinator = "shop";
+    let mut from_shop = |message| {
+        participant.handle(ms(0), ParticipantInput::Received("shop", message));
+        std::iter::from_fn(|| participant.poll_output()).collect::<Vec<_>>()
+    };
+    let to_shop = |message| [ParticipantOutput::Send("shop", message)];
+    for _ in 0..2 {
+        assert_eq!(
+            from_shop(Message::Prepare(other.clone(), info.clone(), work)),
+            to_shop(Message::Vote(
+                other.clone(),
+                Vote::No(NoVoteReason::Overloaded)
+            ))
+        );
+        assert_eq!(
+            from_shop(Message::Decision(other.clone(), Decision::Abort)),
+            to_shop(Message::Ack(other.clone()))
+        );
+        assert_eq!(
+            from_shop(Message::Inquiry(other.clone(), Presumption::Abort)),
+            []
+        );
+    }
+    assert_eq!(participant.coordinator_usage(), (1, 1));
+    assert_eq!(deliver(&mut participant, prepare(1, 7)), ["Ack to bank"]);
+}
+
+#[test]
+fn unanswered_transaction_ends_exactly_at_its_timeout() {
+    // A sole participant may have committed, so it gets a second period to say so.
+    for (participants, periods) in [(&["north", "south"][..], 1), (&["north"], 2)] {
+        for timeout in [30, 1_600, 5_000].map(ms) {
+            let config = TwoPhaseConfig {
+                prepare_timeout: timeout,
+                ..TwoPhaseConfig::default()
+            };
+            let mut bank = Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+            let begin = CoordinatorInput::Begin {
+                id: 0,
+                conflict_retries: 0,
+                operations: participants.iter().map(|name| (*name, "work")).collect(),
+            };
+            bank.handle(ms(0), begin);
+            let mut now = ms(0);
+            while !std::iter::from_fn(|| bank.poll_output())
+                .any(|output| matches!(output, CoordinatorOutput::Decided(..)))
+            {
+                now = bank.poll_timeout().expect("a timer is set");
+                bank.handle_timeout(now);
+            }
+            assert_eq!(now, timeout * periods, "{participants:?}");
+        }
+    }
+}
