@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::{Failure, System};
 use greenroom_protocols::consistency::LogSet;
 use greenroom_protocols::inspect::Inspector;
-use greenroom_resilience::Pipeline;
+use greenroom_resilience::{Pipeline, deadline};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -99,13 +99,15 @@ impl Registry {
         Ok(Reservation(self, component))
     }
 
-    /// Runs `task`, unless the system terminates first.
+    /// Runs `task`, unless the system terminates first. It works for the whole node, so the
+    /// caller's deadline does not apply.
     pub(crate) async fn until_shutdown<T>(
         &self,
         task: impl Future<Output = T>,
     ) -> Result<T, ClusterError> {
         // Boxed, because the futures that start components are large.
-        match select(pin!(self.system.terminated()), Box::pin(task)).await {
+        let task = Box::pin(deadline::none(task));
+        match select(pin!(self.system.terminated()), task).await {
             Either::Left((reason, _)) => Err(match reason.failure() {
                 Some(failure) => ClusterError::start("the node", failure.clone()),
                 None => ClusterError::ShuttingDown,

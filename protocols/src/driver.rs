@@ -14,10 +14,13 @@ use std::time::Duration;
 
 use greenroom::{Actor, ActorResult, Context, Failure, Reply, Signal};
 use greenroom_machine::Machine;
+use greenroom_resilience::deadline;
 use tokio::time::Instant;
 
 /// The I/O side of a sans-I/O [`Machine`]. It executes the machine's outputs, such as sending
 /// messages, persisting state and publishing events.
+///
+/// Its methods run without a [deadline](deadline::Deadline), because they work for all callers.
 pub trait Host: Sized + Send + 'static {
     /// The protocol state machine whose outputs this [`Host`] executes.
     type Machine: Machine<Input: Send, Output: Send> + Send + 'static;
@@ -262,11 +265,8 @@ impl<H: Host> Actor for Driver<H> {
         match message {
             DriverMsg::Input(input) => self.machine.handle(now, input),
             DriverMsg::Host(message) => {
-                let input = self
-                    .host
-                    .handle_message(message, &self.machine, ctx)
-                    .await?;
-                if let Some(input) = input {
+                let input = self.host.handle_message(message, &self.machine, ctx);
+                if let Some(input) = deadline::none(input).await? {
                     self.machine.handle(now, input);
                 }
             }
@@ -291,7 +291,7 @@ impl<H: Host> Actor for Driver<H> {
         self.flush_pending = self.flush_pending || ctx.myself().try_tell(DriverMsg::Flush).is_ok();
         match self.flush_pending {
             true => Ok(()),
-            false => self.flush(ctx).await,
+            false => deadline::none(self.flush(ctx)).await,
         }
     }
 

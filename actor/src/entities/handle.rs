@@ -5,6 +5,7 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom_resilience::deadline;
 use thiserror::Error;
 
 use super::supervisor::EntitySupervisorMsg;
@@ -149,7 +150,7 @@ impl<K, M> Entities<K, M> {
     ///
     /// Each entity stops once it is idle, or is killed when its stop grace period expires. This is
     /// intended for handing entities off to another node. The caller must prevent new messages from
-    /// being sent to them in the meantime.
+    /// being sent to them in the meantime. Its deadline does not end the wait.
     ///
     /// # Cancel safety
     ///
@@ -158,7 +159,7 @@ impl<K, M> Entities<K, M> {
         let supervisor = ActorRef::new(Arc::clone(&self.supervisor) as _);
         let drain = supervisor.ask(|reply| EntitySupervisorMsg::Drain(Box::new(predicate), reply));
         // If the supervisor has terminated, so have all its entities.
-        let _ = drain.timeout(Duration::from_secs(3_600)).await;
+        let _ = deadline::none(drain.timeout(Duration::from_secs(3_600))).await;
     }
 
     /// Kills all current entities. A later [`get`](Self::get) creates a new entity for its key.

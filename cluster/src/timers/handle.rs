@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use greenroom::codec::{self, CodecError};
 use greenroom_protocols::replicated_log::{ProposeError, ReplicatedLog};
+use greenroom_resilience::deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -305,8 +306,9 @@ impl<K: Display + FromStr + PartialEq> DurableTimers<K> {
     }
 
     async fn propose(&self, command: Command) -> Result<u64, TimerError> {
-        self.log
-            .propose(&command)
+        // An entity sets timers along with its events, and would fail if one caller's deadline
+        // stopped it in between.
+        deadline::none(self.log.propose(&command))
             .await?
             .map_err(|refusal| match refusal {
                 Refusal::EntityFull => TimerError::TooManyTimers,

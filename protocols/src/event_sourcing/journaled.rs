@@ -6,6 +6,7 @@ use std::sync::Arc;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom::{Actor, Context, Reply};
 use greenroom_protocols_core::{Epoch, Fenced};
+use greenroom_resilience::deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -58,6 +59,9 @@ pub trait EventSourced: Default + Serialize + DeserializeOwned + Send + 'static 
 }
 
 /// The durable state of an event-sourced entity. Each event is persisted before its reply is sent.
+///
+/// Loads and writes ignore the caller's [deadline](deadline::Deadline). A write that failed because
+/// one caller gave up would fail the entity, and with it the messages of all other callers.
 ///
 /// See the [module documentation](super) for an example.
 #[doc(
@@ -174,7 +178,8 @@ impl<S: EventSourced> Journaled<S> {
         // Whether or not the submitted events were stored, the stream tells.
         drop(self.finish_writes().await);
         self.pipeline = None;
-        let stream = self.store.load(&self.entity, self.owner_epoch()?).await?;
+        let load = self.store.load(&self.entity, self.owner_epoch()?);
+        let stream = deadline::none(load).await?;
         self.seq = stream.len();
         self.snapshot_seq = stream.snapshot_seq;
         self.state = replay(&stream, &self.entity)?;
@@ -223,7 +228,7 @@ impl<S: EventSourced> Journaled<S> {
         self.finish_writes().await?;
         let (owner_epoch, request) = self.begin_append(&event, outbox)?;
         let request = Fenced::new(owner_epoch, request);
-        match self.store.append(&self.entity, request).await {
+        match deadline::none(self.store.append(&self.entity, request)).await {
             // A duplicate delivery: the first one is already stored. Reload to discard the event
             // applied above.
             Err(EventError::AlreadyConsumed) => self.recover().await?,

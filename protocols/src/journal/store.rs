@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
-use greenroom::{Actor, ActorRef, Failure, SpawnError, System};
+use greenroom::{Actor, ActorRef, Failure, Reply, SpawnError, System};
+use greenroom_resilience::deadline;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -60,6 +61,8 @@ type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;
 
 /// A durable, ordered store of records. Each is addressed by a keyspace (a numbered namespace
 /// within the journal) and an index in that keyspace. Cheap to clone.
+///
+/// Reads and writes ignore the caller's [deadline](deadline::Deadline).
 #[derive(Clone)]
 pub struct Journal {
     writer: ActorRef<WriterMsg>,
@@ -175,9 +178,8 @@ impl JournalStore {
     /// Returns the next page of `scan`.
     pub(crate) async fn scan(&self, scan: &Scan) -> Result<Page, JournalError> {
         let scan = scan.clone();
-        let page = self.writer.ask(|reply| WriterMsg::Scan(scan, reply));
-        let page = page.timeout(STORAGE_TIMEOUT).await;
-        Ok(page.map_err(|_| JournalError::Closed)??.verify()?)
+        let page = ask(&self.writer, |reply| WriterMsg::Scan(scan, reply)).await?;
+        Ok(page.verify()?)
     }
 
     /// Writes to several journals atomically, unless there is a record in one of the `vacant`
@@ -191,18 +193,23 @@ impl JournalStore {
         let ops = batches.flat_map(|(journal, batch)| batch.into_ops(journal.id));
         let (tx, rx) = oneshot::channel();
         let ops = ops.collect();
-        let request = self
-            .writer
-            .ask(|reply| WriterMsg::WriteIfVacant(vacant, ops, WriteWaiter::Task(tx), reply));
-        let is_vacant = request
-            .timeout(STORAGE_TIMEOUT)
-            .await
-            .map_err(|_| JournalError::Closed)??;
+        let write = |reply| WriterMsg::WriteIfVacant(vacant, ops, WriteWaiter::Task(tx), reply);
+        let is_vacant = ask(&self.writer, write).await?;
         if is_vacant {
             PendingWrite(rx).await?;
         }
         Ok(is_vacant)
     }
+}
+
+/// Sends a request to `writer`. It ignores the caller's deadline, whose expiry would look like a
+/// closed journal, which its owner treats as fatal.
+async fn ask<R: Send + 'static>(
+    writer: &ActorRef<WriterMsg>,
+    request: impl FnOnce(Reply<Result<R, StorageError>>) -> WriterMsg,
+) -> Result<R, JournalError> {
+    let response = deadline::none(writer.ask(request).timeout(STORAGE_TIMEOUT)).await;
+    Ok(response.map_err(|_| JournalError::Closed)??)
 }
 
 impl WriteBatch {
@@ -453,14 +460,12 @@ impl Journal {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let read = self.writer.ask(|reply| WriterMsg::Read {
+        let read = ask(&self.writer, |reply| WriterMsg::Read {
             keys,
             max_bytes: READ_PAGE_BYTES,
             reply,
         });
-        let records = read.timeout(STORAGE_TIMEOUT).await;
-        let records = records.map_err(|_| JournalError::Closed)??;
-        let records = records.into_iter();
+        let records = read.await?.into_iter();
         records
             .map(|(key, record)| {
                 Ok((
