@@ -1,7 +1,7 @@
 //! [`Election`]: a handle to the leader election of a cluster.
 
 use greenroom_protocols::lock::Locks;
-use greenroom_protocols::replicated_log::{LeaderInfo, Leadership, ReplicatedLog, Sessions};
+use greenroom_protocols::replicated_log::{LeaderInfo, Leadership, ReplicatedLog};
 
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
@@ -12,7 +12,7 @@ use crate::error::ClusterError;
 #[doc = include_str!("../docs/election.md")]
 #[derive(Debug, Clone)]
 #[doc(alias = "Lease", alias = "leader election")]
-pub struct Election(pub(crate) ReplicatedLog<Sessions<Locks>>);
+pub struct Election(pub(crate) ReplicatedLog<Locks>);
 
 impl Cluster {
     /// Returns a handle to the leader election. A node is a candidate whether or not it calls this

@@ -20,7 +20,7 @@ use greenroom_protocols::event_sourcing::EventStoreState;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, ProposeError, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, Sessions,
+    MemberKind, NodeName, ProposeError, RaftConfig, ReplicatedLog, ReplicatedLogBuilder,
     StateMachine, Status,
 };
 use greenroom_protocols::saga::SagaStoreState;
@@ -77,7 +77,7 @@ pub(crate) struct Services {
     pub(crate) sharding: Sharding,
     pub(crate) events: ReplicatedLog<EventStoreState>,
     /// The lock table. Its leader also runs the singletons.
-    pub(crate) locks: ReplicatedLog<Sessions<Locks>>,
+    pub(crate) locks: ReplicatedLog<Locks>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
     pub(crate) timers: ReplicatedLog<TimerTable>,
     /// The store of the sagas, unless they are in PostgreSQL.

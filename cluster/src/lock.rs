@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_protocols::lock::{LockError, LockLease, Locks, with_lock};
-use greenroom_protocols::replicated_log::{ReplicatedLog, Sessions};
+use greenroom_protocols::replicated_log::ReplicatedLog;
 
 use crate::cluster::Cluster;
-use crate::config::{MAX_LEASE, MIN_LEASE};
 use crate::error::ClusterError;
 
 /// A handle to a [distributed lock](greenroom_protocols::lock), created by [`Cluster::lock`]. Cheap
 /// to clone.
 #[derive(Debug, Clone)]
 pub struct Lock {
-    log: ReplicatedLog<Sessions<Locks>>,
+    log: ReplicatedLog<Locks>,
     name: Arc<str>,
 }
 
@@ -43,18 +42,21 @@ impl Lock {
     /// Another node takes the lock if this one does not renew its lease for `ttl`, which is clamped
     /// to between 100 ms and 24 hours. Choose one that exceeds any process pause, such as 10 s.
     ///
+    /// The caller's [deadline](greenroom_resilience::Deadline) limits the wait. It does not affect
+    /// the renewal or the release.
+    ///
     /// # Errors
     ///
     /// Returns [`LockError`] if the lock could not be acquired, or was lost and `task` cancelled.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, `task` is cancelled too, and the lock stays held until `ttl` expires.
+    /// If cancelled, `task` is cancelled too, and the lock is released in the background.
     pub async fn run<R>(
         &self,
         ttl: Duration,
         task: impl AsyncFnOnce(LockLease) -> R,
     ) -> Result<R, LockError> {
-        with_lock(&self.log, &self.name, ttl.clamp(MIN_LEASE, MAX_LEASE), task).await
+        with_lock(&self.log, &self.name, ttl, task).await
     }
 }

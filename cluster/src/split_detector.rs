@@ -15,7 +15,7 @@ use greenroom::prelude::*;
 use greenroom::remote::{Node, ReconnectingRef};
 use greenroom_protocols::Membership;
 use greenroom_protocols::lock::Locks;
-use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog, Sessions};
+use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog};
 use tokio::time::{sleep, timeout};
 
 use crate::embedded::Replicas;
@@ -35,7 +35,7 @@ struct SplitDetector {
     system: System,
     node: Node,
     membership: Membership,
-    locks: ReplicatedLog<Sessions<Locks>>,
+    locks: ReplicatedLog<Locks>,
     group: GroupId,
 }
 
@@ -59,7 +59,7 @@ impl SplitDetector {
 pub(crate) async fn start(
     replicas: &Replicas,
     membership: Membership,
-    locks: &ReplicatedLog<Sessions<Locks>>,
+    locks: &ReplicatedLog<Locks>,
 ) -> Result<(), ClusterError> {
     let Some(raft) = locks.raft_handle() else {
         return Ok(());

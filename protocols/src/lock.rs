@@ -7,20 +7,31 @@
 //! The table remembers only the oldest waiter that has polled recently, and a release reserves the
 //! lock for it. A queue of all waiters would fill with cancelled ones under overload, and each
 //! would block the lock until its reservation expired.
+//!
+//! Each caller has a unique ticket, which makes its commands idempotent. Locks therefore need no
+//! client sessions, and the table has no limit at which one lock could affect another.
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use greenroom_protocols_core::{Epoch, Fenced};
+use greenroom_resilience::deadline::{self, Deadline};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::replicated_log::{ProposeError, ReplicatedLog, Session, Sessions, StateMachine};
+use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
+
+/// The shortest TTL, below which a lease would expire during its own renewal.
+const MIN_TTL: Duration = Duration::from_millis(100);
+
+/// The longest TTL, which is how long a crashed holder can block a lock.
+const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The shortest interval at which the next waiter in line polls, unless its TTL is very short.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -35,6 +46,7 @@ pub struct Locks {
     /// The last epoch (fencing token) granted for any lock. One shared counter keeps each lock's
     /// epochs increasing without storing released locks.
     last_epoch: u64,
+    last_ticket: u64,
 }
 
 /// The current holder of a lock. Its lease changes with every acquisition and renewal, so a waiter
@@ -45,8 +57,8 @@ pub struct Holder {
     renewals: u64,
     /// How long other nodes must wait after the acquisition or a renewal before taking the lock.
     ttl: Duration,
-    /// The ticket of the waiter for which the lock is reserved. Nobody then holds `epoch`.
-    reserved_for: Option<u64>,
+    /// The ticket of the caller that holds the lock, or for which it is reserved.
+    ticket: u64,
     /// The oldest waiter that has polled since the last release.
     next: Option<Waiter>,
 }
@@ -66,59 +78,72 @@ pub struct Waiter {
     pub claim_within: Duration,
 }
 
-/// A command of the [`Locks`] state machine. The first field of each variant is the lock's name.
+/// A command of the [`Locks`] state machine. Each can be repeated. A `String` is a lock's name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum LockCommand {
-    /// Acquires the named lock with the given TTL if it is free, is reserved for the waiter, or
+    /// Returns a new [ticket](Waiter::ticket).
+    TakeTicket,
+    /// Acquires the named lock with the given TTL if it is free, already belongs to the waiter, or
     /// still has the given holder, whose lease has expired. Otherwise the waiter may become next.
     Acquire(String, Duration, Option<Holder>, Waiter),
     /// Renews the lease of the holder with the given epoch.
     Renew(String, u64),
-    /// Releases the lock if its holder has the given epoch, and reserves it for the next waiter.
+    /// Gives up the claim of the given ticket. If it had the lock, that is reserved for the next
+    /// waiter.
     Release(String, u64),
 }
 
 impl Locks {
-    const fn new_holder(&mut self, ttl: Duration) -> Holder {
+    /// Gives the lock `name` to `ticket`, and returns its epoch.
+    fn grant(&mut self, name: String, ticket: u64, ttl: Duration, next: Option<Waiter>) -> u64 {
         self.last_epoch += 1;
-        Holder {
+        let holder = Holder {
             epoch: self.last_epoch,
             renewals: 0,
             ttl,
-            reserved_for: None,
-            next: None,
-        }
+            ticket,
+            next,
+        };
+        self.holders.insert(name, holder);
+        holder.epoch
     }
 }
 
 impl StateMachine for Locks {
     type Command = LockCommand;
-    /// The caller's epoch (fencing token) if the lock command succeeded, or else the lock's current
-    /// holder, if any.
+    /// The caller's ticket or epoch (fencing token) if the command succeeded, or else the lock's
+    /// current holder, if any.
     type Response = Result<u64, Option<Holder>>;
 
     fn raise_tokens(&mut self, floor: u64) {
         self.last_epoch = self.last_epoch.max(floor);
+        self.last_ticket = self.last_ticket.max(floor);
     }
 
     fn apply(&mut self, command: LockCommand) -> Self::Response {
         match command {
-            LockCommand::Acquire(name, ttl, expired, waiter) => {
-                let mut next = None;
-                if let Some(holder) = self.holders.get_mut(&name) {
-                    let has_expired = expired.is_some_and(|it| it.is_same_lease(holder));
-                    if !has_expired && holder.reserved_for != Some(waiter.ticket) {
-                        if holder.next.is_none_or(|next| waiter.ticket <= next.ticket) {
-                            holder.next = Some(waiter);
-                        }
-                        return Err(Some(*holder));
-                    }
-                    next = holder.next.filter(|next| next.ticket != waiter.ticket);
-                }
-                let holder = self.new_holder(ttl);
-                self.holders.insert(name, Holder { next, ..holder });
-                Ok(holder.epoch)
+            LockCommand::TakeTicket => {
+                self.last_ticket += 1;
+                Ok(self.last_ticket)
             }
+            LockCommand::Acquire(name, ttl, expired, waiter) => match self.holders.get_mut(&name) {
+                None => Ok(self.grant(name, waiter.ticket, ttl, None)),
+                // The waiter claims its reservation, or did not get the earlier response.
+                Some(holder) if holder.ticket == waiter.ticket => {
+                    (holder.renewals, holder.ttl) = (holder.renewals + 1, ttl);
+                    Ok(holder.epoch)
+                }
+                Some(holder) if expired.is_some_and(|it| it.is_same_lease(holder)) => {
+                    let next = holder.next.filter(|next| next.ticket != waiter.ticket);
+                    Ok(self.grant(name, waiter.ticket, ttl, next))
+                }
+                Some(holder) => {
+                    if holder.next.is_none_or(|next| waiter.ticket <= next.ticket) {
+                        holder.next = Some(waiter);
+                    }
+                    Err(Some(*holder))
+                }
+            },
             LockCommand::Renew(name, epoch) => match self.holders.get_mut(&name) {
                 Some(holder) if holder.epoch == epoch => {
                     holder.renewals += 1;
@@ -126,19 +151,19 @@ impl StateMachine for Locks {
                 }
                 holder => Err(holder.copied()),
             },
-            LockCommand::Release(name, epoch) => match self.holders.get(&name) {
-                Some(holder) if holder.epoch == epoch => {
-                    if let Some(next) = holder.next {
-                        let mut reservation = self.new_holder(next.claim_within);
-                        reservation.reserved_for = Some(next.ticket);
-                        self.holders.insert(name, reservation);
-                    } else {
-                        self.holders.remove(&name);
-                    }
-                    Ok(epoch)
+            LockCommand::Release(name, ticket) => {
+                let holder = self.holders.get_mut(&name).ok_or(None)?;
+                if holder.ticket != ticket {
+                    holder.next.take_if(|next| next.ticket == ticket);
+                    return Err(Some(*holder));
                 }
-                holder => Err(holder.copied()),
-            },
+                let Holder { epoch, next, .. } = *holder;
+                match next {
+                    Some(next) => _ = self.grant(name, next.ticket, next.claim_within, None),
+                    None => _ = self.holders.remove(&name),
+                }
+                Ok(epoch)
+            }
         }
     }
 }
@@ -162,7 +187,10 @@ pub enum LockError {
     /// The lock could not be acquired because a proposal to the log failed. The task did not start.
     #[error("failed to acquire the lock: {0}")]
     Log(#[from] ProposeError),
-    /// The lease expired before it could be renewed. The task was cancelled.
+    /// The caller's [deadline](Deadline) passed while it waited. The task did not start.
+    #[error("the caller's deadline passed while it waited for the lock")]
+    DeadlineExceeded,
+    /// The lease expired before it could be renewed. The task was cancelled, or did not start.
     #[error("lost the lock: its lease could not be renewed before it expired")]
     Lost,
 }
@@ -180,9 +208,12 @@ impl LockLease {
 
 /// Waits for the lock `name`, runs `task` while holding it, and releases it.
 ///
-/// Other nodes take over the lock if the holder does not renew its lease for `ttl`. Choose a `ttl`
-/// longer than any expected process pause, such as 10 s. The lease is renewed three times per
-/// `ttl`. If it expires, `task` is cancelled.
+/// Other nodes take over the lock if the holder does not renew its lease for `ttl`, which is
+/// clamped to between 100 ms and 24 hours. Choose a `ttl` longer than any expected process pause,
+/// such as 10 s. The lease is renewed three times per `ttl`. If it expires, `task` is cancelled.
+///
+/// The caller's [deadline](Deadline), such as that of an ask being handled, limits the wait and is
+/// visible to `task`. It does not affect the renewal or the release.
 ///
 /// # Errors
 ///
@@ -190,30 +221,52 @@ impl LockLease {
 ///
 /// # Cancel safety
 ///
-/// If cancelled, `task` is cancelled too. The lock is not released, so other nodes must wait for
-/// `ttl` to expire.
+/// If cancelled, `task` is cancelled too, and the lock is released in the background.
 pub async fn with_lock<R>(
-    log: &ReplicatedLog<Sessions<Locks>>,
+    log: &ReplicatedLog<Locks>,
     name: &str,
     ttl: Duration,
     task: impl AsyncFnOnce(LockLease) -> R,
 ) -> Result<R, LockError> {
-    let mut session = log.session().await?;
-    let lease = acquire(&mut session, name, ttl).await?;
+    let ttl = ttl.clamp(MIN_TTL, MAX_TTL);
+    let ticket = propose(log, &LockCommand::TakeTicket).await?;
+    // Declared first, so that a cancellation drops the task before it releases the lock.
+    let mut claim = Claim {
+        log,
+        name,
+        ticket: ticket.expect("a ticket is always issued"),
+        expires_at: Arc::new(Mutex::new(Instant::now())),
+        is_released: false,
+    };
+    let lease = claim.acquire(ttl).await?;
     let result = {
-        let renewal = pin!(keep_alive(&mut session, &lease, ttl));
+        let renewal = pin!(deadline::none(keep_alive(log, &lease, ttl)));
         match select(renewal, pin!(task(lease.clone()))).await {
             Either::Left(((), _)) => return Err(LockError::Lost),
             Either::Right((result, _)) => result,
         }
     };
-    // The task may have passed clones of the lease elsewhere, so invalidate them.
-    *lease.expires_at.lock() = Instant::now();
-    let release = LockCommand::Release(name.to_owned(), lease.epoch.number());
-    if let Err(error) = session.propose(release).await {
-        tracing::debug!(lock = name, %error, "failed to release lock; held until its TTL expires");
+    if let Err(error) = deadline::none(propose(log, &claim.end())).await {
+        tracing::warn!(lock = name, %error, "failed to release lock; held until its TTL expires");
     }
+    claim.is_released = true;
     Ok(result)
+}
+
+/// Proposes `command`, unless the caller's deadline has passed.
+async fn propose(
+    log: &ReplicatedLog<Locks>,
+    command: &LockCommand,
+) -> Result<<Locks as StateMachine>::Response, LockError> {
+    let check_deadline = || match Deadline::current().is_some_and(Deadline::is_expired) {
+        true => Err(LockError::DeadlineExceeded),
+        false => Ok(()),
+    };
+    check_deadline()?;
+    match log.propose_with_retry(command).await {
+        Ok(retried) => Ok(retried.response),
+        Err(error) => check_deadline().and(Err(error.into())),
+    }
 }
 
 /// Returns when the holder must stop relying on a lease that it requested at `sent_at`. This is 10%
@@ -222,66 +275,105 @@ fn lease_expiry(sent_at: Instant, ttl: Duration) -> Instant {
     sent_at + ttl.mul_f64(0.9)
 }
 
-async fn acquire(
-    session: &mut Session<Locks>,
-    name: &str,
-    ttl: Duration,
-) -> Result<LockLease, LockError> {
-    // The current holder, and when this node first saw its lease. The lease counts as expired if
-    // it stays unchanged for its TTL, measured on the local clock only.
-    let mut observed: Option<(Holder, Instant)> = None;
-    let (ticket, mut next_since, mut round_trip) = (session.id(), Instant::now(), Duration::ZERO);
-    // The spread keeps waiters that arrived together from polling together.
-    let poll_interval = ttl / 40 + ttl / 680 * (ticket % 17) as u32;
-    loop {
-        let sent_at = Instant::now();
-        let expired = observed.filter(|(holder, observed_at)| observed_at.elapsed() >= holder.ttl);
-        // The lock is idle until the next in line polls, so that waiter polls more often at first.
-        let delay_if_next = (next_since.elapsed() / 4).max(MIN_POLL_INTERVAL);
-        let delay_if_next = delay_if_next.min(poll_interval);
-        let waiter = Waiter {
-            ticket,
-            // A round trip can include an outage. If this waiter is then cancelled, it must not
-            // block the lock for longer than a dead holder does.
-            claim_within: (delay_if_next + round_trip * 2 + CLAIM_MARGIN).min(ttl),
-        };
-        let expired = expired.map(|(holder, _)| holder);
-        let acquire = LockCommand::Acquire(name.to_owned(), ttl, expired, waiter);
-        let holder = match session.propose(acquire).await? {
-            Ok(epoch) => {
-                return Ok(LockLease {
-                    epoch: Epoch::new(name.to_owned(), epoch),
-                    expires_at: Arc::new(Mutex::new(lease_expiry(sent_at, ttl))),
-                });
+/// A caller's place in line for a lock, and then its lease. Dropping it gives up both.
+struct Claim<'a> {
+    log: &'a ReplicatedLog<Locks>,
+    name: &'a str,
+    ticket: u64,
+    expires_at: Arc<Mutex<Instant>>,
+    is_released: bool,
+}
+
+impl Claim<'_> {
+    async fn acquire(&self, ttl: Duration) -> Result<LockLease, LockError> {
+        // The current holder, and when this node first saw its lease. The lease counts as expired
+        // if it stays unchanged for its TTL, measured on the local clock only.
+        let mut observed: Option<(Holder, Instant)> = None;
+        let (mut next_since, mut round_trip) = (Instant::now(), Duration::ZERO);
+        let mut was_late = false;
+        // The spread keeps waiters that arrived together from polling together.
+        let poll_interval = ttl / 40 + ttl / 680 * (self.ticket % 17) as u32;
+        loop {
+            let sent_at = Instant::now();
+            let expired = observed.filter(|(holder, seen_at)| seen_at.elapsed() >= holder.ttl);
+            // The lock is idle until the next in line polls, so that one polls more often at first.
+            let delay_if_next = (next_since.elapsed() / 4).max(MIN_POLL_INTERVAL);
+            let delay_if_next = delay_if_next.min(poll_interval);
+            let waiter = Waiter {
+                ticket: self.ticket,
+                // A round trip can include an outage. If this waiter then crashes, it must not
+                // block the lock for longer than a dead holder does.
+                claim_within: (delay_if_next + round_trip * 2 + CLAIM_MARGIN).min(ttl),
+            };
+            let expired = expired.map(|(holder, _)| holder);
+            let acquire = LockCommand::Acquire(self.name.to_owned(), ttl, expired, waiter);
+            let holder = match propose(self.log, &acquire).await? {
+                // After an election, too little of the lease may be left to renew it in time.
+                Ok(_) if sent_at.elapsed() > ttl / 3 && !replace(&mut was_late, true) => continue,
+                Ok(epoch) => return self.lease(epoch, lease_expiry(sent_at, ttl)),
+                Err(holder) => holder.expect("a free lock is granted"),
+            };
+            round_trip = sent_at.elapsed();
+            if observed.is_none_or(|(observed, _)| !observed.is_same_lease(&holder)) {
+                observed = Some((holder, Instant::now()));
             }
-            Err(holder) => holder.expect("a free lock is granted"),
-        };
-        round_trip = sent_at.elapsed();
-        if observed.is_none_or(|(observed, _)| !observed.is_same_lease(&holder)) {
-            observed = Some((holder, Instant::now()));
+            let is_next = holder.next == Some(waiter);
+            let delay = if is_next {
+                delay_if_next
+            } else {
+                poll_interval
+            };
+            sleep(Deadline::current().map_or(delay, |it| it.remaining().min(delay))).await;
+            if !is_next {
+                next_since = Instant::now();
+            }
         }
-        if holder.next == Some(waiter) {
-            sleep(delay_if_next).await;
-        } else {
-            sleep(poll_interval).await;
-            next_since = Instant::now();
+    }
+
+    fn lease(&self, epoch: u64, expires_at: Instant) -> Result<LockLease, LockError> {
+        if expires_at <= Instant::now() {
+            return Err(LockError::Lost);
+        }
+        *self.expires_at.lock() = expires_at;
+        Ok(LockLease {
+            epoch: Epoch::new(self.name.to_owned(), epoch),
+            expires_at: Arc::clone(&self.expires_at),
+        })
+    }
+
+    /// Ends the lease, and returns the command that releases the lock.
+    fn end(&self) -> LockCommand {
+        // The task may have passed clones of the lease elsewhere, so invalidate them.
+        *self.expires_at.lock() = Instant::now();
+        LockCommand::Release(self.name.to_owned(), self.ticket)
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        if !self.is_released {
+            self.log.propose_in_background(&self.end());
         }
     }
 }
 
 /// Renews `lease` periodically. Returns when the lease is lost.
-async fn keep_alive(session: &mut Session<Locks>, lease: &LockLease, ttl: Duration) {
+async fn keep_alive(log: &ReplicatedLog<Locks>, lease: &LockLease, ttl: Duration) {
+    let renew = LockCommand::Renew(lease.epoch.scope().clone(), lease.epoch.number());
+    let mut delay = ttl / 3;
     loop {
         let expires_at = *lease.expires_at.lock();
-        sleep_until(expires_at.min(Instant::now() + ttl / 3)).await;
+        sleep_until(expires_at.min(Instant::now() + delay)).await;
         let sent_at = Instant::now();
-        let renew = LockCommand::Renew(lease.epoch.scope().clone(), lease.epoch.number());
-        match timeout_at(expires_at, session.propose(renew)).await {
-            Ok(Ok(Ok(_))) => *lease.expires_at.lock() = lease_expiry(sent_at, ttl),
+        delay = match timeout_at(expires_at, propose(log, &renew)).await {
+            Ok(Ok(Ok(_))) => {
+                *lease.expires_at.lock() = lease_expiry(sent_at, ttl);
+                (ttl / 3).saturating_sub(sent_at.elapsed())
+            }
             // The lease is still valid, so try again.
-            Ok(Err(_)) if Instant::now() < expires_at => {}
+            Ok(Err(_)) if Instant::now() < expires_at => ttl / 40,
             _ => return,
-        }
+        };
     }
 }
 
@@ -289,32 +381,49 @@ async fn keep_alive(session: &mut Session<Locks>, lease: &LockLease, ttl: Durati
 mod tests {
     use super::*;
 
+    const TTL: Duration = Duration::from_secs(10);
+
+    fn acquire(ticket: u64, expired: Option<Holder>) -> LockCommand {
+        let waiter = Waiter {
+            ticket,
+            claim_within: TTL,
+        };
+        LockCommand::Acquire("report".to_owned(), TTL, expired, waiter)
+    }
+
     #[test]
     fn lock_is_not_stolen_after_holder_renews() {
-        let (mut locks, ttl) = (Locks::default(), Duration::from_secs(10));
-        let waiter = Waiter {
-            ticket: 1,
-            claim_within: ttl,
-        };
-        let acquire = |expired| LockCommand::Acquire("report".to_owned(), ttl, expired, waiter);
-        assert_eq!(locks.apply(acquire(None)), Ok(1));
-        let observed = locks
-            .apply(acquire(None))
-            .expect_err("the lock should be held");
-        // The holder renews between the waiter's observation and its takeover attempt.
-        assert_eq!(
-            locks.apply(LockCommand::Renew("report".to_owned(), 1)),
-            Ok(1)
-        );
-        let holder = locks
-            .apply(acquire(observed))
-            .expect_err("the lock should still be held after a renewal");
-        assert_ne!(holder, observed);
-        assert_eq!(locks.apply(acquire(holder)), Ok(2));
-        assert!(
-            locks
-                .apply(LockCommand::Renew("report".to_owned(), 1))
-                .is_err()
-        );
+        let renew = LockCommand::Renew("report".to_owned(), 1);
+        // A repeated acquisition extends the holder's lease too.
+        for renewal in [renew.clone(), acquire(1, None)] {
+            let mut locks = Locks::default();
+            assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+            let observed = locks
+                .apply(acquire(2, None))
+                .expect_err("the lock should be held");
+            // The holder renews between the waiter's observation and its takeover attempt.
+            assert_eq!(locks.apply(renewal), Ok(1));
+            let holder = locks
+                .apply(acquire(2, observed))
+                .expect_err("the lock should still be held after a renewal");
+            assert_ne!(holder, observed);
+            assert_eq!(locks.apply(acquire(2, holder)), Ok(2));
+            assert!(locks.apply(renew.clone()).is_err());
+        }
+    }
+
+    #[test]
+    fn release_affects_only_its_own_ticket() {
+        let release = |ticket| LockCommand::Release("report".to_owned(), ticket);
+        let mut locks = Locks::default();
+        assert_eq!(locks.apply(acquire(1, None)), Ok(1));
+        for command in [acquire(2, None), release(2), acquire(3, None)] {
+            assert!(locks.apply(command).is_err());
+        }
+        assert_eq!(locks.apply(release(1)), Ok(1));
+        assert!(locks.apply(release(1)).is_err());
+        assert_eq!(locks.apply(acquire(3, None)), Ok(2));
+        assert_eq!(locks.apply(release(3)), Ok(2));
+        assert!(locks.holders.is_empty());
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom_protocols::lock::{self, LockLease, Locks};
-use greenroom_protocols::replicated_log::Sessions;
 use greenroom_support::processes::{NodeSpec, pause_self, start_replica};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
@@ -27,7 +26,7 @@ pub struct WriteRequest {
 }
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
-    let (_system, node, locks) = start_replica::<Sessions<Locks>>(node_args).await?;
+    let (_system, node, locks) = start_replica::<Locks>(node_args).await?;
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let request: WriteRequest = serde_json::from_str(&line)?;

@@ -35,10 +35,10 @@ impl Client {
             last_seq: 0,
         };
         match client
-            .ask_with_retry(async |store| store.propose(SessionRequest::RegisterClient).await)
+            .ask_with_retry(async |store| store.propose(SessionRequest::Open).await)
             .await?
         {
-            SessionResponse::Registered(client_id) => Ok(Self {
+            SessionResponse::Opened(client_id) => Ok(Self {
                 client_id,
                 ..client
             }),

@@ -12,6 +12,7 @@ use greenroom::codec::{CodecError, RawValue, Stored};
 use serde::{Deserialize, Serialize};
 
 use super::frontier::{Frontier, Position, Positions, Rejection};
+use crate::inspect::Sample;
 use crate::replicated_log::{SnapshotReader, SnapshotWriter, StateMachine};
 
 /// The state machine of a [`ConsistentLog`](super::ConsistentLog). It wraps `A`, and records how
@@ -73,6 +74,10 @@ impl<A: StateMachine> StateMachine for Tracked<A> {
 
     fn check(&self) -> io::Result<()> {
         self.state_machine.check()
+    }
+
+    fn samples(&self) -> Vec<Sample> {
+        self.state_machine.samples()
     }
 
     fn fork(&self) -> Option<Self> {

@@ -77,6 +77,13 @@ pub struct ClusterInfo {
     pub unresponsive: Vec<String>,
 }
 
+impl ClusterInfo {
+    fn add_samples(&mut self, kind: &str, name: String, samples: Vec<Sample>) {
+        let components = self.statistics.entry(kind.to_owned()).or_default();
+        components.insert(name, samples);
+    }
+}
+
 /// The validity period of a certificate chain, in seconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -176,8 +183,9 @@ impl Inspector {
         })
     }
 
-    /// Reports the leader of `log` under `name` in [`ClusterInfo::logs`], and its local replica in
-    /// [`ClusterInfo::replicas`].
+    /// Reports the leader of `log` under `name` in [`ClusterInfo::logs`], its local replica in
+    /// [`ClusterInfo::replicas`], and the [samples](StateMachine::samples) of its state in
+    /// [`ClusterInfo::statistics`].
     #[must_use]
     pub fn log<A: StateMachine>(self, name: &str, log: &ReplicatedLog<A>) -> Self {
         let query = |log: ReplicatedLog<A>| async move {
@@ -185,11 +193,18 @@ impl Inspector {
                 Some(raft) => Some(raft.info().await.ok()?),
                 None => None,
             };
-            Some((log.leader().await.ok()?, replica))
+            // A healthy replica may have no state to read, for example during a snapshot.
+            let samples = timeout(QUERY_TIMEOUT / 4, log.read_local(A::samples)).await;
+            let samples = samples.ok().and_then(Result::ok).unwrap_or_default();
+            Some((log.leader().await.ok()?, replica, samples))
         };
-        self.with_collector("logs", name, log, query, |info, name, (leader, replica)| {
+        self.with_collector("logs", name, log, query, |info, name, result| {
+            let (leader, replica, samples) = result;
             let replica = replica.map(|replica| (name.clone(), replica));
             info.replicas.extend(replica);
+            if !samples.is_empty() {
+                info.add_samples("logs", name.clone(), samples);
+            }
             info.logs.extend([(name, leader)]);
         })
     }
@@ -267,16 +282,27 @@ impl Inspector {
     }
 
     /// Reports the in-doubt transactions of `participant` under `name` in
-    /// [`ClusterInfo::in_doubt`] and [`ClusterInfo::in_doubt_max_age_millis`].
+    /// [`ClusterInfo::in_doubt`] and [`ClusterInfo::in_doubt_max_age_millis`], and the number of
+    /// its coordinators in [`ClusterInfo::statistics`].
     #[must_use]
     pub fn participant<P: ResourceManager>(self, name: &str, participant: &Participant<P>) -> Self {
-        let query = |participant: Participant<P>| async move { participant.in_doubt().await.ok() };
-        self.with_collector("in_doubt", name, participant, query, |info, name, all| {
-            let age = all.first().map_or(0, |oldest| oldest.age.as_millis());
-            let age = u64::try_from(age).unwrap_or(u64::MAX);
-            info.in_doubt_max_age_millis.extend([(name.clone(), age)]);
-            info.in_doubt.extend([(name, all.len())]);
-        })
+        let query = |it: Participant<P>| async move {
+            Some((it.in_doubt().await.ok()?, it.samples().await.ok()?))
+        };
+        self.with_collector(
+            "in_doubt",
+            name,
+            participant,
+            query,
+            |info, name, result| {
+                let (all, samples) = result;
+                info.add_samples("participants", name.clone(), samples);
+                let age = all.first().map_or(0, |oldest| oldest.age.as_millis());
+                let age = u64::try_from(age).unwrap_or(u64::MAX);
+                info.in_doubt_max_age_millis.extend([(name.clone(), age)]);
+                info.in_doubt.extend([(name, all.len())]);
+            },
+        )
     }
 
     /// Reports the circuit breaker state of `pipeline` under the pipeline's name in
@@ -297,8 +323,7 @@ impl Inspector {
     pub fn statistics<S: Statistics>(self, name: &str, component: &S) -> Self {
         let query = |component: S| async move { component.samples().await };
         self.with_collector(S::KIND, name, component, query, |info, name, samples| {
-            let components = info.statistics.entry(S::KIND.to_owned()).or_default();
-            components.insert(name, samples);
+            info.add_samples(S::KIND, name, samples);
         })
     }
 

@@ -67,6 +67,16 @@ pub enum ProposeError {
     /// the leader. The read had no effect.
     #[error("the backend of this log does not support local reads; use a linearizable read")]
     LocalReadUnsupported,
+    /// The log has its [maximum number](super::SessionRequest::SetLimit) of client sessions, and
+    /// none is known to be idle. The request had no effect; retry later.
+    #[error(
+        "cannot open a client session: all {limit} sessions of the log are in use; reuse or close \
+         sessions, or raise the limit with `SessionRequest::SetLimit`"
+    )]
+    TooManySessions {
+        /// The maximum number of sessions.
+        limit: u64,
+    },
 }
 
 impl From<RequestError> for ProposeError {

@@ -12,12 +12,14 @@ use greenroom::codec;
 use greenroom::remote::Node;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::MemberKind;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
 use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
+use super::idle_tracker::IdleTracker;
 use super::leader_lease::Leadership;
 use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
@@ -29,9 +31,23 @@ const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// The maximum number of attempts with an unknown outcome, after which the log is presumed to have
+/// no quorum.
+const MAX_ATTEMPTS: u32 = 5;
+
 /// A handle to the local replica of a log and its state machine `A`. Cheap to clone.
 #[doc(alias = "Raft", alias = "consensus")]
-pub struct ReplicatedLog<A: StateMachine>(pub(super) Arc<dyn ConsensusBackend<A>>);
+pub struct ReplicatedLog<A: StateMachine>(
+    pub(super) Arc<dyn ConsensusBackend<A>>,
+    pub(super) Arc<IdleTracker>,
+);
+
+/// The response to a command that was proposed until its outcome was known.
+pub(crate) struct Retried<R> {
+    pub(crate) response: R,
+    /// Whether an earlier attempt may have been applied too.
+    pub(super) is_repeat: bool,
+}
 
 impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a builder for the replica of the log `name` on `node`.
@@ -51,7 +67,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Creates a log that runs on a custom consensus `backend`.
     pub fn from_backend(backend: impl ConsensusBackend<A>) -> Self {
-        Self(Arc::new(backend))
+        Self(Arc::new(backend), Arc::default())
     }
 
     /// Returns the operations specific to the built-in Raft, or `None` if the log uses another
@@ -75,9 +91,52 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// If cancelled, the command may or may not be applied.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Response, ProposeError> {
-        let command = codec::encode(A::VERSION, command);
-        let command = Bytes::from(command.map_err(ProposeError::InvalidCommand)?);
+        self.propose_encoded(&encode::<A>(command)?).await
+    }
+
+    async fn propose_encoded(&self, command: &Bytes) -> Result<A::Response, ProposeError> {
         retry_until_leader(|| self.0.propose(command.clone())).await
+    }
+
+    /// Proposes an idempotent `command`, and retries it while its outcome is unknown.
+    pub(crate) fn propose_with_retry(
+        &self,
+        command: &A::Command,
+    ) -> impl Future<Output = Result<Retried<A::Response>, ProposeError>> + Send + use<A> {
+        let (log, command) = (self.clone(), encode::<A>(command));
+        async move {
+            let (command, mut is_repeat) = (command?, false);
+            for _ in 0..MAX_ATTEMPTS {
+                match log.propose_encoded(&command).await {
+                    Ok(response) => {
+                        return Ok(Retried {
+                            response,
+                            is_repeat,
+                        });
+                    }
+                    Err(ProposeError::Unknown) => is_repeat = true,
+                    // This attempt was rejected, but an earlier one may still have been applied.
+                    Err(ProposeError::NoLeader | ProposeError::Overloaded) if is_repeat => {}
+                    Err(
+                        error @ (ProposeError::ResponseUnavailable(_) | ProposeError::Halted(_)),
+                    ) => {
+                        return Err(error);
+                    }
+                    Err(_) if is_repeat => break,
+                    Err(error) => return Err(error),
+                }
+            }
+            Err(ProposeError::Unknown)
+        }
+    }
+
+    /// Proposes an idempotent `command` from a destructor. What it frees must also expire by
+    /// itself, because the proposal can fail, and needs a runtime.
+    pub(crate) fn propose_in_background(&self, command: &A::Command) {
+        if let Ok(runtime) = Handle::try_current() {
+            let proposal = self.propose_with_retry(command);
+            runtime.spawn(async { drop(proposal.await) });
+        }
     }
 
     /// Runs `query` on the local state machine and returns its result. The read is linearizable: it
@@ -180,6 +239,11 @@ impl<A: StateMachine> ReplicatedLog<A> {
     }
 }
 
+fn encode<A: StateMachine>(command: &A::Command) -> Result<Bytes, ProposeError> {
+    let command = codec::encode(A::VERSION, command);
+    Ok(command.map_err(ProposeError::InvalidCommand)?.into())
+}
+
 /// Returns a closure that runs `query`, and the receiver of its result.
 fn with_result<A: 'static, R: Send + 'static>(
     query: impl FnOnce(&A) -> R + Send + 'static,
@@ -212,7 +276,7 @@ async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
 
 impl<A: StateMachine> Clone for ReplicatedLog<A> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+        Self(Arc::clone(&self.0), Arc::clone(&self.1))
     }
 }
 

@@ -140,9 +140,9 @@ impl StateMachine for KeyValue {
 ///
 /// All operations are linearizable, whichever replica's actor handles them: a read sees every write
 /// that completed before it. For exactly-once writes, a client first
-/// [registers](SessionRequest::RegisterClient) to get a client ID. It then retries each command
-/// with the same sequence number, on any replica, until it gets a response. Only then does it send
-/// the next command.
+/// [opens a session](SessionRequest::Open) to get a client ID. It then retries each command with
+/// the same sequence number, on any replica, until it gets a response. Only then does it send the
+/// next command. When it is done, it [closes](SessionRequest::Close) the session.
 ///
 /// ```
 /// # use greenroom::System;
@@ -158,8 +158,8 @@ impl StateMachine for KeyValue {
 /// node.publish("prices", &store);
 ///
 /// // On any node, with the reference that `lookup("prices")` returns:
-/// let response = store.propose(SessionRequest::RegisterClient).await??;
-/// let SessionResponse::Registered(client) = response else { return Ok(()) };
+/// let response = store.propose(SessionRequest::Open).await??;
+/// let SessionResponse::Opened(client) = response else { return Ok(()) };
 /// let command = KvCommand::Put("apple".to_owned(), vec![3]);
 /// store.propose(SessionRequest::Command { client, seq: 1, command }).await??;
 /// assert_eq!(store.get("apple".to_owned()).await??.unwrap().value, [3]);
@@ -187,7 +187,12 @@ impl KvActor {
         ctx: &mut Context<Self>,
     ) {
         let log = self.0.clone();
-        spawn_reply(ctx, async move { reply.send(log.propose(&request).await) });
+        spawn_reply(ctx, async move {
+            reply.send(match request {
+                SessionRequest::Open => log.open_session().await.map(SessionResponse::Opened),
+                request => log.propose(&request).await,
+            });
+        });
     }
 
     /// Returns the value and version of `key`, if it exists.

@@ -11,6 +11,7 @@ mod error;
 mod event_logging;
 pub mod external;
 mod handle;
+mod idle_tracker;
 mod journal;
 mod kv;
 mod leader_lease;

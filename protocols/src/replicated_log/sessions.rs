@@ -11,13 +11,17 @@ use super::error::ProposeError;
 use super::handle::ReplicatedLog;
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
+use crate::inspect::Sample;
 
-/// The maximum number of sessions. Beyond it, the least recently used session is evicted.
-const MAX_SESSIONS: usize = 10_000;
+/// The default maximum number of sessions.
+const DEFAULT_LIMIT: u64 = 10_000;
 
 /// A [`StateMachine`] wrapper that gives exactly-once semantics by caching the last response to
 /// each client (Raft thesis, 6.3). A client that retries a command with the same sequence number
 /// gets the cached response, and the command is not applied again. [`Session`] is the client side.
+///
+/// The number of sessions is [limited](SessionRequest::SetLimit). At the limit, a new session
+/// replaces one that has been idle for at least a minute, and is refused if there is none.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "A: StateMachine<Response: Clone>")]
 pub struct Sessions<A: StateMachine> {
@@ -29,9 +33,19 @@ pub struct Sessions<A: StateMachine> {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct SessionTable<R> {
     clients: BTreeMap<u64, ClientSession<R>>,
-    /// The client IDs of the sessions in order of last use, for evicting the least recently used.
+    usage: Usage,
+}
+
+/// The part of a [`SessionTable`] that decides whether there is room for a session.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Usage {
+    /// The client IDs of the sessions, by the command count at their last use.
     lru: BTreeMap<u64, u64>,
     command_count: u64,
+    /// A session that was last used at or before this command count is idle.
+    idle_until: u64,
+    limit: u64,
+    refused: u64,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,11 +58,20 @@ struct ClientSession<R> {
 /// A command of the [`Sessions`] state machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionRequest<C> {
-    /// Opens a session. The response contains the new client ID.
-    RegisterClient,
+    /// Opens a session. The response is [`Opened`](SessionResponse::Opened) or
+    /// [`Full`](SessionResponse::Full). Send it through [`ReplicatedLog::session`] or a
+    /// [`KvActor`](super::KvActor), which also find idle sessions.
+    Open,
+    /// Closes the session with this client ID, if it is open.
+    Close(u64),
+    /// Sets the maximum number of sessions, which is part of the replicated state. Open sessions
+    /// are kept. Default: 10,000.
+    SetLimit(u64),
+    /// Declares the sessions idle that have not been used since the log had this command count.
+    MarkIdle(u64),
     /// Applies a client's command, unless it is a duplicate.
     Command {
-        /// The client ID from [`SessionResponse::Registered`].
+        /// The client ID from [`SessionResponse::Opened`].
         client: u64,
         /// The command's sequence number, which must increase with each new command. Send the next
         /// command only after this one has a response, because only the last response is cached.
@@ -61,19 +84,30 @@ pub enum SessionRequest<C> {
 /// The response to a [`SessionRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionResponse<R> {
-    /// A session was opened with this client ID.
-    Registered(u64),
+    /// A session was opened with this client ID, which is also the log's command count.
+    Opened(u64),
+    /// No session was opened, because the table is at its limit and no session is idle.
+    Full {
+        /// The maximum number of sessions.
+        limit: u64,
+        /// The log's command count, for a later [`MarkIdle`](SessionRequest::MarkIdle).
+        command_count: u64,
+    },
+    /// The request to close a session, set the limit or mark sessions as idle was applied.
+    Done,
     /// The command was applied exactly once, with this response.
     Applied(R),
     /// The client has already sent a later command. This one was not applied now, and it is unknown
     /// whether it was applied earlier.
     StaleSequence,
-    /// The session is unknown, because it was evicted as the least recently used of more than
-    /// 10,000.
+    /// The session was closed, or was replaced while idle. The command was not applied now. Unless
+    /// it was sent before, open another session and send it again.
     SessionExpired,
 }
 
 /// A client session on a replicated log. It retries commands, and each is applied exactly once.
+///
+/// Dropping it closes the session in the background.
 #[derive(Debug)]
 pub struct Session<A: StateMachine<Response: Clone>> {
     log: ReplicatedLog<Sessions<A>>,
@@ -81,12 +115,74 @@ pub struct Session<A: StateMachine<Response: Clone>> {
     seq: u64,
 }
 
+impl<R: Clone> SessionTable<R> {
+    fn insert(&mut self, client: u64, last_response: Option<(u64, R)>) {
+        let last_active = self.usage.command_count;
+        self.usage.lru.insert(last_active, client);
+        let session = ClientSession {
+            last_response,
+            last_active,
+        };
+        self.clients.insert(client, session);
+    }
+
+    fn remove(&mut self, client: u64) -> Option<ClientSession<R>> {
+        let session = self.clients.remove(&client)?;
+        self.usage.lru.remove(&session.last_active);
+        Some(session)
+    }
+
+    fn open(&mut self) -> SessionResponse<R> {
+        let (limit, command_count) = (self.usage.limit, self.usage.command_count);
+        while self.clients.len() as u64 >= limit {
+            let Some((_, &idle)) = self.usage.lru.range(..=self.usage.idle_until).next() else {
+                self.usage.refused += 1;
+                return SessionResponse::Full {
+                    limit,
+                    command_count,
+                };
+            };
+            self.remove(idle);
+        }
+        self.insert(command_count, None);
+        SessionResponse::Opened(command_count)
+    }
+
+    /// Calls `apply`, unless `client` has already sent the command `seq` or a later one.
+    fn apply_once(
+        &mut self,
+        client: u64,
+        seq: u64,
+        apply: impl FnOnce() -> R,
+    ) -> SessionResponse<R> {
+        let Some(session) = self.remove(client) else {
+            return SessionResponse::SessionExpired;
+        };
+        let last = match session.last_response {
+            Some(last) if seq <= last.0 => last,
+            _ => (seq, apply()),
+        };
+        let response = match seq == last.0 {
+            true => SessionResponse::Applied(last.1.clone()),
+            false => SessionResponse::StaleSequence,
+        };
+        self.insert(client, Some(last));
+        response
+    }
+}
+
 impl<A: StateMachine> Sessions<A> {
     const fn wrap(state_machine: A) -> Self {
-        let table = SessionTable {
-            clients: BTreeMap::new(),
+        let usage = Usage {
             lru: BTreeMap::new(),
             command_count: 0,
+            idle_until: 0,
+            limit: DEFAULT_LIMIT,
+            refused: 0,
+        };
+        let table = SessionTable {
+            clients: BTreeMap::new(),
+            usage,
         };
         Self {
             state_machine,
@@ -125,8 +221,7 @@ fn migrate_table<A: StateMachine>(
     }
     Ok(SessionTable {
         clients,
-        lru: table.lru,
-        command_count: table.command_count,
+        usage: table.usage,
     })
 }
 
@@ -139,13 +234,16 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
 
     fn raise_tokens(&mut self, floor: u64) {
         // Client IDs come from this counter.
-        self.table.command_count = self.table.command_count.max(floor);
+        self.table.usage.command_count = self.table.usage.command_count.max(floor);
         self.state_machine.raise_tokens(floor);
     }
 
     fn migrate(stored: Stored<'_>) -> Result<Self::Command, CodecError> {
         Ok(match stored.decode::<SessionRequest<RawValue>>()? {
-            SessionRequest::RegisterClient => SessionRequest::RegisterClient,
+            SessionRequest::Open => SessionRequest::Open,
+            SessionRequest::Close(client) => SessionRequest::Close(client),
+            SessionRequest::SetLimit(limit) => SessionRequest::SetLimit(limit),
+            SessionRequest::MarkIdle(count) => SessionRequest::MarkIdle(count),
             SessionRequest::Command {
                 client,
                 seq,
@@ -178,6 +276,29 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
 
     fn check(&self) -> io::Result<()> {
         self.state_machine.check()
+    }
+
+    fn samples(&self) -> Vec<Sample> {
+        let SessionTable { clients, usage } = &self.table;
+        let mut samples = self.state_machine.samples();
+        samples.extend([
+            Sample::new(
+                "greenroom_sessions",
+                "Client sessions of the log, including idle ones.",
+                clients.len() as u64,
+            ),
+            Sample::new(
+                "greenroom_sessions_limit",
+                "The maximum number of client sessions of the log.",
+                usage.limit,
+            ),
+            Sample::new(
+                "greenroom_sessions_refused_total",
+                "Client sessions that were refused because the log was at its limit.",
+                usage.refused,
+            ),
+        ]);
+        samples
     }
 
     fn fork(&self) -> Option<Self> {
@@ -213,56 +334,25 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
         }
     }
 
-    fn apply(&mut self, command: Self::Command) -> Self::Response {
-        self.table.command_count += 1;
-        let (client, command) = match command {
-            SessionRequest::RegisterClient => (self.table.command_count, None),
+    fn apply(&mut self, request: Self::Command) -> Self::Response {
+        let table = &mut self.table;
+        table.usage.command_count += 1;
+        match request {
+            SessionRequest::Open => return table.open(),
             SessionRequest::Command {
                 client,
                 seq,
                 command,
-            } => (client, Some((seq, command))),
-        };
-        let last = match (self.table.clients.remove(&client), &command) {
-            (None, Some(_)) => return SessionResponse::SessionExpired,
-            (None, None) => None,
-            (Some(session), _) => {
-                self.table.lru.remove(&session.last_active);
-                session.last_response
+            } => return table.apply_once(client, seq, || self.state_machine.apply(command)),
+            SessionRequest::Close(client) => drop(table.remove(client)),
+            SessionRequest::SetLimit(limit) => table.usage.limit = limit,
+            SessionRequest::MarkIdle(count) => {
+                let usage = &mut table.usage;
+                // A count from the future must not affect sessions that are used later.
+                usage.idle_until = usage.idle_until.max(count.min(usage.command_count));
             }
-        };
-        let (last, response) = match (command, last) {
-            (None, last) => (last, SessionResponse::Registered(client)),
-            (Some((seq, _)), Some(last)) if seq < last.0 => {
-                (Some(last), SessionResponse::StaleSequence)
-            }
-            (Some((seq, _)), Some(last)) if seq == last.0 => {
-                let response = SessionResponse::Applied(last.1.clone());
-                (Some(last), response)
-            }
-            (Some((seq, command)), _) => {
-                let response = self.state_machine.apply(command);
-                (
-                    Some((seq, response.clone())),
-                    SessionResponse::Applied(response),
-                )
-            }
-        };
-        let last_active = self.table.command_count;
-        self.table.clients.insert(
-            client,
-            ClientSession {
-                last_response: last,
-                last_active,
-            },
-        );
-        self.table.lru.insert(last_active, client);
-        if self.table.clients.len() > MAX_SESSIONS
-            && let Some((_, evicted)) = self.table.lru.pop_first()
-        {
-            self.table.clients.remove(&evicted);
         }
-        response
+        SessionResponse::Done
     }
 }
 
@@ -271,79 +361,81 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
     ///
     /// # Errors
     ///
-    /// Same as [`propose`](Self::propose).
+    /// Returns [`TooManySessions`](ProposeError::TooManySessions) if the log is at its limit.
+    /// Otherwise the same as [`propose`](Self::propose).
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: at worst, an unused session is registered.
+    /// Cancel safe: at worst, a session is opened that becomes idle.
     pub async fn session(&self) -> Result<Session<A>, ProposeError> {
-        let log = self.clone();
-        match self
-            .propose_with_retry(&SessionRequest::RegisterClient)
-            .await?
-        {
-            SessionResponse::Registered(client) => Ok(Session {
-                log,
-                client,
-                seq: 0,
-            }),
-            _ => unreachable!("`RegisterClient` always returns `Registered`"),
-        }
+        Ok(Session {
+            client: self.open_session().await?,
+            log: self.clone(),
+            seq: 0,
+        })
     }
 
-    /// Proposes `command`, and retries it while its outcome is unknown.
-    async fn propose_with_retry(
-        &self,
-        command: &SessionRequest<A::Command>,
-    ) -> Result<SessionResponse<A::Response>, ProposeError> {
-        /// The maximum number of attempts with an unknown outcome, after which the log is presumed
-        /// to have no quorum.
-        const MAX_ATTEMPTS: u32 = 5;
-        let mut may_be_applied = false;
-        for _ in 0..MAX_ATTEMPTS {
-            match self.propose(command).await {
-                Err(ProposeError::Unknown) => may_be_applied = true,
-                // This attempt was rejected, but an earlier one may still have been applied.
-                Err(ProposeError::NoLeader | ProposeError::Overloaded) if may_be_applied => {}
-                Err(error @ (ProposeError::ResponseUnavailable(_) | ProposeError::Halted(_))) => {
-                    return Err(error);
-                }
-                Err(_) if may_be_applied => break,
-                result => return result,
-            }
+    /// Opens a session, and returns its client ID.
+    pub(super) async fn open_session(&self) -> Result<u64, ProposeError> {
+        if let Some(count) = self.1.take_idle() {
+            let marked = self.propose_with_retry(&SessionRequest::MarkIdle(count));
+            marked.await?;
         }
-        Err(ProposeError::Unknown)
+        let opened = self.propose_with_retry(&SessionRequest::Open);
+        let (command_count, result) = match opened.await?.response {
+            SessionResponse::Opened(client) => (client, Ok(client)),
+            SessionResponse::Full {
+                limit,
+                command_count,
+            } => (command_count, Err(ProposeError::TooManySessions { limit })),
+            _ => unreachable!("`Open` returns `Opened` or `Full`"),
+        };
+        self.1.observe(command_count);
+        result
     }
 }
 
 impl<A: StateMachine<Response: Clone>> Session<A> {
-    /// Returns the ID of the session. A later session has a higher one.
-    pub(crate) const fn id(&self) -> u64 {
-        self.client
-    }
-
     /// Proposes `command` and returns its response. Retries are deduplicated, so the command is
-    /// applied exactly once.
+    /// applied exactly once. A session that was replaced while idle is opened again.
     ///
     /// # Errors
     ///
-    /// Same as [`ReplicatedLog::propose`], except that [`Unknown`](ProposeError::Unknown) is rare.
-    /// It occurs only if all retries are inconclusive, or the session was evicted after being idle.
+    /// Same as [`ReplicatedLog::session`]. [`Unknown`](ProposeError::Unknown) is rare: it occurs
+    /// only if all retries are inconclusive.
     ///
     /// # Cancel safety
     ///
     /// If cancelled, the command may or may not be applied.
     pub async fn propose(&mut self, command: A::Command) -> Result<A::Response, ProposeError> {
         self.seq += 1;
-        let command = SessionRequest::Command {
+        let mut request = SessionRequest::Command {
             client: self.client,
             seq: self.seq,
             command,
         };
-        match self.log.propose_with_retry(&command).await? {
+        let proposal = self.log.propose_with_retry(&request);
+        let mut result = proposal.await?;
+        // A repeat may already have been applied in the former session.
+        if matches!(result.response, SessionResponse::SessionExpired) && !result.is_repeat {
+            self.client = self.log.open_session().await?;
+            if let SessionRequest::Command { client, .. } = &mut request {
+                *client = self.client;
+            }
+            let proposal = self.log.propose_with_retry(&request);
+            result = proposal.await?;
+        }
+        match result.response {
             SessionResponse::Applied(response) => Ok(response),
             _ => Err(ProposeError::Unknown),
         }
+    }
+}
+
+impl<A: StateMachine<Response: Clone>> Drop for Session<A> {
+    fn drop(&mut self) {
+        let close = SessionRequest::Close(self.client);
+        self.log.propose_in_background(&close);
     }
 }
 
@@ -355,8 +447,7 @@ mod tests {
     #[test]
     fn duplicate_command_is_applied_once_and_stale_one_is_rejected() {
         let mut sessions: Sessions<KeyValue> = Sessions::default();
-        let SessionResponse::Registered(client) = sessions.apply(SessionRequest::RegisterClient)
-        else {
+        let SessionResponse::Opened(client) = sessions.apply(SessionRequest::Open) else {
             panic!("expected `Registered`")
         };
         let mut put = |seq, value| {

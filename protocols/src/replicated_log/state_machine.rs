@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::ProposeError;
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use crate::inspect::Sample;
 
 /// A replicated state machine: state, and the commands that change it. Every replica applies the
 /// same commands in the same order, and so reaches the same state.
@@ -119,6 +120,13 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// An error stops the replica, which rebuilds the state from its journal at the next start.
     fn check(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Returns counters and gauges that describe the state, which the
+    /// [`Inspector`](crate::inspect::Inspector::log) reports under the log's name. It must be
+    /// cheap. A state machine that wraps another one must forward this call. Default: none.
+    fn samples(&self) -> Vec<Sample> {
+        Vec::new()
     }
 
     /// Returns a copy that later commands do not change, if one is cheap because it shares most of

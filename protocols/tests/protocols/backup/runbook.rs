@@ -13,9 +13,8 @@ use greenroom_protocols::backup::{self, BackupError, Restore, force_new_cluster}
 use greenroom_protocols::event_sourcing::EventStoreState;
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::journal::{Storage, WriteOp};
-use greenroom_protocols::replicated_log::{
-    GroupId, InProcessNetwork, MemberKind, ReplicatedLog, SessionRequest, SessionResponse,
-};
+use greenroom_protocols::lock::LockCommand;
+use greenroom_protocols::replicated_log::{GroupId, InProcessNetwork, MemberKind, ReplicatedLog};
 use greenroom_protocols::{Epoch, FenceGuard, Fenced};
 use tokio::time::{sleep, timeout};
 
@@ -113,13 +112,11 @@ impl Hosts {
 
     async fn tokens(&self, nodes: &[&'static str]) -> Tokens {
         let node = self.node(nodes[0]);
-        let client = retry(async || node.locks.propose(&SessionRequest::RegisterClient).await);
-        let SessionResponse::Registered(client) = client.await else {
-            panic!("a client should be registered")
-        };
+        let ticket = retry(async || node.locks.propose(&LockCommand::TakeTicket).await);
+        let ticket = ticket.await.expect("a ticket is issued");
         Tokens {
             others: [
-                ("client ID", client),
+                ("lock ticket", ticket),
                 ("key version", node.put(0).await),
                 ("lock token", node.lock_token().await),
                 ("shard epoch", node.top_up(0).await.1),

@@ -14,7 +14,7 @@ use greenroom_protocols::event_sourcing::{
 use greenroom_protocols::journal::{JournalStore, Storage};
 use greenroom_protocols::lock::{Locks, with_lock};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, MemberKind, NodeName, RaftConfig, ReplicatedLog, Sessions, StateMachine,
+    KeyValue, KvCommand, MemberKind, NodeName, RaftConfig, ReplicatedLog, StateMachine,
 };
 use greenroom_protocols::sharding::{ShardLease, Sharding, ShardingConfig};
 use serde::{Deserialize, Serialize};
@@ -75,7 +75,7 @@ pub(super) struct Service {
     pub(super) system: System,
     pub(super) journals: JournalStore,
     pub(super) kv: ReplicatedLog<KeyValue>,
-    pub(super) locks: ReplicatedLog<Sessions<Locks>>,
+    pub(super) locks: ReplicatedLog<Locks>,
     accounts: Entities<String, AccountMsg>,
 }
 

@@ -14,7 +14,7 @@ use greenroom::testkit::{TestCa, run_cluster};
 use greenroom_protocols::Membership;
 use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog, Sessions};
 use greenroom_protocols::saga::{Orchestrator, SagaConfig, SagaDefinition, StepContext, StepError};
 use greenroom_protocols::sharding::Sharding;
 use greenroom_protocols::two_phase::{Coordinator, TwoPhaseConfig};
@@ -26,6 +26,8 @@ use tokio::time::{sleep, timeout};
 use super::deployment::{Deployment, SECOND};
 use crate::replicated_log::support::NODES;
 use crate::two_phase::bank::{Bank, NORTH, SOUTH, open_accounts};
+
+const SHARDS: &[(&str, &str)] = &[("group", "shards")];
 
 fn new_recorder() -> Arc<PrometheusRecorder> {
     Arc::new(PrometheusBuilder::new().build_recorder())
@@ -205,6 +207,9 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let log = ReplicatedLog::builder(node, "shards");
     let log = log.initial_member("ann".parse()?, MemberKind::Voter, "ann");
     let log = log.start(&system, store.journal("shards")).await?;
+    let prices = ReplicatedLog::<Sessions<KeyValue>>::builder(node, "prices");
+    let prices = prices.initial_member("ann".parse()?, MemberKind::Voter, "ann");
+    let prices = prices.start(&system, store.journal("prices")).await?;
     let sharding = Sharding::builder(node, "shop").coordinator_log(&log);
     let (_, participant) = open_accounts(&system, &NORTH, store.journal("north")).await?;
     let (journal, config) = (store.journal("teller"), TwoPhaseConfig::default());
@@ -213,6 +218,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
         .node(node)
         .membership(&Membership::builder(node).start(&system).await?)
         .log("shards", &log)
+        .log("prices", &prices)
         .sharding("shop", &sharding.start(&system).await?)
         .sagas("trips", &open_sagas(&system, &store).await)
         .coordinator("teller", &coordinator)
@@ -230,7 +236,8 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
             |line: &str| line.starts_with("greenroom_component_up") && line.ends_with('0');
         text.contains("greenroom_raft_has_leader{system=\"shop\",group=\"shards\"} 1")
             && !text.lines().any(is_down)
-            && value(recorder, "raft_fsync_duration_seconds_count", &[]) > 0.0
+            && text.contains("greenroom_sessions{")
+            && value(recorder, "raft_fsync_duration_seconds_count", SHARDS) > 0.0
     };
     let reported = async {
         while !is_complete(recorder.handle().render()) {
@@ -270,7 +277,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
         ["not_before", "expiry"].map(time),
         [157_766_400.0, 64_060_588_800.0]
     );
-    assert!(value(&recorder, "raft_fsync_duration_seconds_sum", &[]) > 0.0);
+    assert!(value(&recorder, "raft_fsync_duration_seconds_sum", SHARDS) > 0.0);
 
     let text = recorder.handle().render();
     let reported = metric_names(&text);

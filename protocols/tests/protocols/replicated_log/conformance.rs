@@ -320,10 +320,10 @@ async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
     };
     let (first_store, second_store) = (start(0).await, start(1).await);
     let registered = first_store
-        .propose(SessionRequest::RegisterClient)
+        .propose(SessionRequest::Open)
         .await
         .expect("the actor replies");
-    let Ok(SessionResponse::Registered(client)) = registered else {
+    let Ok(SessionResponse::Opened(client)) = registered else {
         panic!("{registered:?}")
     };
     for seq in 1..20 {
@@ -362,9 +362,8 @@ async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
     assert_eq!(keys, Ok(vec!["price".to_owned()]));
 }
 
-/// Checks that a lock has one holder at a time and that its epochs increase. Lock commands go
-/// through client sessions.
-async fn check_locks(group: &impl ReplicaGroup<Sessions<Locks>>) {
+/// Checks that a lock has one holder at a time and that its epochs increase.
+async fn check_locks(group: &impl ReplicaGroup<Locks>) {
     let epoch_log: RefCell<Vec<u64>> = RefCell::default();
     let client = async |index| {
         let log = group.log(index);

@@ -50,8 +50,8 @@ async fn run_client(
         }
         let Some(kv) = &kv else { continue };
         let Some(client) = client else {
-            if let Ok(Ok(SessionResponse::Registered(client_id))) =
-                kv.propose(SessionRequest::RegisterClient).await
+            if let Ok(Ok(SessionResponse::Opened(client_id))) =
+                kv.propose(SessionRequest::Open).await
             {
                 client = Some(client_id);
             }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::lock::{self, Locks};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, ProposeError, Sessions, VersionConflict,
+    KeyValue, KvCommand, ProposeError, SessionRequest, Sessions, VersionConflict,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -97,9 +98,64 @@ fn compare_and_swap_rejects_stale_version() {
 }
 
 #[test]
+fn full_session_table_refuses_until_a_session_is_closed_or_idle() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
+        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        ann.propose(&SessionRequest::SetLimit(2)).await.unwrap();
+        let mut busy = ann.session().await.unwrap();
+        let closed = ann.session().await.unwrap();
+        let full = Some(ProposeError::TooManySessions { limit: 2 });
+        assert_eq!(bea.session().await.err(), full);
+        drop(closed);
+        sleep(secs(1)).await;
+        let mut idle = bea.session().await.expect("a session was closed");
+
+        let (start_time, mut refused) = (Instant::now(), 1);
+        let newcomer = loop {
+            busy.propose(Command::Add(1, 1)).await.unwrap();
+            match bea.session().await {
+                Ok(session) => break session,
+                error => assert_eq!(error.err(), full),
+            }
+            refused += 1;
+            sleep(secs(5)).await;
+        };
+        assert!((secs(60)..secs(130)).contains(&start_time.elapsed()));
+        let info = Inspector::default().log("sums", &ann).snapshot().await;
+        let samples = info.statistics["logs"]["sums"].iter().map(|it| it.value);
+        assert_eq!(samples.collect::<Vec<_>>(), [2, 2, refused]);
+
+        // The idle session was replaced, and opens again once there is room.
+        busy.propose(Command::Add(1, 1)).await.unwrap();
+        assert_eq!(idle.propose(Command::Add(2, 1)).await.err(), full);
+        drop(newcomer);
+        sleep(secs(1)).await;
+        idle.propose(Command::Add(2, 1)).await.unwrap();
+        assert_eq!(ann.read(|it| it.state_machine().value(2)).await, Ok(1));
+    });
+}
+
+#[test]
+fn cancelled_holder_releases_its_lock() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
+        let (ann, bea, kept) = (replicas.log("ann"), replicas.log("bea"), RefCell::new(None));
+        let held = lock::with_lock(&ann, "report", secs(60), async |lease| {
+            kept.replace(Some(lease));
+            sleep(secs(100)).await;
+        });
+        timeout(secs(10), held).await.expect_err("it is cancelled");
+        assert!(kept.take().expect("the task started").fence(()).is_none());
+        let next = lock::with_lock(&bea, "report", Duration::MAX, async |_| ());
+        assert_eq!(timeout(secs(2), next).await, Ok(Ok(())));
+    });
+}
+
+#[test]
 fn lock_is_renewed_while_its_holder_is_alive() {
     run_cluster(1, async |cluster| {
-        let replicas: TestReplicas<Sessions<Locks>> = TestReplicas::start(cluster).await;
+        let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
         let done = Cell::new(false);
         let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
         let first = lock::with_lock(&ann, "report", secs(2), async |lease| {
@@ -121,12 +177,12 @@ fn lock_is_renewed_while_its_holder_is_alive() {
 fn lock_is_exclusive_and_recovers_from_dead_holders() {
     for_seeds(0..3, |seed| {
         run_cluster(seed, async |cluster| {
-            let replicas: TestReplicas<Sessions<Locks>> = TestReplicas::start(cluster).await;
+            let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
             let (start_time, epoch_log) = (Instant::now(), RefCell::new(Vec::new()));
             let client = async |name: &str| {
                 while start_time.elapsed() < secs(90) {
                     let log = replicas.log(name);
-                    // The timeout sometimes drops this future, as if the holder had crashed.
+                    // The timeout sometimes drops this future, also during a fault.
                     let locked = lock::with_lock(&log, "report", secs(4), async |lease| {
                         for _ in 0..10 {
                             let Some(fenced) = lease.fence(()) else {

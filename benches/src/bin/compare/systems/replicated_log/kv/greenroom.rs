@@ -69,8 +69,8 @@ pub(in crate::systems) async fn run(
         let leader = node.connect(addresses[0].clone()).await?;
         let store: ActorRef<KvActorMsg> = leader.lookup("kv").await?;
         for _ in 0..CLIENTS / connections {
-            let response = store.propose(SessionRequest::RegisterClient).await??;
-            let SessionResponse::Registered(session) = response else {
+            let response = store.propose(SessionRequest::Open).await??;
+            let SessionResponse::Opened(session) = response else {
                 return Err(format!("opening a session returned {response:?}").into());
             };
             let store = store.clone();

@@ -1,0 +1,121 @@
+//! Work that other callers depend on continues after the caller's deadline.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom_cluster::Cluster;
+use greenroom_cluster::timers::Schedule;
+use greenroom_protocols::event_sourcing::{
+    EventStore, Journaled, LocalEventStore, ReplicatedEventStore,
+};
+use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
+use greenroom_protocols::lock::LockError;
+use greenroom_protocols::replicated_log::KeyValue;
+use greenroom_resilience::Deadline;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::shop::{Count, Deployment, VOTERS, add, counters, wait_until_ready};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn nodes() -> Vec<Cluster> {
+    let nodes = Deployment::default().start_all(&VOTERS).await;
+    wait_until_ready(&nodes).await;
+    nodes
+}
+
+async fn append_and_recover(store: impl EventStore) {
+    let mut count = Journaled::<Count>::local(&Arc::new(store), "ann");
+    count.recover().await.expect("load the stream");
+    count.append(3).await.expect("append the event");
+    count.recover().await.expect("load the stream");
+    assert_eq!(count.state().expect("recovered").0, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn storage_and_components_work_after_the_deadline() {
+    let mut deployment = Deployment::default();
+    let builder = deployment.builder("n1").voters([("n1", "n1:7000")]);
+    let node = crate::shop::start(builder).await;
+    let work = async {
+        let journals = JournalStore::open(node.system(), "disk", MemoryStorage::default());
+        let journals = journals.await.unwrap();
+        let journal = journals.journal("notes").claim("a test").await.unwrap();
+        let mut batch = WriteBatch::default();
+        batch.put(0, 1, vec![7]);
+        journal.write(batch).await.unwrap();
+        assert_eq!(journal.read_all(0).await, Ok(vec![(1, vec![7])]));
+
+        append_and_recover(LocalEventStore::new(&journals, "counters")).await;
+        let log = node.log("events").await.unwrap();
+        append_and_recover(ReplicatedEventStore::new(&log, "counters")).await;
+
+        let (timers, key) = (node.timers("counters").await.unwrap(), 7_u32);
+        let set = timers.set(&key, "reminder", Schedule::after(60 * SECOND));
+        set.await.unwrap();
+        assert_eq!(timers.cancel(&key, "reminder").await, Ok(true));
+
+        let entities = counters(&node).await;
+        let kv = node.log::<KeyValue>("kv").await.unwrap();
+        assert!(
+            kv.read(|_| ()).await.is_err(),
+            "the caller's own read expires"
+        );
+        entities
+    };
+    let entities = Deadline::after(Duration::ZERO).scope(work).await;
+    assert_eq!(add(&entities, "ann", 1).await, 1);
+}
+
+struct Slow;
+
+#[actor]
+impl Slow {
+    #[message]
+    async fn work(&mut self) {
+        sleep(3 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_waits_for_entities_after_the_deadline() {
+    let system = System::new("shop");
+    let entities = system.entities("slow", |_: &u32| Slow).await.unwrap();
+    let entity = entities.get(&1).unwrap();
+    entity.work().await.unwrap();
+    let drain = entities.drain_where(|_| true);
+    Deadline::after(SECOND).scope(drain).await;
+    assert!(entity.is_stopped());
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_is_renewed_and_released_after_the_deadline() {
+    let nodes = nodes().await;
+    let other = nodes[1].lock("report").await.unwrap();
+    for (ttl, job) in [(60, 6), (10, 20)] {
+        let lock = nodes[0].lock("report").await.unwrap();
+        let deadline = Deadline::after(5 * SECOND);
+        let run = lock.run(ttl * SECOND, async |_| {
+            sleep(job * SECOND).await;
+            Deadline::current()
+        });
+        assert_eq!(deadline.scope(run).await, Ok(Some(deadline)));
+        let next = other.run(ttl * SECOND, async |_| ());
+        assert_eq!(timeout(SECOND, next).await, Ok(Ok(())));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_for_a_lock_ends_at_the_deadline() {
+    let nodes = nodes().await;
+    let lock = nodes[0].lock("report").await.unwrap();
+    let wait = lock.run(600 * SECOND, async |_| {
+        let deadline = Deadline::after(SECOND);
+        let result = deadline.scope(lock.run(600 * SECOND, async |_| ())).await;
+        (result, Instant::now() - deadline.instant())
+    });
+    let (result, lateness) = wait.await.unwrap();
+    assert_eq!(result, Err(LockError::DeadlineExceeded));
+    assert!(lateness < SECOND / 100, "{lateness:?}");
+}
