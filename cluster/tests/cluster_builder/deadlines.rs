@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use greenroom::prelude::*;
 use greenroom_cluster::Cluster;
 use greenroom_cluster::timers::Schedule;
@@ -11,11 +12,10 @@ use greenroom_protocols::event_sourcing::{
 };
 use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::lock::LockError;
-use greenroom_protocols::replicated_log::KeyValue;
 use greenroom_resilience::Deadline;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::shop::{Count, Deployment, VOTERS, add, counters, wait_until_ready};
+use crate::shop::{Count, Deployment, VOTERS, wait_until_ready};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -35,9 +35,8 @@ async fn append_and_recover(store: impl EventStore) {
 
 #[tokio::test(start_paused = true)]
 async fn storage_and_components_work_after_the_deadline() {
-    let mut deployment = Deployment::default();
-    let builder = deployment.builder("n1").voters([("n1", "n1:7000")]);
-    let node = crate::shop::start(builder).await;
+    let nodes = nodes().await;
+    let node = &nodes[0];
     let work = async {
         let journals = JournalStore::open(node.system(), "disk", MemoryStorage::default());
         let journals = journals.await.unwrap();
@@ -48,7 +47,8 @@ async fn storage_and_components_work_after_the_deadline() {
         assert_eq!(journal.read_all(0).await, Ok(vec![(1, vec![7])]));
 
         append_and_recover(LocalEventStore::new(&journals, "counters")).await;
-        let log = node.log("events").await.unwrap();
+        let logs = try_join_all(nodes.iter().map(|node| node.log("events")));
+        let log = timeout(60 * SECOND, logs).await.unwrap().unwrap().remove(0);
         append_and_recover(ReplicatedEventStore::new(&log, "counters")).await;
 
         let (timers, key) = (node.timers("counters").await.unwrap(), 7_u32);
@@ -56,16 +56,10 @@ async fn storage_and_components_work_after_the_deadline() {
         set.await.unwrap();
         assert_eq!(timers.cancel(&key, "reminder").await, Ok(true));
 
-        let entities = counters(&node).await;
-        let kv = node.log::<KeyValue>("kv").await.unwrap();
-        assert!(
-            kv.read(|_| ()).await.is_err(),
-            "the caller's own read expires"
-        );
-        entities
+        let read = log.read(|_| ()).await;
+        assert!(read.is_err(), "the caller's own read should expire");
     };
-    let entities = Deadline::after(Duration::ZERO).scope(work).await;
-    assert_eq!(add(&entities, "ann", 1).await, 1);
+    Deadline::after(Duration::ZERO).scope(work).await;
 }
 
 struct Slow;

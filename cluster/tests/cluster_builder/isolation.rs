@@ -41,12 +41,15 @@ async fn busy_sender_does_not_delay_the_outbox_messages_of_others() {
         sender.forward(to.to_owned(), 1).await.unwrap();
     };
     add(&counters, "bob", 0).await;
-    for round in 0..20 {
-        send("mia", "shop").await;
-        if round == 10 {
-            join(send("ann", "bob"), send("zoe", "bob")).await;
+    // One quiet sender sorts before the busy one, and one after it.
+    for (count, quiet) in [(1, "ann"), (2, "zoe")] {
+        for round in 0..20 {
+            send("mia", "shop").await;
+            if round == 10 {
+                send(quiet, "bob").await;
+            }
+            sleep(SECOND / 20).await;
         }
-        sleep(SECOND / 20).await;
+        assert_eq!(add(&counters, "bob", 0).await, count, "from {quiet}");
     }
-    assert_eq!(add(&counters, "bob", 0).await, 2);
 }
