@@ -29,7 +29,7 @@
 //!   utilization.
 //! - A client-side [throttle] locally rejects calls that the service would probably reject.
 //! - An [adaptive concurrency limiter](adaptive) adjusts its limit to the measured latency.
-//! - A [hedge] starts another attempt when the first is slow.
+//! - A [hedge] starts another attempt when the first is slow or fails.
 //! - A [fallback] supplies a result when a call fails.
 //! - [Single flight](coalesce) merges concurrent calls for the same key into one.
 //! - A cache stores call results for a limited time (module and feature `cache`).
@@ -121,6 +121,7 @@ pub mod pipeline;
 #[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
 pub mod postgres;
 pub mod rate_limit;
+mod ratio;
 pub mod registry;
 #[cfg(feature = "reqwest")]
 pub mod reqwest;

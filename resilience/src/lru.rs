@@ -12,6 +12,10 @@ const NIL: u32 = u32::MAX;
 /// the work per call.
 const MAX_EVICTION_SCAN: usize = 8;
 
+/// Maximum number of entries in use that one call skips while it looks for one to evict. This
+/// bounds the work per call when the map is full of such entries.
+const MAX_SKIPPED: usize = 64;
+
 /// Maximum number of keys. Slot indices are `u32`, and one value is reserved for `NIL`.
 pub(crate) const MAX_KEYS: usize = NIL as usize - 1;
 
@@ -91,6 +95,19 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
             }
         }
         best
+    }
+
+    /// Marks the least recently used entries as recently used until the oldest one is not in use,
+    /// and returns its slot. Returns `None` if all entries, or `MAX_SKIPPED` in a row, are in use.
+    /// The next call continues after them, so entries that stay in use do not hide the others.
+    pub(crate) fn oldest_unused(&mut self, is_in_use: impl Fn(&V) -> bool) -> Option<u32> {
+        for _ in 0..self.len().min(MAX_SKIPPED) {
+            if !is_in_use(self.value(self.oldest)) {
+                return Some(self.oldest);
+            }
+            self.touch(self.oldest);
+        }
+        None
     }
 
     /// Iterates over the slot indices, least recently used first. An index is valid until the next

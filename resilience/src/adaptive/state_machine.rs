@@ -205,7 +205,7 @@ impl AdaptiveLimiterCore {
         let is_probe = self.limit_before_probe.is_some();
         self.end_probe();
         let calls = f64::from(window.calls);
-        let next = if f64::from(window.failed) > self.config.failure_rate * calls {
+        let next = if f64::from(window.failed) / calls > self.config.failure_rate {
             self.limit * BACKOFF_RATIO
         } else {
             let sample = WindowSample {

@@ -7,6 +7,12 @@ use thiserror::Error;
 use super::window::{MAX_WINDOW_CALLS, Window};
 use crate::backoff::{Backoff, BackoffError, Jitter};
 
+/// The default window, about as long as a user would wait for a broken service.
+const DEFAULT_WINDOW: Window = Window::Time(Duration::from_secs(10));
+
+/// The least time that a half-open breaker waits for its trial calls by default.
+const DEFAULT_HALF_OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The configuration of a circuit breaker. It is stateless and can be used for any number of
 /// breakers.
 ///
@@ -33,12 +39,15 @@ pub struct CircuitBreakerConfig {
     pub(super) failure_rate: Option<f64>,
     pub(super) slow_calls: Option<SlowCallConfig>,
     pub(super) consecutive_failures: Option<u32>,
-    pub(super) window: Window,
+    /// The window, or `None` for the default, which falls back on the last `min_calls` calls.
+    pub(super) window: Option<Window>,
     pub(super) min_calls: u32,
     pub(super) open_backoff: Backoff,
     pub(super) max_retry_after: Duration,
     pub(super) half_open: HalfOpen,
-    pub(super) half_open_timeout: Duration,
+    half_open_timeout: Option<Duration>,
+    /// The longest that the pipeline lets a call take, or zero if there is no known limit.
+    pub(crate) longest_call: Duration,
     pub(super) on_cancel: OnCancel,
 }
 
@@ -126,13 +135,14 @@ impl CircuitBreakerConfig {
             failure_rate: None,
             slow_calls: None,
             consecutive_failures: None,
-            window: Window::Time(Duration::from_secs(10)),
+            window: None,
             min_calls: 20,
             open_backoff: Backoff::exponential(Duration::from_secs(5)..=Duration::from_secs(60))
                 .jitter(Jitter::Equal),
             max_retry_after: second.saturating_mul(300),
             half_open: HalfOpen::Calls(10),
-            half_open_timeout: second.saturating_mul(60),
+            half_open_timeout: None,
+            longest_call: Duration::ZERO,
             on_cancel: OnCancel::Ignore,
         }
     }
@@ -149,11 +159,16 @@ impl CircuitBreakerConfig {
         self
     }
 
-    /// Sets the sliding window over which the rates are computed. Default: the last 10 s, about as
-    /// long as a user would wait for a broken service.
+    /// Sets the sliding window over which the rates are computed.
+    ///
+    /// Default: the last 10 s, about as long as a user would wait for a broken service. If fewer
+    /// than [`min_calls`](Self::min_calls) calls completed in that time, a failed or slow call is
+    /// evaluated with the last `min_calls` calls instead, regardless of their age. The breaker thus
+    /// also opens if traffic is low, or if a bulkhead lets only a few calls time out at once. A
+    /// window that is set here has no such fallback.
     #[must_use]
     pub const fn window(mut self, window: Window) -> Self {
-        self.window = window;
+        self.window = Some(window);
         self
     }
 
@@ -202,14 +217,17 @@ impl CircuitBreakerConfig {
     }
 
     /// Sets how long a half-open breaker waits for its trial calls after the last one has started.
-    /// The first call that arrives after `timeout` reopens the breaker. Default: 60 s.
+    /// The first call that arrives after `timeout` reopens the breaker.
+    ///
+    /// Default: 60 s. In a pipeline whose timeouts let a call take longer, the default is that
+    /// duration, so that slow trial calls can still close the breaker.
     ///
     /// Without this timeout, trial calls that hang would block all other calls forever. It does not
     /// apply to [`HalfOpen::Ramp`], which permits another call whenever a step passes without a
     /// completed call.
     #[must_use]
     pub const fn half_open_timeout(mut self, timeout: Duration) -> Self {
-        self.half_open_timeout = timeout;
+        self.half_open_timeout = Some(timeout);
         self
     }
 
@@ -224,6 +242,30 @@ impl CircuitBreakerConfig {
     /// Returns the duration above which a call is slow, if slow calls are tracked.
     pub(crate) fn slow_call_threshold(&self) -> Option<Duration> {
         self.slow_calls.map(|slow| slow.duration_threshold)
+    }
+
+    /// Returns the duration of the window and `min_calls`, if the breaker can open only when that
+    /// many calls complete within that duration.
+    pub(crate) const fn required_throughput(&self) -> Option<(Duration, u32)> {
+        match (self.window, self.consecutive_failures) {
+            (Some(Window::Time(window)), None) => Some((window, self.min_calls)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn effective_window(&self) -> Window {
+        self.window.unwrap_or(DEFAULT_WINDOW)
+    }
+
+    /// Returns the window that applies while the default window has too few calls, if any.
+    pub(super) fn fallback_window(&self) -> Option<Window> {
+        let is_needed = self.window.is_none() && self.has_rate_threshold();
+        is_needed.then_some(Window::Calls(self.min_calls))
+    }
+
+    pub(super) fn effective_half_open_timeout(&self) -> Duration {
+        self.half_open_timeout
+            .unwrap_or_else(|| DEFAULT_HALF_OPEN_TIMEOUT.max(self.longest_call))
     }
 }
 
@@ -326,7 +368,7 @@ impl CircuitBreakerConfig {
             HalfOpen::Calls(0) | HalfOpen::Ramp(Duration::ZERO) => {
                 Err(CircuitBreakerConfigError::ZeroHalfOpenCalls)
             }
-            _ if self.half_open_timeout.is_zero() => {
+            _ if self.effective_half_open_timeout().is_zero() => {
                 Err(CircuitBreakerConfigError::ZeroHalfOpenTimeout)
             }
             _ => Ok(()),
@@ -335,7 +377,7 @@ impl CircuitBreakerConfig {
 
     fn validate_window(&self) -> Result<(), CircuitBreakerConfigError> {
         let min_calls = self.min_calls;
-        match self.window {
+        match self.effective_window() {
             Window::Calls(0) | Window::Time(Duration::ZERO) => {
                 Err(CircuitBreakerConfigError::EmptyWindow)
             }

@@ -7,6 +7,7 @@ use rand_core::Rng;
 use super::config::{CircuitBreakerConfig, HalfOpen};
 use super::window::{CallSample, Counts};
 use crate::backoff::random_fraction;
+use crate::ratio;
 
 /// The fraction of calls admitted in each ramp step.
 const RAMP_FRACTIONS: [f64; 6] = [0.001, 0.01, 0.05, 0.1, 0.25, 0.5];
@@ -130,7 +131,7 @@ impl HalfOpenTrial {
         matches!(
             self.kind,
             TrialKind::Calls(max_calls) if self.in_flight + self.completed.calls >= max_calls
-        ) && now.saturating_sub(self.started_at) >= config.half_open_timeout
+        ) && now.saturating_sub(self.started_at) >= config.effective_half_open_timeout()
     }
 
     /// Returns `Some(false)` to reopen the breaker as soon as a threshold is reached, `Some(true)`
@@ -180,8 +181,7 @@ impl HalfOpenTrial {
     /// calls.
     fn exceeds_thresholds(&self, calls: u32, config: &CircuitBreakerConfig) -> bool {
         let Counts { failed, slow, .. } = self.completed;
-        let reached =
-            |rate: f64, count: u32| count > 0 && f64::from(count) >= rate * f64::from(calls);
+        let reached = |rate: f64, count: u32| ratio::reaches(count, calls, rate);
         let failure_rate = config.failure_rate.unwrap_or(DEFAULT_FAILURE_RATE);
         let too_many_consecutive = config
             .consecutive_failures

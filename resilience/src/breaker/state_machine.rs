@@ -11,6 +11,7 @@ use super::observable_state::{BreakerState, ManualControl, StateTransition};
 use super::permit::{CallNotPermitted, CallResult, Permit};
 use super::window::{CallSample, Counts, SlidingWindow};
 use crate::classification::Classification;
+use crate::ratio;
 
 /// The state machine of a circuit breaker.
 ///
@@ -23,6 +24,10 @@ pub(super) struct BreakerCore {
     state: State,
     generation: u64,
     window: SlidingWindow,
+    /// The last `min_calls` calls, if the window is the default. Only a failed or slow call is
+    /// evaluated with them, so old failures never make a success open the breaker, and successes
+    /// can still be counted without locking.
+    fallback_window: Option<SlidingWindow>,
     consecutive_failures: u32,
     /// The number of times the breaker has opened since it was last closed.
     consecutive_opens: u32,
@@ -47,7 +52,8 @@ impl BreakerCore {
             control: ManualControl::Automatic,
             state: State::Closed,
             generation: 0,
-            window: SlidingWindow::new(config.window),
+            window: SlidingWindow::new(config.effective_window()),
+            fallback_window: config.fallback_window().map(SlidingWindow::new),
             config,
             consecutive_failures: 0,
             consecutive_opens: 0,
@@ -125,7 +131,7 @@ impl BreakerCore {
         };
         match &mut self.state {
             State::Closed => {
-                let counts = self.window.add(sample, now);
+                let counts = self.add_sample(sample, now);
                 if self.control == ManualControl::Automatic && self.should_trip(counts) {
                     self.open(now, result.retry_after, rng);
                 }
@@ -177,9 +183,14 @@ impl BreakerCore {
     pub(super) fn reconfigure(&mut self, config: CircuitBreakerConfig, now: Duration) {
         debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let now = self.advance_clock(now);
-        if config.window != self.config.window {
-            self.window = self.window.resized(config.window, now);
+        if config.effective_window() != self.config.effective_window() {
+            self.window = self.window.resized(config.effective_window(), now);
         }
+        let previous = self.fallback_window.take();
+        self.fallback_window = config.fallback_window().map(|window| match previous {
+            Some(mut previous) => previous.resized(window, now),
+            None => SlidingWindow::new(window),
+        });
         self.config = config;
     }
 
@@ -270,6 +281,9 @@ impl BreakerCore {
         if calls > 0 {
             self.consecutive_failures = 0;
             self.window.add_successes(calls);
+            if let Some(fallback) = &mut self.fallback_window {
+                fallback.add_successes(calls);
+            }
         }
     }
 
@@ -305,12 +319,25 @@ impl BreakerCore {
         self.last_now
     }
 
+    /// Records `sample`, and returns the counts to compare with the thresholds.
+    fn add_sample(&mut self, sample: CallSample, now: Duration) -> Counts {
+        let counts = self.window.add(sample, now);
+        let Some(fallback) = &mut self.fallback_window else {
+            return counts;
+        };
+        let last_calls = fallback.add(sample, now);
+        match counts.calls < self.config.min_calls && (sample.failed || sample.slow) {
+            true => last_calls,
+            false => counts,
+        }
+    }
+
     fn should_trip(&self, counts: Counts) -> bool {
         if counts.failed == 0 && counts.slow == 0 {
             return false;
         }
         let config = &self.config;
-        let reached = |rate: f64, count: u32| f64::from(count) >= rate * f64::from(counts.calls);
+        let reached = |rate: f64, count: u32| ratio::reaches(count, counts.calls, rate);
         let too_many_consecutive = config
             .consecutive_failures
             .is_some_and(|limit| self.consecutive_failures >= limit);
@@ -361,6 +388,9 @@ impl BreakerCore {
 
     fn reset_counters(&mut self) {
         self.window.clear();
+        if let Some(fallback) = &mut self.fallback_window {
+            fallback.clear();
+        }
         self.consecutive_failures = 0;
         self.consecutive_opens = 0;
         self.last_open_duration = None;

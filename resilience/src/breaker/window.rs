@@ -146,15 +146,25 @@ impl SlidingWindow {
         self.counts
     }
 
-    /// Adds `calls` successes to the current bucket of a time-based window.
+    /// Adds `calls` successes without evicting calls that have expired by time.
     pub(super) fn add_successes(&mut self, calls: u32) {
         let counts = Counts {
             calls,
             ..Counts::default()
         };
-        if let WindowStorage::Time(buckets) = &mut self.storage {
-            buckets.current_mut().add_all(counts);
-            self.counts.add_all(counts);
+        match &mut self.storage {
+            WindowStorage::Time(buckets) => {
+                buckets.current_mut().add_all(counts);
+                self.counts.add_all(counts);
+            }
+            WindowStorage::Calls { .. } => {
+                for _ in 0..calls {
+                    if self.is_all_success() {
+                        break;
+                    }
+                    self.add(CallSample::default(), Duration::ZERO);
+                }
+            }
         }
     }
 

@@ -110,6 +110,11 @@ impl BulkheadConfig {
         self.max_wait.filter(|wait| *wait < Duration::MAX)
     }
 
+    /// Returns the maximum numbers of running calls and of queued calls.
+    pub(crate) const fn limits(&self) -> (usize, usize) {
+        (self.max_concurrent, self.max_queued)
+    }
+
     /// Returns whether the bulkhead has a queue that is served in FIFO order.
     pub(crate) const fn has_fifo_queue(&self) -> bool {
         self.max_queued > 0 && matches!(self.order, QueueOrder::Fifo)

@@ -74,8 +74,8 @@ impl CacheConfig {
     }
 
     /// Sets the maximum age of a call in flight that other callers may join. See
-    /// [`SingleFlightConfig::max_join_age`]. The result of a call that a newer one has replaced is
-    /// not cached, so choose an `age` above the usual latency. Default: unlimited.
+    /// [`SingleFlightConfig::max_join_age`]. An older call still fills the cache when it completes,
+    /// unless a newer one already has. Default: unlimited.
     pub const fn max_join_age(mut self, age: Duration) -> Self {
         self.max_join_age = Some(age);
         self

@@ -5,7 +5,9 @@
 //! Misses are loaded through `SingleFlight` instead of moka's loader, so that both follow the same
 //! takeover rules and use tokio's clock. Each entry is tied to the call that loaded it, and
 //! `invalidate` revokes that call. A result that was requested before an invalidation is therefore
-//! never served after it, whichever finishes first.
+//! never served after it, whichever finishes first. With `max_join_age`, several loads of one key
+//! can overlap. Each stores its result unless one that started later already has. Both conditions
+//! are checked again on each lookup, so a race between two insertions causes at most a miss.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -27,6 +29,8 @@ pub struct Cache<K, T, E> {
     error_caching: Option<ErrorCaching<E>>,
     entries: moka::sync::Cache<K, CacheEntry<T, E>>,
     single_flight: SingleFlight<K, Result<T, E>>,
+    /// The number of loads that have started, which orders them.
+    loads: AtomicU64,
     hits: AtomicU64,
     misses: AtomicU64,
     stale: AtomicU64,
@@ -43,8 +47,10 @@ struct ErrorCaching<E> {
 struct CacheEntry<T, E> {
     result: Result<T, E>,
     stored_at: Instant,
-    /// A flag that marks this entry as unusable if the call that produced it was invalidated, or
-    /// replaced by a newer one, while in flight.
+    /// The number of the load that produced the result.
+    load: u64,
+    /// The token that marks this entry as unusable if its load was invalidated, or if a load that
+    /// started later has a result.
     token: ValidityToken,
 }
 
@@ -58,6 +64,9 @@ pub struct Stats {
     pub misses: u64,
     /// Number of failed calls for which a stale result was served.
     pub stale: u64,
+    /// Number of calls that were neither coalesced nor cached, because `capacity` other keys were
+    /// loading. If this grows, increase the capacity.
+    pub bypassed: u64,
 }
 
 impl<K, T, E> Cache<K, T, E>
@@ -81,6 +90,7 @@ where
             error_caching: None,
             entries: moka::sync::Cache::new(capacity),
             single_flight: SingleFlight::new(&config.single_flight_config())?,
+            loads: AtomicU64::new(0),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
             stale: AtomicU64::new(0),
@@ -120,8 +130,8 @@ where
     ///
     /// As for [`SingleFlight::call`]: the future can be dropped at any point without leaking state,
     /// and the next waiter then makes its own call. A cacheable result is stored as soon as its
-    /// call completes, unless the call was invalidated, was replaced after `max_join_age`, or
-    /// bypassed coalescing because `capacity` keys were already loading.
+    /// call completes, unless the call was invalidated, a call that started later has stored its
+    /// result, or the call bypassed coalescing because `capacity` keys were already loading.
     ///
     /// # Examples
     ///
@@ -156,10 +166,11 @@ where
         self.misses.fetch_add(1, Ordering::Relaxed);
         let call = self.single_flight.call_with_token(key, async |token| {
             // Check again, because another call may have completed since the first lookup.
-            match self.get(key) {
-                Some(result) => result,
-                None => self.store_or_stale(key, make_call().await, token),
+            if let Some(result) = self.get(key) {
+                return result;
             }
+            let load = self.loads.fetch_add(1, Ordering::Relaxed);
+            self.store_or_stale(key, make_call().await, load, token)
         });
         call.await
     }
@@ -209,13 +220,14 @@ where
         self.len() == 0
     }
 
-    /// Returns the cumulative hit, miss and stale counts.
+    /// Returns the cumulative hit, miss, stale and bypass counts.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
             hits: self.hits.load(Ordering::Relaxed),
             misses: self.misses.load(Ordering::Relaxed),
             stale: self.stale.load(Ordering::Relaxed),
+            bypassed: self.single_flight.stats().bypassed,
         }
     }
 
@@ -231,15 +243,16 @@ where
         Q: Hash + Eq + ?Sized,
     {
         let entry = self.entries.get(key);
-        entry.filter(|entry| !entry.token.is_invalidated())
+        entry.filter(|entry| entry.token.is_current(entry.load))
     }
 
-    /// Returns `result`, and caches it unless `token` is missing or invalidated. An uncacheable
+    /// Returns `result`, and caches it if `token` shows that `load` is current. An uncacheable
     /// error is never cached, and a stale value is returned instead if one may be served.
     fn store_or_stale<Q>(
         &self,
         key: &Q,
         result: Result<T, E>,
+        load: u64,
         token: Option<ValidityToken>,
     ) -> Result<T, E>
     where
@@ -254,13 +267,14 @@ where
             return self.get_stale(key).map_or(result, Ok);
         }
         // A call that bypassed single flight has no token, so an invalidation could go unnoticed.
-        // An invalidated result must not overwrite a newer entry.
+        // An invalidated or older result must not overwrite a newer entry.
         if let Some(token) = token
-            && !token.is_invalidated()
+            && token.claim(load)
         {
             let entry = CacheEntry {
                 result: result.clone(),
                 stored_at: Instant::now(),
+                load,
                 token,
             };
             self.entries.insert(key.to_owned(), entry);

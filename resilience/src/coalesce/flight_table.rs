@@ -10,17 +10,21 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::config::SingleFlightConfig;
+#[cfg(feature = "cache")]
+use crate::sync_primitives::AtomicU64;
 use crate::sync_primitives::{AtomicBool, Mutex, lock_with_backoff};
 
 /// The shared calls in progress (flights), by key. The map is never iterated, so its order does not
 /// matter.
 pub(super) type FlightTable<K, V> = Mutex<HashMap<K, Entry<V>>>;
 
-/// A shared call in progress, with its number of callers and its start time.
+/// The latest shared call for a key. The entry stays in the table until the callers of the calls
+/// that it replaced have also left, so that `forget` reaches those calls too.
 #[derive(Debug)]
 pub(super) struct Entry<V> {
     flight: Arc<Flight<V>>,
-    /// Number of callers that share the call, including the one executing it. Always at least 1.
+    /// Number of callers of this call and of the calls that it replaced, including those that
+    /// execute them. Always at least 1.
     waiters: usize,
     /// Start time of the shared call, recorded only if `max_join_age` is set.
     started_at: Option<Instant>,
@@ -36,23 +40,49 @@ pub(super) struct Flight<V> {
     pub(super) token: ValidityToken,
 }
 
-/// A flag that shows whether the result of a shared call may be cached for later callers. It is
-/// invalidated if the call is removed by `forget`, or replaced by a newer one before it completes.
+/// The state that decides which results may be cached for later callers. A call shares it with the
+/// calls that it replaced, and `forget` invalidates it for all of them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ValidityToken {
-    invalidated: Arc<AtomicBool>,
+pub(crate) struct ValidityToken(Arc<Validity>);
+
+#[derive(Debug, Default)]
+struct Validity {
+    invalidated: AtomicBool,
+    /// The highest load number that was passed to `claim`.
+    #[cfg(feature = "cache")]
+    newest_load: AtomicU64,
 }
 
 impl ValidityToken {
-    /// Returns whether the shared call was removed by `forget`, or replaced by a newer one for the
-    /// same key before it completed.
+    /// Returns whether the shared calls were removed by `forget`.
     #[cfg(any(feature = "cache", all(test, greenroom_loom)))]
     pub(crate) fn is_invalidated(&self) -> bool {
-        self.invalidated.load(Ordering::Acquire)
+        self.0.invalidated.load(Ordering::Acquire)
+    }
+
+    /// Records that `load` has a result to cache, and returns whether it is current. Loads are
+    /// numbered in the order in which they started.
+    #[cfg(feature = "cache")]
+    pub(crate) fn claim(&self, load: u64) -> bool {
+        self.0.newest_load.fetch_max(load, Ordering::AcqRel);
+        self.is_current(load)
+    }
+
+    /// Returns whether the result of `load` is neither invalidated nor older than another result.
+    #[cfg(feature = "cache")]
+    pub(crate) fn is_current(&self, load: u64) -> bool {
+        !self.is_invalidated() && self.0.newest_load.load(Ordering::Acquire) == load
     }
 
     fn invalidate(&self) {
-        self.invalidated.store(true, Ordering::Release);
+        self.0.invalidated.store(true, Ordering::Release);
+    }
+}
+
+impl<V> Flight<V> {
+    fn new(token: ValidityToken) -> Arc<Self> {
+        let cell = OnceCell::new();
+        Arc::new(Self { cell, token })
     }
 }
 
@@ -90,7 +120,7 @@ where
     /// Joins the shared call for `key`, or starts a new one if there is none, or if it has
     /// completed or reached `max_join_age`. Returns `None` if a new one would exceed the capacity.
     ///
-    /// A replaced entry and an unused owned key are dropped after the lock is released.
+    /// A replaced call and an unused owned key are dropped after the lock is released.
     pub(super) fn join(
         table: &'a FlightTable<K, V>,
         config: &SingleFlightConfig,
@@ -98,28 +128,27 @@ where
     ) -> Option<Self> {
         let now = config.max_join_age.map(|_| Instant::now());
         let owned = key.to_owned();
-        let replaced;
         let mut flights = lock_with_backoff(table);
-        if let Some(entry) = flights.get_mut(key)
-            && entry.is_joinable(config, now)
-        {
+        if let Some(entry) = flights.get_mut(key) {
+            let replaced = (!entry.is_joinable(config, now)).then(|| {
+                entry.started_at = now;
+                let flight = Flight::new(entry.flight.token.clone());
+                std::mem::replace(&mut entry.flight, flight)
+            });
             entry.waiters += 1;
-            let flight = Arc::clone(&entry.flight);
-            return Some(Self { table, key, flight });
-        }
-        replaced = flights.remove_entry(key);
-        if let Some((_, entry)) = &replaced
-            && !entry.flight.cell.initialized()
-        {
-            entry.flight.token.invalidate();
+            let waiter = Self {
+                table,
+                key,
+                flight: Arc::clone(&entry.flight),
+            };
+            drop(flights);
+            drop(replaced);
+            return Some(waiter);
         }
         if flights.len() >= config.capacity {
             return None;
         }
-        let flight = Arc::new(Flight {
-            cell: OnceCell::new(),
-            token: ValidityToken::default(),
-        });
+        let flight = Flight::new(ValidityToken::default());
         let entry = Entry {
             flight: Arc::clone(&flight),
             waiters: 1,
@@ -130,8 +159,8 @@ where
     }
 }
 
-/// Removes the shared call for `key` from `table`, and marks its result as invalid for later
-/// callers.
+/// Removes the shared call for `key` from `table`, and marks its result and those of the calls that
+/// it replaced as invalid for later callers.
 pub(super) fn forget<K, V, Q>(table: &FlightTable<K, V>, key: &Q)
 where
     K: Borrow<Q> + Hash + Eq,
@@ -150,11 +179,11 @@ where
 {
     fn drop(&mut self) {
         let mut flights = lock_with_backoff(self.table);
-        // The flight may have been forgotten, or replaced by a newer one.
+        // The flight may have been forgotten, and another may have started since.
         let Some(entry) = flights.get_mut(self.key) else {
             return;
         };
-        if !Arc::ptr_eq(&entry.flight, &self.flight) {
+        if !Arc::ptr_eq(&entry.flight.token.0, &self.flight.token.0) {
             return;
         }
         entry.waiters -= 1;

@@ -130,8 +130,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     }
 
     /// Works like [`call`](Self::call), but passes `make_call` a token that is invalidated if the
-    /// call is forgotten, or replaced by a newer one before it completes. The token is `None` if
-    /// the call bypasses coalescing because the capacity was reached.
+    /// key is forgotten. The token is `None` if the call bypasses coalescing because the capacity
+    /// was reached.
     pub(crate) async fn call_with_token<Q, F, Fut>(&self, key: &Q, make_call: F) -> V
     where
         K: Borrow<Q>,

@@ -74,7 +74,7 @@ impl<T> Classify<T, Status> for CodeClassifier {
 /// | A timeout or an expired deadline | `DEADLINE_EXCEEDED` |
 /// | Any other, if an attempt may have taken effect | `UNKNOWN` |
 /// | Rate limit, bulkhead, load shedding, adaptive limit, throttle | `RESOURCE_EXHAUSTED` |
-/// | Circuit breaker, injected fault | `UNAVAILABLE` |
+/// | Circuit breaker, full keyed pipeline, injected fault | `UNAVAILABLE` |
 ///
 /// The message exposes no details of the pipeline, and the source is not sent to clients. The
 /// status has no pushback, because a handler that returns it may already have had other effects.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::retry::RetryBudgetConfig;
+use crate::retry::{RetryBudget, RetryBudgetConfig};
 
 /// Upper bound on concurrent attempts. Each further attempt costs as much and helps less.
 const MAX_ATTEMPTS: u32 = 5;
@@ -20,7 +20,7 @@ const DEFAULT_MAX_ATTEMPTS: u32 = 2;
 const DEFAULT_MIN_DELAY: Duration = Duration::from_millis(1);
 
 /// The configuration of hedged requests: when to start another attempt while earlier ones are still
-/// running.
+/// running. An attempt that fails is followed by the next one at once.
 ///
 /// The setters never fail. Call [`validate`](Self::validate) on a user-supplied configuration.
 ///
@@ -77,8 +77,8 @@ impl HedgeConfig {
     ///
     /// The quantile is computed exactly over the last 512 samples. A failed or dropped call is
     /// sampled only if it lasted at least the hedge delay. A call that a hedged attempt wins is
-    /// recorded with its total latency. Hedging starts once there are at least 20 samples, and
-    /// enough of them for one to lie above the quantile: 100 for 0.99.
+    /// recorded with its total latency. Slow attempts are hedged once there are at least 20
+    /// samples, and enough of them for one to lie above the quantile: 100 for 0.99.
     pub const fn quantile(quantile: f64) -> Self {
         let min = DEFAULT_MIN_DELAY;
         Self::new(HedgeDelay::Quantile { quantile, min })
@@ -101,17 +101,17 @@ impl HedgeConfig {
         self
     }
 
-    /// Sets the maximum number of concurrent attempts, including the first, from 2 to 5. Default:
-    /// 2.
+    /// Sets the maximum number of attempts, including the first, from 2 to 5. Default: 2.
     ///
-    /// Each attempt starts one hedge delay after the previous one, if there is still no response.
+    /// Each attempt starts one hedge delay after the previous one if there is still no response, or
+    /// as soon as an attempt fails.
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
     }
 
-    /// Sets the budget that limits hedged attempts across all calls. Default: 20% of calls, and at
-    /// least 3 per second.
+    /// Sets the budget that limits hedged attempts across all calls. Default: 20% of calls, at
+    /// least 3 per second, and a reserve that gives one call on an idle pipeline all its attempts.
     ///
     /// In a pipeline with a [retry](crate::retry), hedges share the retry's budget, and this option
     /// must not be set.
@@ -133,6 +133,16 @@ impl HedgeConfig {
             HedgeDelay::Fixed(delay) => delay,
             HedgeDelay::Quantile { min, .. } => min,
         }
+    }
+
+    /// Returns the configured `max_attempts`.
+    pub(crate) const fn attempt_limit(&self) -> u32 {
+        self.max_attempts
+    }
+
+    /// Creates the hedge's own budget, or returns `None` if it is unlimited.
+    pub(crate) fn new_budget(&self) -> Option<RetryBudget> {
+        Some(RetryBudget::new(self.budget_config()?).with_reserve_for(self.max_attempts))
     }
 
     /// Returns whether `budget` or `no_budget` was called.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::ratio;
+
 /// Number of latency samples kept: enough to leave 5 above the 0.99 quantile, and few enough to
 /// follow a change within a few hundred calls.
 pub(super) const WINDOW_SIZE: usize = 512;
@@ -51,12 +53,10 @@ impl LatencyWindow {
     /// there are fewer than 20 samples, or too few for one to lie above the quantile.
     pub(super) fn quantile(&self, quantile: f64) -> Option<Duration> {
         let samples = self.sorted.len();
-        // The epsilon compensates for the rounding error of `1.0 - quantile`.
-        let slower = samples as f64 * (1.0 - quantile) + 1e-6;
-        if samples < MIN_SAMPLES || slower < 1.0 {
+        let rank = (ratio::ceil_of(quantile, samples as f64) as usize).max(1);
+        if samples < MIN_SAMPLES || rank >= samples {
             return None;
         }
-        let rank = (samples - slower as usize).max(1);
         Some(Duration::from_nanos(self.sorted[rank - 1]))
     }
 }

@@ -1,4 +1,4 @@
-//! Hedged requests: starting another attempt when the first is slow. See [`HedgeConfig`].
+//! Hedged requests: starting another attempt when the first is slow or fails. See [`HedgeConfig`].
 //!
 #![doc = include_str!("../../docs/hedge.md")]
 

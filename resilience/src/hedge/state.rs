@@ -38,8 +38,12 @@ struct AdaptiveDelay {
 #[derive(Debug)]
 pub(crate) struct HedgeSchedule {
     started_at: Instant,
-    /// Time between attempts, or `None` if this call is not hedged.
+    /// Time between attempts, or `None` if this call is not hedged or the delay is not known yet.
     delay: Option<Duration>,
+    /// When the next attempt is due if none fails before then.
+    next_at: Option<Instant>,
+    /// When the latest delay that the service requested ends. No attempt starts before then.
+    pushback_until: Option<Instant>,
     /// Number of attempts that have come due so far, including the first attempt and any hedged
     /// attempts that were not sent, for example because the budget was exhausted.
     attempts_started: u32,
@@ -61,9 +65,7 @@ impl Hedger {
         Ok(Self {
             config,
             clock: Clock::new(),
-            budget: config
-                .budget_config()
-                .map(|budget_config| Mutex::new(RetryBudget::new(budget_config))),
+            budget: config.new_budget().map(Mutex::new),
             adaptive_delay,
         })
     }
@@ -76,7 +78,7 @@ impl Hedger {
         if let (Some(from), Some(budget_config)) = (&self.budget, config.budget_config()) {
             let mut budget = lock_with_backoff(from).clone();
             budget.reconfigure(budget_config);
-            hedger.budget = Some(Mutex::new(budget));
+            hedger.budget = Some(Mutex::new(budget.with_reserve_for(config.max_attempts)));
         }
         if let (Some(from), Some(to)) = (&self.adaptive_delay, &mut hedger.adaptive_delay) {
             *to.latencies.get_mut() = lock_with_backoff(&from.latencies).clone();
@@ -86,18 +88,24 @@ impl Hedger {
     }
 
     /// Counts a new call toward the hedge's own budget, and returns the call's schedule. The
-    /// schedule has no hedged attempts unless the call is `idempotent` and the hedge delay is
-    /// known.
+    /// schedule has no hedged attempts unless the call is `idempotent`. While the hedge delay is
+    /// unknown, only a failure starts one.
     #[inline(never)]
     pub(crate) fn start_call(&self, idempotent: bool, now: &mut CachedNow) -> HedgeSchedule {
         if let Some(budget) = &self.budget {
             lock_with_backoff(budget).deposit(now.since_origin(&self.clock));
         }
+        let (started_at, delay) = (now.instant(), self.delay().filter(|_| idempotent));
         HedgeSchedule {
-            started_at: now.instant(),
-            delay: self.delay().filter(|_| idempotent),
+            started_at,
+            delay,
+            next_at: delay.and_then(|delay| started_at.checked_add(delay)),
+            pushback_until: None,
             attempts_started: 1,
-            max_attempts: self.config.max_attempts,
+            max_attempts: match idempotent {
+                true => self.config.max_attempts,
+                false => 1,
+            },
         }
     }
 
@@ -170,17 +178,29 @@ impl AdaptiveDelay {
 }
 
 impl HedgeSchedule {
-    /// Returns when the next attempt is due, or `None` if there will be no more.
-    pub(crate) fn next_attempt_at(&self) -> Option<Instant> {
-        let delay = self
-            .delay
-            .filter(|_| self.attempts_started < self.max_attempts)?;
-        self.started_at
-            .checked_add(delay.saturating_mul(self.attempts_started))
+    pub(crate) const fn has_attempts_left(&self) -> bool {
+        self.attempts_started < self.max_attempts
     }
 
-    /// Moves on to the next attempt, once the current one has been started or skipped.
-    pub(crate) fn advance(&mut self) {
+    /// Returns when the next attempt is due, or `None` if only a failure can start another.
+    pub(crate) fn next_attempt_at(&self) -> Option<Instant> {
+        self.next_at.filter(|_| self.has_attempts_left())
+    }
+
+    /// Moves on to the next attempt, once the current one has been started or skipped `at`.
+    pub(crate) fn advance(&mut self, at: Instant) {
         self.attempts_started += 1;
+        self.next_at = self.delay.and_then(|delay| at.checked_add(delay));
+    }
+
+    /// Records that the service asked for no attempt before `until`.
+    pub(crate) fn push_back(&mut self, until: Instant) {
+        self.pushback_until = self.pushback_until.max(Some(until));
+    }
+
+    /// Returns the rest of the delay that the service requested, or `None` if it is over.
+    pub(crate) fn pushback_remaining(&self, now: Instant) -> Option<Duration> {
+        let until = self.pushback_until.filter(|until| *until > now)?;
+        Some(until - now)
     }
 }

@@ -77,6 +77,12 @@ pub trait MakeAttempt<T, E> {
         true
     }
 
+    /// Returns whether this factory can create a hedged attempt. It must not return `true` unless
+    /// [`can_retry`](Self::can_retry) does. Default: the result of `can_retry`.
+    fn can_hedge(&self) -> bool {
+        self.can_retry()
+    }
+
     /// Receives the error that caused a retry, just before the next attempt is created. The error
     /// must be dropped before that attempt is polled, because it may hold a resource that the
     /// attempt needs. Not called after an `Ok` that was classified as a failure.

@@ -80,6 +80,15 @@ impl PolicySpec {
         }
     }
 
+    /// Returns how long a call can wait for this policy's permit, if it has a finite `max_wait`.
+    pub(super) fn max_wait(&self) -> Option<Duration> {
+        match self {
+            Self::Bulkhead(bulkhead) => bulkhead.finite_max_wait(),
+            Self::RateLimit(limit) => Some(limit.wait_limit()),
+            _ => None,
+        }
+    }
+
     /// Validates this policy's configuration in isolation.
     fn validate(&self) -> Result<(), PipelineError> {
         match self {
@@ -250,12 +259,18 @@ impl PipelineBuilder {
 
     /// Builds the pipeline.
     ///
+    /// If the configuration is valid but cannot always do what it says, such as a retry budget that
+    /// stops a single call before `max_attempts`, this logs a warning with `tracing` for each of
+    /// the pipeline's [`lints`](Pipeline::lints).
+    ///
     /// # Errors
     ///
     /// Returns a [`PipelineError`] if a policy's configuration is invalid, or if the policies
     /// cannot be combined in this order.
     pub fn build(self) -> Result<Pipeline, PipelineError> {
-        self.build_with_event_bus(&Arc::new(EventBus::new(&self.name)))
+        let pipeline = self.build_with_event_bus(&Arc::new(EventBus::new(&self.name)))?;
+        pipeline.log_lints();
+        Ok(pipeline)
     }
 
     /// Builds a pipeline that emits its events on `event_bus`.
@@ -323,6 +338,30 @@ impl PipelineBuilder {
 
     fn with_policy(mut self, spec: PolicySpec) -> Self {
         self.specs.push(spec);
+        self.fit_defaults();
         self
+    }
+
+    /// Gives each policy the settings of the others on which its defaults depend.
+    fn fit_defaults(&mut self) {
+        let (mut timeout, mut attempt_timeout, mut hedged_attempts) = (None, None, 1);
+        for spec in &self.specs {
+            match spec {
+                PolicySpec::Timeout(limit) => timeout = Some(*limit),
+                PolicySpec::AttemptTimeout(limit) => attempt_timeout = Some(*limit),
+                PolicySpec::Hedge(hedge) => hedged_attempts = hedge.attempt_limit(),
+                _ => {}
+            }
+        }
+        let waits = self.specs.iter().filter_map(PolicySpec::max_wait);
+        let attempt = attempt_timeout.map(|limit| waits.fold(limit, Duration::saturating_add));
+        let longest_call = timeout.or(attempt).unwrap_or_default();
+        for spec in &mut self.specs {
+            match spec {
+                PolicySpec::Retry(retry) => retry.hedged_attempts = hedged_attempts,
+                PolicySpec::Breaker(breaker) => breaker.longest_call = longest_call,
+                _ => {}
+            }
+        }
     }
 }

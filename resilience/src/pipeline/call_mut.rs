@@ -57,10 +57,13 @@ where
         (self.make_attempt)(MutGuard(guard.expect("checked by `can_retry`")))
     }
 
-    /// Returns whether another attempt can borrow the value. It cannot while an attempt is running,
-    /// which also prevents hedging.
+    /// Returns whether another attempt can borrow the value. It cannot while an attempt is running.
     fn can_retry(&self) -> bool {
         self.client.try_lock().is_ok()
+    }
+
+    fn can_hedge(&self) -> bool {
+        false
     }
 }
 

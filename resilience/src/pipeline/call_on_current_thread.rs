@@ -23,8 +23,9 @@ impl Pipeline {
     /// waits for permits.
     ///
     /// The timeout and the current [`Deadline`] end any wait, and no attempt starts after them. **A
-    /// running attempt cannot be interrupted**: its result is used even if it is late, and it is
-    /// never hedged. `operation` can read [`Deadline::current`] to limit its own waits.
+    /// running attempt cannot be interrupted**: its result is used even if it is late, and a hedged
+    /// attempt starts only after it has failed. `operation` can read [`Deadline::current`] to limit
+    /// its own waits.
     ///
     /// In async code, use [`call_blocking`](Self::call_blocking) instead. See the
     /// [guide](crate::blocking).

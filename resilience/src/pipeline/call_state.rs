@@ -163,13 +163,13 @@ impl CallState {
         self.permits.deadline().into_iter().chain(next_hedge).min()
     }
 
-    /// Handles the timer that was set for `fired_at`. `can_retry` is whether the attempt factory
-    /// can create another attempt.
+    /// Handles the timer that was set for `fired_at`. `can_hedge` is whether the attempt factory
+    /// can create a hedged attempt.
     pub(super) fn on_timer(
         &mut self,
         shared: &Shared,
         fired_at: Instant,
-        can_retry: bool,
+        can_hedge: bool,
     ) -> TimerAction {
         if self
             .permits
@@ -178,27 +178,66 @@ impl CallState {
         {
             return TimerAction::TimeOut;
         }
-        if let Some(schedule) = &mut self.permits.cold_mut().hedge {
-            schedule.advance();
+        if let Some(schedule) = self.permits.hedge_mut() {
+            schedule.advance(fired_at);
         }
-        if !can_retry || Deadline::current().is_some_and(Deadline::is_expired) {
-            return TimerAction::KeepWaiting;
+        match can_hedge && self.try_start_hedge(shared, Instant::now()) {
+            true => TimerAction::StartHedge,
+            false => TimerAction::KeepWaiting,
+        }
+    }
+
+    /// Handles the retryable failure of an attempt, and returns whether the next hedged attempt
+    /// starts now. `retry_after` is the delay that the service requested with the failure. It is
+    /// extended to the end of any delay that an earlier attempt received, for a retry to wait for.
+    pub(super) fn hedge_after_failure(
+        &mut self,
+        shared: &Shared,
+        retry_after: &mut Option<Duration>,
+        can_hedge: bool,
+    ) -> bool {
+        let Some(schedule) = self.permits.hedge_mut() else {
+            return false;
+        };
+        let mut now = CachedNow::default();
+        *retry_after = (*retry_after).max(schedule.pushback_remaining(now.instant()));
+        if let Some(delay) = *retry_after {
+            schedule.push_back(now.deadline_after(delay));
+        }
+        let now = now.instant();
+        let starts = can_hedge
+            && schedule.has_attempts_left()
+            && self.permits.deadline().is_none_or(|at| now < at)
+            && self.try_start_hedge(shared, now);
+        if starts && let Some(schedule) = self.permits.hedge_mut() {
+            schedule.advance(now);
+        }
+        starts
+    }
+
+    /// Counts a hedged attempt and returns `true`, unless the service's pushback, the caller's
+    /// deadline or the budget forbids it.
+    fn try_start_hedge(&mut self, shared: &Shared, now: Instant) -> bool {
+        let schedule = self.permits.hedge();
+        let pushback = schedule.and_then(|schedule| schedule.pushback_remaining(now));
+        if pushback.is_some() || Deadline::current().is_some_and(Deadline::is_expired) {
+            return false;
         }
         if !shared.try_withdraw_hedge() {
             shared
                 .event_bus
                 .emit_and_log("hedge", EventKind::HedgeDenied);
-            return TimerAction::KeepWaiting;
+            return false;
         }
         self.attempts += 1;
         let attempts = self.attempts;
         shared
             .event_bus
             .emit("hedge", || EventKind::Hedged { attempts });
-        TimerAction::StartHedge
+        true
     }
 
-    /// Records the failure of one hedged attempt while others are still in flight.
+    /// Records the failure of one hedged attempt while others are in flight or about to start.
     pub(super) fn on_hedged_attempt_failed(
         &mut self,
         classification: Classification,

@@ -67,6 +67,12 @@ pub enum RejectReason {
     Throttle(Throttled),
     /// The adaptive concurrency limit was reached.
     Adaptive(LimitExceeded),
+    /// A [`KeyedPipeline`](super::KeyedPipeline) had no room for the call's key, because the other
+    /// keys were in use. Get the key's pipeline again later, or raise the capacity.
+    TooManyKeys {
+        /// The number of keys that the keyed pipeline can hold.
+        capacity: usize,
+    },
     /// The timeout of the whole call expired.
     Timeout(Duration),
     /// The attempt timeout expired.
@@ -92,6 +98,7 @@ impl RejectReason {
             Self::LoadShed(_) => "load_shed",
             Self::Throttle(_) => "throttle",
             Self::Adaptive(_) => "adaptive_concurrency",
+            Self::TooManyKeys { .. } => "keyed_pipeline",
             Self::Timeout(_) => "timeout",
             Self::AttemptTimeout(_) => "attempt_timeout",
             #[cfg(feature = "chaos")]
@@ -117,6 +124,10 @@ impl fmt::Display for RejectReason {
             Self::LoadShed(reason) => write!(f, "{reason}"),
             Self::Throttle(throttled) => write!(f, "{throttled}"),
             Self::Adaptive(exceeded) => write!(f, "{exceeded}"),
+            Self::TooManyKeys { capacity } => write!(
+                f,
+                "no room for another key among {capacity} keys in use; raise the capacity"
+            ),
             Self::Timeout(timeout) => write!(f, "call timed out after {timeout:?}"),
             Self::AttemptTimeout(timeout) => write!(f, "attempt timed out after {timeout:?}"),
             #[cfg(feature = "chaos")]

@@ -231,10 +231,7 @@ where
                     },
                 },
             };
-            if polled.is_pending() && !may_wait {
-                return Poll::Pending;
-            }
-            if let Some(result) = ready!(self.poll_completion(shared, polled, cx)) {
+            if let Some(result) = ready!(self.poll_completion(shared, polled, cx, may_wait)) {
                 return Poll::Ready(SlowPathResult::new(result));
             }
         }
@@ -287,40 +284,54 @@ where
         shared: &Shared,
         mut polled: Poll<AttemptResult<T, E>>,
         cx: &mut Context<'_>,
+        may_wait: bool,
     ) -> Poll<Option<Result<T, CallError<E>>>> {
         loop {
-            if let Poll::Ready(attempt_result) = polled {
-                if !(attempt_result.classification.is_transient() && self.attempts.is_running()) {
-                    return Poll::Ready(self.handle_result(shared, attempt_result));
+            if let Poll::Ready(mut attempt) = polled {
+                if !attempt.classification.is_transient() {
+                    return Poll::Ready(self.handle_result(shared, attempt));
                 }
-                self.state.on_hedged_attempt_failed(
-                    attempt_result.classification,
-                    attempt_result.reached_service,
-                );
+                let can_hedge = self.attempt_factory.can_hedge();
+                let retry_after = &mut attempt.retry_after;
+                let starts_hedge = self
+                    .state
+                    .hedge_after_failure(shared, retry_after, can_hedge);
+                if !starts_hedge && !self.attempts.is_running() {
+                    return Poll::Ready(self.handle_result(shared, attempt));
+                }
+                self.state
+                    .on_hedged_attempt_failed(attempt.classification, attempt.reached_service);
+                // The result may hold a resource that the next attempt needs.
+                drop(attempt);
+                if starts_hedge {
+                    self.start_hedge(shared);
+                }
             } else {
-                let Some(fires_at) = self.state.next_timer() else {
+                let Some(fires_at) = self.state.next_timer().filter(|_| may_wait) else {
                     return Poll::Pending;
                 };
                 ready!(poll_timer(self.timer.as_mut(), fires_at, cx));
                 match self
                     .state
-                    .on_timer(shared, fires_at, self.attempt_factory.can_retry())
+                    .on_timer(shared, fires_at, self.attempt_factory.can_hedge())
                 {
                     TimerAction::TimeOut => {
                         let rejection = self.state.timeout_rejection(shared);
                         return Poll::Ready(self.handle_rejection(shared, &rejection).map(Err));
                     }
-                    TimerAction::StartHedge => {
-                        let deadline = self.state.enter_deadline();
-                        let attempt = self.make_attempt(shared);
-                        drop(deadline);
-                        self.attempts.as_mut().push_hedge(attempt);
-                    }
+                    TimerAction::StartHedge => self.start_hedge(shared),
                     TimerAction::KeepWaiting => {}
                 }
             }
             polled = self.poll_and_classify(cx);
         }
+    }
+
+    fn start_hedge(&mut self, shared: &Shared) {
+        let deadline = self.state.enter_deadline();
+        let attempt = self.make_attempt(shared);
+        drop(deadline);
+        self.attempts.as_mut().push_hedge(attempt);
     }
 
     /// Polls all attempts in flight, and classifies the first result that is ready.

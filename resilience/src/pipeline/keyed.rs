@@ -4,9 +4,10 @@
 //!
 //! Apart from the keyed rate limiter, which needs much less memory per key, this is the only
 //! per-key policy. A breaker, bulkhead or retry budget per key is a pipeline with one policy, so
-//! the capacity and eviction rules are defined once. A pipeline that is in use or rejecting calls
-//! is evicted last, but is not exempt: keys from untrusted input could otherwise fill the map with
-//! open breakers.
+//! the capacity and eviction rules are defined once. A pipeline that enforces a limit is never
+//! evicted, because traffic on other keys could then lift that limit. A key that does not fit gets
+//! a pipeline that rejects every call, so the rejection reaches callers, events and metrics in the
+//! same way as any other.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -17,8 +18,9 @@ use parking_lot::Mutex;
 
 use super::builder::PipelineBuilder;
 use super::events::{EventBus, Events};
-use super::pipeline::Pipeline;
-use super::policy_state::EvictionCost;
+use super::name::PipelineName;
+use super::pipeline::{Pipeline, Shared};
+use super::policy_state::{EvictionCost, Policy};
 use super::reloadable::PolicyGuard;
 use super::validate::PipelineError;
 use crate::clock::CachedNow;
@@ -28,26 +30,25 @@ use crate::lru::{LruMap, MAX_KEYS};
 /// A bounded map with one pipeline per key, all built from one builder. Use it for a circuit
 /// breaker per host, a bulkhead per tenant or a rate limit per client.
 ///
-/// A key's pipeline is created on first use and keeps its state until it is evicted. When the map
-/// is full, one of the eight least recently used pipelines is evicted, in this order of preference:
+/// A key's pipeline is created on first use and keeps its state until it is evicted. It is never
+/// evicted while it is *in use*: a clone of it exists, its rate limit is not fully replenished, or
+/// its breaker is manually controlled or within its open duration. When the map is full, a new key
+/// replaces one of the least recently used other pipelines, in this order of preference:
 ///
-/// 1. An idle pipeline: no clone of it exists, its breaker is closed, neither its breaker nor its
-///    throttle has a failure in its window, its rate limit is fully replenished, its retry budget
-///    is unused, its hedge has no history, and its adaptive limit has its initial value. A new
-///    pipeline would behave identically.
-/// 2. The least recently used pipeline that has no clones and a closed breaker. Its failure counts,
-///    used permits and retry counts are lost.
-/// 3. The least recently used pipeline. Its calls in flight complete normally, but the next call
-///    for its key gets a new pipeline, which neither counts those calls nor inherits an open
-///    breaker.
+/// 1. An idle pipeline: its breaker is closed, neither its breaker nor its throttle has a failure
+///    in its window, its retry budget is unused, its hedge has no history, and its adaptive limit
+///    has its initial value.
+/// 2. A pipeline that has statistics, such as failure counts, retry counts or a breaker that waits
+///    for trial calls. They are lost, and [`evicted`](Self::evicted) counts the eviction.
 ///
-/// [`evicted`](Self::evicted) counts the last two cases. A rising count means that more keys are
-/// active than the capacity allows. Holding a clone of a pipeline excludes it from the first two
-/// cases.
+/// If all pipelines are in use, or the 64 least recently used ones, calls for the new key are
+/// rejected with [`TooManyKeys`](super::RejectReason::TooManyKeys), and
+/// [`rejected`](Self::rejected) counts the lookup. If either count rises, more keys are active than
+/// the capacity allows.
 ///
 /// All pipelines have the builder's name, including in errors and metrics, because keys may contain
-/// personal data. They share their counters, so report the counters of only one pipeline. Do not
-/// rely on gauges, because each pipeline overwrites those of the others.
+/// personal data. They share their counters, which `report_metrics` (feature `metrics`) reports. Do
+/// not rely on the gauges of a single pipeline, because each overwrites those of the others.
 ///
 /// Each key gets different jitter. If the builder has a seed, the pipelines use consecutive seeds
 /// starting from it.
@@ -81,6 +82,8 @@ pub struct KeyedPipeline<K> {
     /// The event bus shared by the pipelines of all keys.
     event_bus: Arc<EventBus>,
     capacity: usize,
+    /// The pipeline for keys that do not fit, which rejects every call.
+    pub(super) rejecting: Pipeline,
     table: Mutex<Table<K>>,
 }
 
@@ -88,6 +91,7 @@ struct Table<K> {
     entries: LruMap<K, Pipeline>,
     created: u64,
     evicted: u64,
+    rejected: u64,
 }
 
 impl<K: Hash + Eq> KeyedPipeline<K> {
@@ -110,9 +114,22 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
             entries: LruMap::new(),
             created: 0,
             evicted: 0,
+            rejected: 0,
         };
+        let event_bus = Arc::new(EventBus::new(builder.name()));
+        let rejecting = Pipeline::from(Shared {
+            name: PipelineName::new(builder.name()),
+            event_bus: Arc::clone(&event_bus),
+            policies: Box::new([Policy::TooManyKeys { capacity }]),
+            idempotent: false,
+            lints: Box::default(),
+            needs_queue_delay: false,
+            needs_start_time: false,
+            retrier: None,
+        });
         Ok(Self {
-            event_bus: Arc::new(EventBus::new(builder.name())),
+            event_bus,
+            rejecting,
             builder,
             capacity,
             table: Mutex::new(table),
@@ -121,8 +138,10 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
 
     /// Returns the pipeline for `key`, creating it if the key is not present.
     ///
-    /// Never waits for capacity. For a key that is present, the cost is one short lock and a
-    /// lookup.
+    /// Never waits for capacity. If there is no room for the key, returns a pipeline that has no
+    /// policies and rejects every call with [`TooManyKeys`](super::RejectReason::TooManyKeys). Call
+    /// this method for each call instead of storing the result. For a key that is present, the cost
+    /// is one short lock and a lookup.
     pub fn get<Q>(&self, key: &Q) -> Pipeline
     where
         K: Borrow<Q>,
@@ -142,7 +161,12 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
         if let Some(pipeline) = table.find(key.borrow()) {
             return pipeline;
         }
-        let evicted = table.evict_if_full(self.capacity);
+        let is_full = table.entries.len() >= self.capacity;
+        let evicted = is_full.then(|| table.evict()).flatten();
+        if is_full && evicted.is_none() {
+            table.rejected += 1;
+            return self.rejecting.clone();
+        }
         table.entries.insert(key, pipeline.clone());
         // Dropping a key runs user code, so release the lock first.
         drop(table);
@@ -168,11 +192,17 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
         self.len() == 0
     }
 
-    /// Returns the number of evictions that lost state. Evictions of idle pipelines are not
+    /// Returns the number of evictions that lost statistics. Evictions of idle pipelines are not
     /// counted.
     #[must_use]
     pub fn evicted(&self) -> u64 {
         self.table.lock().evicted
+    }
+
+    /// Returns how often [`get`](Self::get) had no room for a key.
+    #[must_use]
+    pub fn rejected(&self) -> u64 {
+        self.table.lock().rejected
     }
 
     fn build_pipeline(&self, seed_offset: u64) -> Pipeline {
@@ -193,11 +223,11 @@ impl<K: Hash + Eq> Table<K> {
         Some(self.entries.value(slot).clone())
     }
 
-    /// Evicts and returns one entry if the table is at `capacity`.
-    fn evict_if_full(&mut self, capacity: usize) -> Option<(K, Pipeline)> {
-        if self.entries.len() < capacity {
-            return None;
-        }
+    /// Evicts and returns one entry, or returns `None` if it finds none that is not in use.
+    fn evict(&mut self) -> Option<(K, Pipeline)> {
+        let is_in_use = |pipeline: &Pipeline| eviction_cost(pipeline) == EvictionCost::ActiveState;
+        self.entries.oldest_unused(is_in_use)?;
+        // The candidate costs no more than the oldest entry, so it is not in use either.
         let (slot, cost) = self.entries.eviction_candidate(eviction_cost)?;
         self.evicted += u64::from(cost != EvictionCost::Free);
         Some(self.entries.remove(slot))

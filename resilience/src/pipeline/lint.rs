@@ -1,14 +1,17 @@
 //! [`Lint`]: warnings about pipeline configurations that are valid but probably unintended.
 
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, iter};
 
 use super::builder::PolicySpec;
+use crate::breaker::CircuitBreakerConfig;
+use crate::hedge::HedgeConfig;
 use crate::retry::RetryConfig;
 
 /// A warning about a pipeline configuration that is valid but probably unintended.
 ///
-/// Returned by [`Pipeline::lints`](super::Pipeline::lints). An invalid configuration produces a
+/// Logged by [`build`](super::PipelineBuilder::build), and returned by
+/// [`Pipeline::lints`](super::Pipeline::lints). An invalid configuration produces a
 /// [`PipelineError`](super::PipelineError) instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -70,7 +73,7 @@ pub enum Lint {
         /// The configured timeout, which is no longer than the slow-call threshold.
         timeout: Duration,
     },
-    /// Calls time out before the hedge delay elapses, so no hedged attempt ever starts.
+    /// Calls time out before the hedge delay elapses, so a slow attempt is never hedged.
     HedgeDelayExceedsTimeout {
         /// The shortest possible hedge delay, which calls time out before reaching.
         delay: Duration,
@@ -80,9 +83,40 @@ pub enum Lint {
         /// The configured timeout, which is no longer than the hedge delay.
         timeout: Duration,
     },
+    /// The budget can stop a single call on an idle pipeline before it has made all its attempts.
+    /// Raise the budget's `min_per_second`, or leave it unset.
+    BudgetBelowMaxAttempts {
+        /// The name of the policy that has the budget: `retry` or `hedge`.
+        policy: &'static str,
+        /// The attempts that the budget allows a call whose attempts fail at once.
+        allowed: u32,
+        /// The attempts that the retry and the hedge together allow one call.
+        max_attempts: u32,
+    },
+    /// No retry can start within `max_elapsed`, because the first backoff delay is as long.
+    BackoffExceedsMaxElapsed {
+        /// The shortest possible delay before the first retry.
+        min_backoff: Duration,
+        /// The configured `max_elapsed`, which is no longer than that delay.
+        max_elapsed: Duration,
+    },
+    /// The circuit breaker cannot open, because another policy lets fewer than `min_calls` calls
+    /// complete within its time-based window. With a bulkhead, this applies to a service that
+    /// hangs. Use the default window or a count-based one, or lower `min_calls`.
+    MinCallsUnreachable {
+        /// The name of the policy that limits the calls: `bulkhead` or `rate_limit`.
+        policy: &'static str,
+        /// The most calls that can complete within the window.
+        max_calls: u32,
+        /// The duration of the breaker's window.
+        window: Duration,
+        /// The configured `min_calls`, which exceeds `max_calls`.
+        min_calls: u32,
+    },
 }
 
 impl fmt::Display for Lint {
+    #[expect(clippy::too_many_lines, reason = "one arm for each lint")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AttemptsExceedTimeout {
@@ -144,6 +178,34 @@ impl fmt::Display for Lint {
                 f,
                 "hedge: delay of {delay:?} is not below the {policy} of {timeout:?}"
             ),
+            Self::BudgetBelowMaxAttempts {
+                policy,
+                allowed,
+                max_attempts,
+            } => write!(
+                f,
+                "{policy}: the budget can stop a single call after {allowed} of {max_attempts} \
+                 attempts; raise min_per_second or leave it unset"
+            ),
+            Self::BackoffExceedsMaxElapsed {
+                min_backoff,
+                max_elapsed,
+            } => write!(
+                f,
+                "retry: no retry can start, because a backoff of {min_backoff:?} uses up the \
+                 max_elapsed of {max_elapsed:?}"
+            ),
+            Self::MinCallsUnreachable {
+                policy,
+                max_calls,
+                window,
+                min_calls,
+            } => write!(
+                f,
+                "circuit_breaker: min_calls is {min_calls}, but the {policy} lets only {max_calls} \
+                 calls to a hung service fail within the window of {window:?}; use the default \
+                 window or a count-based one"
+            ),
         }
     }
 }
@@ -151,6 +213,7 @@ impl fmt::Display for Lint {
 /// The pipeline-wide settings that each policy is checked against.
 #[derive(Debug, Clone, Copy)]
 struct LintContext<'s> {
+    specs: &'s [PolicySpec],
     timeout: Option<Duration>,
     attempt_timeout: Option<Duration>,
     retry: Option<&'s RetryConfig>,
@@ -159,6 +222,7 @@ struct LintContext<'s> {
 /// Returns the warnings for `specs`, in policy order.
 pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
     let mut context = LintContext {
+        specs,
         timeout: None,
         attempt_timeout: None,
         retry: None,
@@ -173,36 +237,29 @@ pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
     }
     let mut warnings = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
-        let outside_retry = specs[index..]
-            .iter()
-            .any(|other| matches!(other, PolicySpec::Retry(_)));
-        context.lint_policy(spec, outside_retry, &mut warnings);
+        context.lint_policy(spec, context.is_outside_retry(index), &mut warnings);
     }
     warnings
 }
 
 impl LintContext<'_> {
     fn lint_policy(self, spec: &PolicySpec, outside_retry: bool, warnings: &mut Vec<Lint>) {
-        let max_wait = match spec {
-            PolicySpec::Retry(_) => {
+        match spec {
+            PolicySpec::Retry(retry) => {
                 warnings.extend(self.lint_retry());
-                None
+                warnings.extend(lint_max_elapsed(retry));
+                warnings.extend(lint_retry_budget(retry));
             }
-            PolicySpec::Bulkhead(bulkhead) => {
+            PolicySpec::Bulkhead(_) => {
                 let total_backoff = self.total_backoff();
                 if outside_retry && !total_backoff.is_zero() {
                     warnings.push(Lint::PermitHeldDuringBackoff { total_backoff });
                 }
-                bulkhead.finite_max_wait()
             }
             PolicySpec::RateLimit(_) | PolicySpec::LeasedRateLimit(_) => {
                 if let Some(retry) = self.retry.filter(|_| outside_retry) {
                     let max_attempts = retry.attempt_limit();
                     warnings.push(Lint::RetriesBypassRateLimit { max_attempts });
-                }
-                match spec {
-                    PolicySpec::RateLimit(limit) => Some(limit.wait_limit()),
-                    _ => None,
                 }
             }
             PolicySpec::Breaker(breaker) => {
@@ -215,7 +272,7 @@ impl LintContext<'_> {
                         timeout,
                     })
                 }));
-                None
+                warnings.extend(self.lint_min_calls(breaker));
             }
             PolicySpec::Hedge(hedge) => {
                 let delay = hedge.shortest_delay();
@@ -226,11 +283,11 @@ impl LintContext<'_> {
                         timeout,
                     }
                 }));
-                None
+                warnings.extend(lint_hedge_budget(hedge));
             }
-            _ => None,
-        };
-        if let (Some(max_wait), Some(timeout)) = (max_wait, self.timeout)
+            _ => {}
+        }
+        if let (Some(max_wait), Some(timeout)) = (spec.max_wait(), self.timeout)
             && max_wait >= timeout
         {
             let policy = spec.name();
@@ -270,6 +327,53 @@ impl LintContext<'_> {
         })
     }
 
+    fn lint_min_calls(self, breaker: &CircuitBreakerConfig) -> Option<Lint> {
+        let (window, min_calls) = breaker.required_throughput()?;
+        let limits =
+            self.specs.iter().enumerate().filter_map(|(index, spec)| {
+                Some((self.max_hung_calls(index, window)?, spec.name()))
+            });
+        let (max_calls, policy) = limits.min()?;
+        let max_calls = u32::try_from(max_calls).ok()?;
+        (max_calls < min_calls).then_some(Lint::MinCallsUnreachable {
+            policy,
+            max_calls,
+            window,
+            min_calls,
+        })
+    }
+
+    /// Returns the most attempts that the policy at `index` lets time out within `window`, or
+    /// `None` if it does not limit them.
+    fn max_hung_calls(self, index: usize, window: Duration) -> Option<u128> {
+        match &self.specs[index] {
+            PolicySpec::RateLimit(limit) => {
+                let retry = self.retry.filter(|_| self.is_outside_retry(index));
+                let attempts = retry.map_or(1, RetryConfig::attempt_limit);
+                Some(
+                    limit
+                        .max_permits_within(window)
+                        .saturating_mul(attempts.into()),
+                )
+            }
+            PolicySpec::Bulkhead(bulkhead) => {
+                let timeout = self.attempt_timeout.or(self.timeout)?;
+                let (running, queued) = bulkhead.limits();
+                // The call timeout also runs in the queue, so it can expire just after a call has
+                // left it.
+                let calls = running.saturating_add(self.timeout.map_or(0, |_| queued));
+                let rounds = window.as_nanos().div_ceil(timeout.as_nanos());
+                Some(rounds.saturating_mul(calls as u128))
+            }
+            _ => None,
+        }
+    }
+
+    fn is_outside_retry(self, index: usize) -> bool {
+        let mut inner = self.specs[index..].iter();
+        inner.any(|spec| matches!(spec, PolicySpec::Retry(_)))
+    }
+
     /// Returns the name and duration of the timeout that cancels an attempt of length `elapsed`, if
     /// any.
     fn exceeded_timeout(self, elapsed: Duration) -> Option<(&'static str, Duration)> {
@@ -284,4 +388,34 @@ impl LintContext<'_> {
         let delays = self.retry.into_iter().flat_map(RetryConfig::max_delays);
         delays.fold(Duration::ZERO, Duration::saturating_add)
     }
+}
+
+fn lint_max_elapsed(retry: &RetryConfig) -> Option<Lint> {
+    let (min_backoff, max_elapsed) = (retry.min_delays().next()?, retry.max_elapsed?);
+    (min_backoff >= max_elapsed).then_some(Lint::BackoffExceedsMaxElapsed {
+        min_backoff,
+        max_elapsed,
+    })
+}
+
+fn lint_retry_budget(retry: &RetryConfig) -> Option<Lint> {
+    let hedges = || (1..retry.hedged_attempts).map(|_| Duration::ZERO);
+    let retries = retry.min_delays();
+    let delays = hedges().chain(retries.flat_map(|delay| iter::once(delay).chain(hedges())));
+    let allowed = retry.new_budget()?.attempts_of_one_call(delays);
+    lint_budget("retry", allowed, retry.total_attempts())
+}
+
+fn lint_hedge_budget(hedge: &HedgeConfig) -> Option<Lint> {
+    let delays = (1..hedge.attempt_limit()).map(|_| Duration::ZERO);
+    let allowed = hedge.new_budget()?.attempts_of_one_call(delays);
+    lint_budget("hedge", allowed, hedge.attempt_limit())
+}
+
+fn lint_budget(policy: &'static str, allowed: u32, max_attempts: u32) -> Option<Lint> {
+    (allowed < max_attempts).then_some(Lint::BudgetBelowMaxAttempts {
+        policy,
+        allowed,
+        max_attempts,
+    })
 }

@@ -207,7 +207,16 @@ impl Permits {
 
     /// Returns the instant at which the next hedged attempt is due.
     pub(super) fn next_hedge(&self) -> Option<Instant> {
-        self.cold.as_ref()?.hedge.as_ref()?.next_attempt_at()
+        self.hedge()?.next_attempt_at()
+    }
+
+    /// Returns the schedule of the hedged attempts, if the pipeline has a hedge.
+    pub(super) fn hedge(&self) -> Option<&HedgeSchedule> {
+        self.cold.as_ref()?.hedge.as_ref()
+    }
+
+    pub(super) fn hedge_mut(&mut self) -> Option<&mut HedgeSchedule> {
+        self.cold.as_mut()?.hedge.as_mut()
     }
 
     /// Returns whether the chaos policy has chosen the latency and failure, if any, to inject into

@@ -87,8 +87,9 @@ impl Pipeline {
         self.event_bus().pipeline_name()
     }
 
-    /// Returns warnings about settings that are valid but probably unintended. Check them at
-    /// startup or in a test.
+    /// Returns warnings about settings that are valid but probably unintended. They are logged
+    /// when the pipeline is built or reconfigured. To treat them as errors, check that this list is
+    /// empty at startup or in a test.
     ///
     /// # Examples
     ///
@@ -112,6 +113,13 @@ impl Pipeline {
     #[must_use]
     pub fn lints(&self) -> Vec<Lint> {
         PolicyGuard::default().load(self).lints.to_vec()
+    }
+
+    /// Logs a warning for each lint. A subscriber is user code, so no lock may be held.
+    pub(crate) fn log_lints(&self) {
+        for lint in self.lints() {
+            tracing::warn!(pipeline = self.name(), "check the configuration: {lint}");
+        }
     }
 
     /// Subscribes to future events of this pipeline; see [`events`](super::events).

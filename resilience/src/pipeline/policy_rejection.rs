@@ -91,6 +91,7 @@ impl From<RateLimited> for PolicyRejection {
             RateLimited::InsufficientCapacity { cost, limit } => {
                 RejectReason::InsufficientCapacity { cost, limit }.into()
             }
+            RateLimited::TooManyKeys { capacity } => RejectReason::TooManyKeys { capacity }.into(),
         }
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::builder::PolicySpec;
 use super::call_options::CallOptions;
+use super::error::RejectReason;
 use super::events::EventBus;
 use super::permits::{Permits, RetryState};
 use super::pipeline::Shared;
@@ -20,7 +21,7 @@ use crate::call_effect::Outcome;
 use crate::chaos::FaultInjector;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
-use crate::hedge::Hedger;
+use crate::hedge::{HedgeSchedule, Hedger};
 use crate::rate_limit::{LeasedRateLimiter, RateLimiter};
 use crate::retry::Retrier;
 use crate::shed::LoadShedder;
@@ -42,6 +43,11 @@ pub(super) enum Policy {
     Hedge(Arc<Hedger>),
     #[cfg(feature = "chaos")]
     Chaos(Arc<FaultInjector>),
+    /// The only policy of the pipeline that a full keyed pipeline returns for a new key. It rejects
+    /// every call.
+    TooManyKeys {
+        capacity: usize,
+    },
 }
 
 /// The result of an attempt or call, as reported to each policy on release.
@@ -78,9 +84,10 @@ pub(super) enum EvictionCost {
     /// Evicting the key loses nothing: new policies would behave identically.
     #[default]
     Free,
-    /// Evicting the key loses statistics, such as failure counts or used rate limit permits.
+    /// Evicting the key loses statistics, such as failure counts.
     Statistics,
-    /// Evicting the key loses state in use: a breaker is not closed, or calls may be in flight.
+    /// Evicting the key would break a limit, so it must be kept: its breaker is open or manually
+    /// controlled, it has used rate limit permits, or calls may be in flight.
     ActiveState,
 }
 
@@ -256,6 +263,9 @@ impl Policy {
                 let latency = permits.cold_mut().chaos.insert(injector.sample()).latency;
                 return Ok((!latency.is_zero()).then(|| now.deadline_after(latency)));
             }
+            &Self::TooManyKeys { capacity } => {
+                return Err(RejectReason::TooManyKeys { capacity }.into());
+            }
             Self::Timeout(_)
             | Self::AttemptTimeout(_)
             | Self::Retry(_)
@@ -272,7 +282,7 @@ impl Policy {
     pub(super) fn release(&self, permits: &mut Permits, completion: &Completion) {
         match self {
             // The timeout is outermost, so the call is finished and nothing needs resetting.
-            Self::Timeout(_) => {}
+            Self::Timeout(_) | Self::TooManyKeys { .. } => {}
             Self::AttemptTimeout(_) => permits.deadlines_mut().attempt = None,
             Self::Retry(retrier) => {
                 if let Some(retry_state) = &mut permits.retry {
@@ -345,20 +355,28 @@ impl Policy {
     /// Returns how much state evicting this policy would lose, ignoring calls in flight.
     pub(super) fn eviction_cost(&self, now: &mut CachedNow) -> EvictionCost {
         let has_statistics = match self {
-            Self::Timeout(_) | Self::AttemptTimeout(_) | Self::Bulkhead(_) | Self::LoadShed(_) => {
-                false
-            }
+            Self::Timeout(_)
+            | Self::AttemptTimeout(_)
+            | Self::Bulkhead(_)
+            | Self::LoadShed(_)
+            | Self::TooManyKeys { .. } => false,
             #[cfg(feature = "chaos")]
             Self::Chaos(_) => false,
-            Self::Breaker(breaker) if breaker.state() != BreakerState::Closed => {
-                return EvictionCost::ActiveState;
-            }
-            Self::Breaker(breaker) => breaker.has_failures(now),
+            Self::Breaker(breaker) => match breaker.state() {
+                BreakerState::Closed => breaker.has_failures(now),
+                // Only calls end these states, so keeping them would let keys that are no longer
+                // used fill the map forever.
+                BreakerState::HalfOpen => true,
+                BreakerState::Open if breaker.status().open_remaining == Some(Duration::ZERO) => {
+                    true
+                }
+                _ => return EvictionCost::ActiveState,
+            },
             Self::Retry(retrier) => retrier.has_retries(now),
             Self::Hedge(hedger) => hedger.has_history(now),
-            Self::RateLimit(limiter) => !limiter.is_idle(now),
-            // Its permits outlive the pipeline.
-            Self::LeasedRateLimit(_) => false,
+            Self::RateLimit(limiter) if !limiter.is_idle(now) => return EvictionCost::ActiveState,
+            // The permits of a leased limiter outlive the pipeline.
+            Self::RateLimit(_) | Self::LeasedRateLimit(_) => false,
             Self::Throttle(throttler) => throttler.has_failures(now),
             Self::Adaptive(limiter) => limiter.has_limit_changed(),
         };
@@ -378,7 +396,9 @@ impl Policy {
                     retrier.has_attempts_left(retry_state.attempt_number)
                 })
             }
-            Self::Hedge(_) => permits.next_hedge().is_some(),
+            Self::Hedge(_) => permits
+                .hedge()
+                .is_some_and(HedgeSchedule::has_attempts_left),
             _ => false,
         }
     }

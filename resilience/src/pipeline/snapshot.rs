@@ -160,7 +160,7 @@ impl Snapshot {
                 self.throttle_rejection_ratio = Some(probabilities.into_iter().fold(0.0, f64::max));
             }
             Policy::Hedge(hedger) => self.hedge_delay = hedger.delay(),
-            Policy::Timeout(_) | Policy::AttemptTimeout(_) => {}
+            Policy::Timeout(_) | Policy::AttemptTimeout(_) | Policy::TooManyKeys { .. } => {}
             #[cfg(feature = "chaos")]
             Policy::Chaos(_) => {}
         }

@@ -156,4 +156,8 @@ where
         let is_unusable = matches!(self.progress.phase(), Phase::Unusable(_));
         !self.is_running && (self.is_pooled || !is_unusable)
     }
+
+    fn can_hedge(&self) -> bool {
+        false
+    }
 }

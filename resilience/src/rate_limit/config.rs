@@ -127,6 +127,16 @@ impl RateLimiterConfig {
         self.max_wait
     }
 
+    /// Returns the most permits that can be granted within `interval`. The limit must be valid.
+    pub(crate) fn max_permits_within(&self, interval: Duration) -> u128 {
+        let (interval, period) = (interval.as_nanos(), self.period.as_nanos());
+        let permits = u128::from(self.permits);
+        match self.algorithm {
+            Algorithm::TokenBucket => u128::from(self.capacity()) + interval * permits / period,
+            Algorithm::SlidingWindow => interval.div_ceil(period) * permits,
+        }
+    }
+
     /// Returns the maximum number of permits that can be acquired at once.
     pub(super) const fn capacity(&self) -> u32 {
         match (self.algorithm, self.burst) {

@@ -13,16 +13,23 @@ use super::token_bucket::TokenBucket;
 use crate::lru::LruMap;
 
 /// The default key capacity. It exceeds the number of clients that one process serves while a
-/// bucket refills, and takes about 5 MB with integer keys.
+/// bucket refills, and takes about 7 MB with integer keys.
 const DEFAULT_CAPACITY: usize = 100_000;
 
 /// A rate limiter that applies the same limit to each key separately, in bounded memory.
 ///
-/// An untracked key has its full limit available. At capacity, a new key replaces an idle one (a
-/// key whose permits are fully replenished) among the eight least recently used, which does not
-/// affect any decision. If none of those is idle, the least recently used key is *evicted*: its
-/// limit is reset and its reservations can no longer be refunded. If [`evicted`](Self::evicted)
-/// keeps rising, the capacity is too small. The number of tracked keys never exceeds the capacity.
+/// An untracked key has its full limit available. The number of tracked keys never exceeds the
+/// capacity. At capacity, a new key replaces an idle one (a key whose permits are fully
+/// replenished) among the least recently used, which does not affect any decision. If none of those
+/// is idle, the constructor determines what happens:
+///
+/// - With [`new`](Self::new) and [`with_max_keys`](Self::with_max_keys), calls for the new key
+///   are rejected, so no key ever exceeds its limit. [`rejected`](Self::rejected) counts them.
+/// - With [`with_capacity`](Self::with_capacity), the least recently used key is *evicted*: its
+///   limit is reset and its reservations can no longer be refunded. [`evicted`](Self::evicted)
+///   counts these keys.
+///
+/// If either count keeps rising, the capacity is too small.
 ///
 /// Every `now` argument is the time since the same origin on a monotonic clock. A value earlier
 /// than a previous one is clamped to the latest value seen.
@@ -50,15 +57,40 @@ pub struct KeyedRateLimiter<K> {
     rate: Rate,
     last_now: Duration,
     capacity: usize,
+    /// Whether a new key may replace one that is not idle.
+    may_evict: bool,
     evicted: u64,
+    rejected: u64,
     keys: KeyMap<K>,
 }
 
+/// The state of one key.
+struct KeyState<M> {
+    meter: M,
+    /// The number of evictions before the key was inserted, which wraps around. Reservations carry
+    /// it, so that one from before the key was evicted is not refunded after the key has returned.
+    generation: u32,
+}
+
+impl<M: Meter> KeyState<M> {
+    fn try_reserve(
+        &mut self,
+        rate: &Rate,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
+        Ok(Reservation {
+            generation: self.generation,
+            ..self.meter.try_reserve(rate, cost, now)?
+        })
+    }
+}
+
 /// The per-key state. The algorithm is selected once for the whole map, so that a token bucket
-/// entry stores only its one integer.
+/// entry stays small.
 enum KeyMap<K> {
-    Bucket(LruMap<K, TokenBucket>),
-    Window(LruMap<K, SlidingWindow>),
+    Bucket(LruMap<K, KeyState<TokenBucket>>),
+    Window(LruMap<K, KeyState<SlidingWindow>>),
 }
 
 /// Evaluates `$code` with `$each` bound to the map of either `KeyMap` variant.
@@ -73,18 +105,19 @@ macro_rules! with_key_map {
 
 impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// Creates a limiter with a capacity of 100,000 keys, which is more active clients than most
-    /// processes have. Memory is allocated on demand, up to about 5 MB with integer keys.
+    /// processes have. Memory is allocated on demand, up to about 7 MB with integer keys.
     ///
     /// # Errors
     ///
-    /// Returns the same errors as [`with_capacity`](Self::with_capacity). At this capacity, a
+    /// Returns the same errors as [`with_max_keys`](Self::with_max_keys). At this capacity, a
     /// sliding window may have at most 100 permits per period, or fewer with a `max_wait`.
     pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
-        Self::with_capacity(config, DEFAULT_CAPACITY)
+        Self::with_max_keys(config, DEFAULT_CAPACITY)
     }
 
-    /// Creates a limiter that tracks at most `capacity` keys. Choose the number of keys that are
-    /// active within the refill time of a token bucket or the period of a sliding window.
+    /// Creates a limiter that tracks at most `capacity` keys, and rejects calls for further keys
+    /// while those are active. Choose the number of keys that are active within the refill time of
+    /// a token bucket or the period of a sliding window.
     ///
     /// # Errors
     ///
@@ -94,7 +127,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     ///   greater than `u32::MAX - 1`.
     /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): the sliding windows would
     ///   store more than 10,000,000 calls in total.
-    pub fn with_capacity(
+    pub fn with_max_keys(
         config: &RateLimiterConfig,
         capacity: usize,
     ) -> Result<Self, RateLimiterConfigError> {
@@ -103,11 +136,30 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
             rate: Rate::new(config),
             last_now: Duration::ZERO,
             capacity,
+            may_evict: false,
             evicted: 0,
+            rejected: 0,
             keys: match config.algorithm {
                 Algorithm::TokenBucket => KeyMap::Bucket(LruMap::new()),
                 Algorithm::SlidingWindow => KeyMap::Window(LruMap::new()),
             },
+        })
+    }
+
+    /// Creates a limiter that tracks at most `capacity` keys, and evicts an active key instead of
+    /// rejecting a new one. Traffic on other keys can then reset the limit of a key, so use it only
+    /// if admitting new clients matters more than enforcing the limit.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`with_max_keys`](Self::with_max_keys).
+    pub fn with_capacity(
+        config: &RateLimiterConfig,
+        capacity: usize,
+    ) -> Result<Self, RateLimiterConfigError> {
+        Ok(Self {
+            may_evict: true,
+            ..Self::with_max_keys(config, capacity)?
         })
     }
 
@@ -123,6 +175,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// - [`Exhausted`](RateLimited::Exhausted): the call would have to wait longer than `max_wait`.
     /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): `cost` exceeds the permits
     ///   that can ever be acquired at once.
+    /// - [`TooManyKeys`](RateLimited::TooManyKeys): `key` is new, and there is no room for it.
     pub fn try_acquire<Q>(
         &mut self,
         key: &Q,
@@ -135,20 +188,26 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     {
         self.last_now = self.last_now.max(now);
         let (rate, now) = (&self.rate, self.last_now);
-        let (capacity, evicted) = (self.capacity, &mut self.evicted);
+        let capacity = self.capacity;
         with_key_map!(&mut self.keys, keys => {
             if let Some(slot) = keys.find(key) {
                 keys.touch(slot);
                 return keys.value_mut(slot).try_reserve(rate, cost, now);
             }
             let (reservation, meter) = reserve_for_new_key(rate, cost, now)?;
-            if reservation.cost > 0 {
-                if keys.len() >= capacity {
-                    *evicted += u64::from(evict_one(keys, rate, now));
-                }
-                keys.insert(key.to_owned(), meter);
+            if reservation.cost == 0 {
+                return Ok(reservation);
             }
-            Ok(reservation)
+            if keys.len() >= capacity {
+                let Some(was_in_use) = remove_one(keys, self.may_evict, rate, now) else {
+                    self.rejected += 1;
+                    return Err(RateLimited::TooManyKeys { capacity });
+                };
+                self.evicted += u64::from(was_in_use);
+            }
+            let generation = self.evicted as u32;
+            keys.insert(key.to_owned(), KeyState { meter, generation });
+            Ok(Reservation { generation, ..reservation })
         })
     }
 
@@ -157,7 +216,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// A sliding window always refunds in full. A token bucket refunds only the latest reservation
     /// of the key: it stores one integer per key and, unlike
     /// [`RateLimiter::refund`](super::RateLimiter::refund), does not track out-of-order refunds. A
-    /// refund for an evicted key is ignored.
+    /// refund is ignored if the key has been evicted since the reservation.
     ///
     /// The reservation must come from this limiter and this key.
     #[expect(
@@ -174,8 +233,10 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
             return;
         }
         with_key_map!(&mut self.keys, keys => {
-            if let Some(slot) = keys.find(key) {
-                keys.value_mut(slot).refund(&self.rate, &reservation);
+            if let Some(slot) = keys.find(key)
+                && keys.value(slot).generation == reservation.generation
+            {
+                keys.value_mut(slot).meter.refund(&self.rate, &reservation);
             }
         });
     }
@@ -193,7 +254,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
             // Iterate in reverse, so that an entry that `remove` moves into the freed slot has
             // already been visited.
             for slot in (0..before as u32).rev() {
-                if keys.value(slot).is_idle(rate, now) {
+                if keys.value(slot).meter.is_idle(rate, now) {
                     keys.remove(slot);
                 }
             }
@@ -210,7 +271,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     {
         let now = self.last_now.max(now);
         with_key_map!(&self.keys, keys => keys.find(key).map_or(self.rate.capacity, |slot| {
-            keys.value(slot).available(&self.rate, now)
+            keys.value(slot).meter.available(&self.rate, now)
         }))
     }
 
@@ -232,6 +293,13 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
     pub const fn evicted(&self) -> u64 {
         self.evicted
     }
+
+    /// Returns the total number of calls that were rejected with
+    /// [`TooManyKeys`](RateLimited::TooManyKeys).
+    #[must_use]
+    pub const fn rejected(&self) -> u64 {
+        self.rejected
+    }
 }
 
 /// Creates the state for an untracked key and reserves `cost` permits from it.
@@ -245,14 +313,21 @@ fn reserve_for_new_key<M: Meter>(
     Ok((reservation, meter))
 }
 
-/// Removes one key, preferring an idle one. Returns `true` if the removed key was not idle.
-fn evict_one<K: Hash + Eq, M: Meter>(keys: &mut LruMap<K, M>, rate: &Rate, now: Duration) -> bool {
-    let is_in_use = |meter: &M| !meter.is_idle(rate, now);
-    let Some((slot, was_in_use)) = keys.eviction_candidate(is_in_use) else {
-        return false;
+/// Removes an idle key, or any key if there is none and `may_evict` is set. Returns whether the
+/// removed key was in use, or `None` if no key was removed.
+fn remove_one<K: Hash + Eq, M: Meter>(
+    keys: &mut LruMap<K, KeyState<M>>,
+    may_evict: bool,
+    rate: &Rate,
+    now: Duration,
+) -> Option<bool> {
+    let is_in_use = |state: &KeyState<M>| !state.meter.is_idle(rate, now);
+    let (slot, was_in_use) = match may_evict {
+        true => keys.eviction_candidate(is_in_use)?,
+        false => (keys.oldest_unused(is_in_use)?, false),
     };
     keys.remove(slot);
-    was_in_use
+    Some(was_in_use)
 }
 
 /// Omits the keys, because they may be addresses or personal names.
@@ -261,6 +336,7 @@ impl<K> fmt::Debug for KeyedRateLimiter<K> {
         f.debug_struct("KeyedRateLimiter")
             .field("capacity", &self.capacity)
             .field("evicted", &self.evicted)
+            .field("rejected", &self.rejected)
             .finish_non_exhaustive()
     }
 }

@@ -18,7 +18,7 @@ pub struct Reservation {
     /// bucket full again, or its start time in a sliding window log.
     pub(super) position: u128,
     /// The limiter's `generation` when the reservation was made. If reconfiguration has rebuilt the
-    /// bucket or window since, the two differ and a refund is ignored.
+    /// bucket or window since, or its key was evicted, the two differ and a refund is ignored.
     pub(super) generation: u32,
 }
 
@@ -73,16 +73,23 @@ pub enum RateLimited {
         /// the permits per period of a sliding window, or the `max_cost` of a leased limiter.
         limit: u32,
     },
+    /// A [`KeyedRateLimiter`](super::KeyedRateLimiter) has no room for the call's key, because the
+    /// other keys are active. Retry later, or raise the number of keys.
+    #[error("rate limiter has no room for a key beyond its {capacity} active keys: allow more")]
+    TooManyKeys {
+        /// The number of keys that the rate limiter can track.
+        capacity: usize,
+    },
 }
 
 impl RateLimited {
     /// Returns the time until the rejected call could start without waiting, or `None` if its cost
-    /// exceeds the rate limiter's capacity.
+    /// exceeds the rate limiter's capacity or there is no room for its key.
     #[must_use]
     pub const fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Exhausted { retry_after } => Some(*retry_after),
-            Self::InsufficientCapacity { .. } => None,
+            Self::InsufficientCapacity { .. } | Self::TooManyKeys { .. } => None,
         }
     }
 }

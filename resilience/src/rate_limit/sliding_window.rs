@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::algorithm_interface::{Meter, Rate, Usage, saturating_duration};
 use super::reservation::{RateLimited, Reservation};
+use crate::ratio;
 
 /// The calls that start at one instant, with their combined cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +43,7 @@ impl SlidingWindow {
     /// Creates a window with the given `usage`, logged as one entry at the time of the latest
     /// reservation.
     pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
-        let cost = (usage.fraction * f64::from(rate.capacity)).ceil() as u32;
+        let cost = ratio::ceil_of(usage.fraction, rate.capacity.into()) as u32;
         let start_at = now.as_nanos() + usage.backlog.as_nanos();
         let log = (cost > 0).then_some(Entry { start_at, cost });
         Self {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::algorithm_interface::{Meter, Rate, Usage};
 use super::reservation::{RateLimited, Reservation};
+use crate::ratio;
 
 /// A token bucket that uses the virtual scheduling algorithm of GCRA (ITU-T I.371, annex A).
 ///
@@ -110,7 +111,7 @@ impl RefundableBucket {
     /// Creates a bucket that has the given `usage` at `now`.
     pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
         // The products cannot overflow; see `Rate`. The `f64` error is about 10^-15 of the burst.
-        let deficit = (usage.fraction * rate.capacity_ticks as f64).ceil() as u128;
+        let deficit = ratio::ceil_of(usage.fraction, rate.capacity_ticks as f64) as u128;
         let full_at =
             rate.to_ticks(now) + deficit.min(rate.capacity_ticks) + rate.to_ticks(usage.backlog);
         Self {

@@ -95,6 +95,8 @@ impl Registry {
             file_config: None,
         };
         entries.insert(name, entry);
+        drop(entries);
+        pipeline.log_lints();
         Ok(pipeline)
     }
 
@@ -120,8 +122,12 @@ impl Registry {
         if let Some(file) = entry.file() {
             return Err(RegistryError::ManagedByFile { name, file });
         }
-        let result = entry.pipeline.reconfigure(&builder);
-        result.map_err(|error| RegistryError::Pipeline(name, error))
+        let pipeline = entry.pipeline.clone();
+        let result = pipeline.reconfigure(&builder);
+        drop(entries);
+        result.map_err(|error| RegistryError::Pipeline(name, error))?;
+        pipeline.log_lints();
+        Ok(())
     }
 
     /// Returns a handle to the pipeline called `name`. The lookup takes a lock, so store the handle

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::ratio;
+
 /// The number of buckets per second. The window advances one bucket at a time, so it is up to 100
 /// ms shorter than its nominal length.
 const BUCKETS_PER_SECOND: u64 = 10;
@@ -12,8 +14,8 @@ const BUCKETS_PER_SECOND: u64 = 10;
 /// throughout an outage in the next.
 const BUCKETS: usize = 100;
 
-/// A ratio of 1, in parts per million.
-const MILLION: u64 = 1_000_000;
+/// The smallest ratio that counts as allowing retries. It needs a million calls within the window.
+const MIN_RATIO: f64 = 1e-6;
 
 /// The default ratio of retries to calls. Under heavy traffic, a service that fails every call
 /// receives 1.2 times its normal load, instead of `max_attempts` times. Under light traffic, the
@@ -27,14 +29,16 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 /// The configuration of a retry budget: a ratio of retries to calls, and a minimum number of
 /// retries per second.
 ///
-/// A retry is allowed if, including that retry, either condition holds:
+/// A retry is allowed if, including that retry, any of these conditions holds:
 ///
 /// - The retries in the last 10 s do not exceed `ratio` times the calls in the last 10 s.
 /// - The retries in the last second do not exceed `min_per_second`.
+/// - The retries in the last 10 s do not exceed the *reserve*: the retries and hedged attempts that
+///   the policies allow one call. There is no reserve if `min_per_second` is set.
 ///
-/// The ratio therefore limits busy clients, and the minimum limits low-traffic clients. The two
-/// allowances are not additive: every retry counts against both. Both windows advance in steps of
-/// 100 ms.
+/// The ratio therefore limits busy clients, the minimum limits low-traffic clients, and the reserve
+/// gives a call on an idle pipeline all its attempts. The allowances are not additive: every retry
+/// counts against all of them. The windows advance in steps of 100 ms.
 ///
 /// `max_attempts` bounds the load from one call, but only a budget bounds the load from all calls
 /// together during an outage.
@@ -61,31 +65,34 @@ const DEFAULT_MIN_PER_SECOND: u32 = 3;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RetryBudgetConfig {
     pub(super) ratio: f64,
-    pub(super) min_per_second: u32,
+    /// The minimum, or `None` for the default minimum and a reserve.
+    min_per_second: Option<u32>,
 }
 
 impl RetryBudgetConfig {
     /// Creates a configuration that allows `ratio` retries per call, from 0 to 1, with the default
-    /// minimum of 3 retries per second.
+    /// minimum of 3 retries per second and a reserve for one call.
     ///
-    /// `ratio` is rounded to parts per million. This constructor never fails;
-    /// [`RetryConfig::validate`](super::RetryConfig::validate) reports an invalid ratio. Without
-    /// validation, the ratio is clamped to `[0, 1]` and NaN is treated as 0.
+    /// This constructor never fails; [`RetryConfig::validate`](super::RetryConfig::validate)
+    /// reports an invalid ratio. Without validation, the ratio is clamped to `[0, 1]` and NaN is
+    /// treated as 0.
     #[must_use]
     pub const fn ratio(ratio: f64) -> Self {
         Self {
             ratio,
-            min_per_second: DEFAULT_MIN_PER_SECOND,
+            min_per_second: None,
         }
     }
 
     /// Sets the number of retries per second that are allowed regardless of the ratio. Default: 3,
     /// so that low-traffic clients can retry.
     ///
-    /// With zero, a client cannot retry until it has made `1 / ratio` calls within 10 s.
+    /// Setting it removes the reserve, so a low value can stop a call on an idle pipeline before
+    /// `max_attempts`. [`build`](crate::pipeline::PipelineBuilder::build) warns if it can. With
+    /// zero, a client cannot retry until it has made `1 / ratio` calls within 10 s.
     #[must_use]
     pub const fn min_per_second(mut self, retries: u32) -> Self {
-        self.min_per_second = retries;
+        self.min_per_second = Some(retries);
         self
     }
 
@@ -97,17 +104,16 @@ impl RetryBudgetConfig {
 
     /// Returns whether the budget would never allow a retry.
     pub(crate) fn is_empty(self) -> bool {
-        self.ratio_ppm() == 0 && self.min_per_second == 0
+        self.ratio < MIN_RATIO && self.min_per_second == Some(0)
     }
 
-    /// Returns the ratio in parts per million, so that the budget can use integer arithmetic.
-    fn ratio_ppm(self) -> u64 {
-        // The cast converts NaN to 0.
-        (self.ratio.clamp(0.0, 1.0) * 1e6).round() as u64
+    /// Returns the retries per second that are allowed regardless of the ratio.
+    fn minimum(self) -> u64 {
+        self.min_per_second.unwrap_or(DEFAULT_MIN_PER_SECOND).into()
     }
 }
 
-/// Returns a ratio of 20% with a minimum of 3 retries per second.
+/// Returns a ratio of 20% with a minimum of 3 retries per second and a reserve for one call.
 impl Default for RetryBudgetConfig {
     fn default() -> Self {
         Self::DEFAULT
@@ -149,8 +155,9 @@ impl RetryBudgetConfig {
 /// ```
 #[derive(Clone)]
 pub struct RetryBudget {
-    ratio_ppm: u64,
-    min_per_second: u64,
+    config: RetryBudgetConfig,
+    /// The most attempts of one call, including the first, from which the reserve is sized.
+    max_attempts: u32,
     /// The index of the newest bucket, counted from the clock's origin. It never decreases.
     current_index: u64,
     /// The call and retry counts per 100 ms, as a ring buffer with bucket `n` at `n % BUCKETS`.
@@ -177,12 +184,14 @@ impl Bucket {
 }
 
 impl RetryBudget {
-    /// Creates a budget with no recorded calls or retries.
+    /// Creates a budget with no recorded calls or retries. Its reserve is empty, because it does
+    /// not know `max_attempts`. [`RetryConfig::new_budget`](super::RetryConfig::new_budget) creates
+    /// a budget with a reserve.
     #[must_use]
     pub fn new(config: RetryBudgetConfig) -> Self {
         Self {
-            ratio_ppm: config.ratio_ppm(),
-            min_per_second: u64::from(config.min_per_second),
+            config,
+            max_attempts: 1,
             current_index: 0,
             buckets: [Bucket::EMPTY; BUCKETS],
             calls: 0,
@@ -192,8 +201,27 @@ impl RetryBudget {
 
     /// Replaces the configuration. Recorded calls and retries are kept.
     pub fn reconfigure(&mut self, config: RetryBudgetConfig) {
-        self.ratio_ppm = config.ratio_ppm();
-        self.min_per_second = u64::from(config.min_per_second);
+        self.config = config;
+    }
+
+    /// Sizes the reserve for one call that makes `max_attempts` attempts, including the first.
+    pub(crate) const fn with_reserve_for(mut self, max_attempts: u32) -> Self {
+        self.max_attempts = max_attempts;
+        self
+    }
+
+    /// Returns how many attempts this budget allows a single call, whose attempts after the first
+    /// start after `delays` and all fail at once.
+    pub(crate) fn attempts_of_one_call(mut self, delays: impl Iterator<Item = Duration>) -> u32 {
+        let (mut now, mut attempts) = (Duration::ZERO, 1);
+        self.deposit(now);
+        for delay in delays {
+            if !self.try_withdraw(now) {
+                break;
+            }
+            (now, attempts) = (now.saturating_add(delay), attempts + 1);
+        }
+        attempts
     }
 
     /// Records a call made at `now`. Call this for the first attempt only, not for retries.
@@ -222,10 +250,7 @@ impl RetryBudget {
     /// call [`refund`](Self::refund).
     #[must_use]
     pub fn try_withdraw(&mut self, now: Duration) -> bool {
-        self.advance(now);
-        // Neither product overflows: a sum is at most BUCKETS × u32::MAX.
-        let within_ratio = (self.retries + 1) * MILLION <= self.calls * self.ratio_ppm;
-        if !within_ratio && self.retries_in_last_second() >= self.min_per_second {
+        if self.available(now) == 0 {
             return false;
         }
         let bucket = &mut self.buckets[slot(self.current_index)];
@@ -264,12 +289,17 @@ impl RetryBudget {
     #[must_use]
     pub fn available(&mut self, now: Duration) -> u64 {
         self.advance(now);
-        let by_ratio = (self.calls * self.ratio_ppm / MILLION).saturating_sub(self.retries);
-        let by_minimum = self
-            .min_per_second
-            .saturating_sub(self.retries_in_last_second());
-        // Every retry counts against both allowances, so they are not additive.
-        by_ratio.max(by_minimum)
+        // The conversion of `calls` is exact, because it is at most BUCKETS × u32::MAX. The cast
+        // of the result converts NaN to 0.
+        let by_ratio = ratio::floor_of(self.config.ratio.clamp(0.0, 1.0), self.calls as f64) as u64;
+        let reserve = match self.config.min_per_second {
+            None => self.max_attempts.saturating_sub(1).into(),
+            Some(_) => 0,
+        };
+        let in_window = by_ratio.max(reserve).saturating_sub(self.retries);
+        let in_second = (self.config.minimum()).saturating_sub(self.retries_in_last_second());
+        // Every retry counts against all allowances, so they are not additive.
+        in_window.max(in_second)
     }
 
     /// Returns whether the window contains any retries at `now`.
@@ -349,43 +379,40 @@ mod tests {
 
     #[test]
     fn default_is_20_percent_and_three_per_second() {
-        assert_eq!(
-            RetryBudgetConfig::default(),
-            RetryBudgetConfig::ratio(0.2).min_per_second(3)
-        );
+        for (calls, granted) in [(0, 3), (100, 20)] {
+            let mut budget = budget_with_deposits(RetryBudgetConfig::default(), calls, secs(1));
+            assert_eq!(drain(&mut budget, secs(1), 99), granted);
+        }
     }
 
     #[test]
-    fn ratio_converts_to_ppm() {
-        for (ratio, expected) in [
-            (0.0, 0),
-            (1e-6, 1),
-            (0.000249, 249),
-            (0.2, 200_000),
-            (1.0, 1_000_000),
-        ] {
-            assert_eq!(
-                RetryBudgetConfig::ratio(ratio).ratio_ppm(),
-                expected,
-                "{ratio}"
-            );
+    fn ratio_is_exact() {
+        for calls in [3, 7, 100] {
+            for retries in 0..=calls {
+                let config = ratio_only(f64::from(retries) / f64::from(calls));
+                let mut budget = budget_with_deposits(config, calls, secs(1));
+                assert_eq!(budget.available(secs(1)), u64::from(retries), "of {calls}");
+            }
         }
     }
 
     #[test]
     fn invalid_ratio_is_clamped() {
-        let clamped_to_zero = [-0.1, f64::NEG_INFINITY, f64::NAN];
-        assert!(
-            clamped_to_zero
-                .iter()
-                .all(|ratio| RetryBudgetConfig::ratio(*ratio).ratio_ppm() == 0)
-        );
-        let clamped_to_one = [1.1, f64::INFINITY];
-        assert!(
-            clamped_to_one
-                .iter()
-                .all(|ratio| RetryBudgetConfig::ratio(*ratio).ratio_ppm() == 1_000_000)
-        );
+        let available = |ratio| budget_with_deposits(ratio_only(ratio), 9, ms(0)).available(ms(0));
+        assert_eq!([-0.1, f64::NEG_INFINITY, f64::NAN].map(available), [0; 3]);
+        assert_eq!([1.1, f64::INFINITY].map(available), [9; 2]);
+    }
+
+    #[test]
+    fn reserve_returns_only_after_retries_have_left_the_window() {
+        let mut budget = RetryBudget::new(RetryBudgetConfig::default()).with_reserve_for(10);
+        assert_eq!(drain(&mut budget, secs(0), 99), 9);
+        for second in 1..40 {
+            assert_eq!(drain(&mut budget, secs(second), 99), 3, "second {second}");
+        }
+        assert_eq!(drain(&mut budget, secs(49), 99), 9);
+        budget.reconfigure(RetryBudgetConfig::default().min_per_second(3));
+        assert_eq!(drain(&mut budget, secs(99), 99), 3);
     }
 
     fn secs(secs: u64) -> Duration {
@@ -631,9 +658,10 @@ mod tests {
 
         fn try_withdraw(&mut self, now: Duration) -> bool {
             let now = self.advance_clock(now);
-            let allowed = self.count_within(&self.calls, 100) * u128::from(self.config.ratio_ppm());
-            let granted = (self.count_within(&self.retries, 100) + 1) * 1_000_000 <= allowed
-                || self.count_within(&self.retries, 10) < u128::from(self.config.min_per_second);
+            let calls = self.count_within(&self.calls, 100) as f64;
+            let retries = (self.count_within(&self.retries, 100) + 1) as f64;
+            let granted = retries / calls <= self.config.ratio
+                || self.count_within(&self.retries, 10) < u128::from(self.config.minimum());
             if granted {
                 self.retries.push(now);
             }

@@ -36,7 +36,7 @@ const DEFAULT_MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// | [`jitter`](Self::jitter) | [`Jitter::Full`] | Spreads out simultaneous retries |
 /// | [`max_attempts`](Self::max_attempts) | 3, including the first | Covers transient faults |
 /// | [`max_elapsed`](Self::max_elapsed) | No limit | Attempts and the deadline bound the call |
-/// | [`budget`](Self::budget) | 20% of calls, at least 3 per second | Prevents retry storms |
+/// | [`budget`](Self::budget) | 20% of calls, 3 per second, or one call's retries | Bounds load |
 /// | [`max_retry_after`](Self::max_retry_after) | 30 s | A wrong value must not stall callers |
 ///
 /// # Examples
@@ -65,6 +65,8 @@ pub struct RetryConfig {
     pub(crate) max_elapsed: Option<Duration>,
     pub(super) budget: Option<RetryBudgetConfig>,
     pub(super) max_retry_after: Duration,
+    /// The `max_attempts` of the pipeline's hedge, which shares the budget, or 1 without a hedge.
+    pub(crate) hedged_attempts: u32,
 }
 
 impl RetryConfig {
@@ -94,6 +96,7 @@ impl RetryConfig {
             max_elapsed: None,
             budget: Some(RetryBudgetConfig::DEFAULT),
             max_retry_after: DEFAULT_MAX_RETRY_AFTER,
+            hedged_attempts: 1,
         }
     }
 
@@ -122,7 +125,8 @@ impl RetryConfig {
     }
 
     /// Sets the retry budget, which limits the retries of all calls together so that they cannot
-    /// overwhelm a failing service. Default: 20% of calls, and at least 3 retries per second.
+    /// overwhelm a failing service. Default: 20% of calls, at least 3 retries per second, and a
+    /// reserve that gives one call on an idle pipeline all its attempts.
     pub const fn budget(mut self, budget: RetryBudgetConfig) -> Self {
         self.budget = Some(budget);
         self
@@ -151,11 +155,25 @@ impl RetryConfig {
         self.max_attempts
     }
 
+    /// Returns the most attempts that one call can make, including hedged attempts.
+    pub(crate) const fn total_attempts(&self) -> u32 {
+        self.max_attempts.saturating_mul(self.hedged_attempts)
+    }
+
     /// Returns the longest possible backoff delay before each retry of a call, in order.
     pub(crate) fn max_delays(&self) -> impl Iterator<Item = Duration> {
+        self.delays(1.0)
+    }
+
+    /// Returns the shortest possible backoff delay before each retry of a call, in order.
+    pub(crate) fn min_delays(&self) -> impl Iterator<Item = Duration> {
+        self.delays(0.0)
+    }
+
+    fn delays(&self, jitter_fraction: f64) -> impl Iterator<Item = Duration> {
         let mut previous = None;
         (1..self.max_attempts).map(move |number| {
-            let delay = self.backoff.delay(number - 1, previous, 1.0);
+            let delay = self.backoff.delay(number - 1, previous, jitter_fraction);
             previous = Some(delay);
             delay
         })
@@ -167,7 +185,7 @@ impl RetryConfig {
     /// total load.
     #[must_use]
     pub fn new_budget(&self) -> Option<RetryBudget> {
-        self.budget.map(RetryBudget::new)
+        Some(RetryBudget::new(self.budget?).with_reserve_for(self.total_attempts()))
     }
 }
 
@@ -202,8 +220,8 @@ pub enum RetryConfigError {
         /// The invalid ratio of retries to calls that was configured.
         ratio: f64,
     },
-    /// The budget allows no retries: `min_per_second` is zero and the ratio rounds to zero parts
-    /// per million. Raise either value, or set `max_attempts` to 1 to disable retries.
+    /// The budget allows no retries: `min_per_second` is zero and the ratio is less than one in
+    /// a million. Raise either value, or set `max_attempts` to 1 to disable retries.
     #[error("retry budget allows no retries: `ratio` and `min_per_second` are both zero")]
     EmptyBudget,
 }
@@ -274,7 +292,7 @@ mod tests {
         let retry = RetryConfig::constant(ms(5));
         let explicit = RetryConfig::backoff(Backoff::constant(ms(5)).jitter(Jitter::Full))
             .max_attempts(3)
-            .budget(RetryBudgetConfig::ratio(0.2).min_per_second(3))
+            .budget(RetryBudgetConfig::ratio(0.2))
             .max_retry_after(Duration::from_secs(30));
         assert_eq!(retry, explicit);
         assert_eq!(retry.max_elapsed, None);

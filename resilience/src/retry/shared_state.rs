@@ -71,9 +71,9 @@ impl Retrier {
         shared.budget = match (shared.budget.take(), config.budget) {
             (Some(mut budget), Some(budget_config)) => {
                 budget.reconfigure(budget_config);
-                Some(budget)
+                Some(budget.with_reserve_for(config.total_attempts()))
             }
-            (_, budget_config) => budget_config.map(RetryBudget::new),
+            _ => config.new_budget(),
         };
         shared.config = config.clone();
         Ok(())

@@ -14,6 +14,7 @@ use super::config_error::LoadShedderConfigError;
 use super::criticality::Criticality;
 use super::shed_probability::Watermarks;
 use crate::clock::{CachedNow, Clock};
+use crate::ratio;
 use crate::sync_primitives::{AtomicUsize, Mutex, lock_with_backoff};
 
 /// The reason why a call was shed. The call was not started, so its outcome is
@@ -255,6 +256,6 @@ impl WatermarkSampler {
 fn utilization_reason(criticality: Criticality, utilization: f64) -> ShedReason {
     ShedReason::Utilization {
         criticality,
-        percent: (utilization * 100.0) as u32,
+        percent: ratio::floor_of(utilization, 100.0) as u32,
     }
 }

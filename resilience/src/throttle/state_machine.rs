@@ -211,8 +211,12 @@ impl RequestWindow {
         if requests < u64::from(config.min_calls) {
             return 0.0;
         }
-        let requests = requests as f64;
-        let excess = requests - config.factor * self.total.accepts as f64;
+        let (requests, accepts) = (requests as f64, self.total.accepts as f64);
+        // Compare the quotient, because the product below is not exact at the threshold.
+        if requests / accepts <= config.factor {
+            return 0.0;
+        }
+        let excess = requests - config.factor * accepts;
         (excess / (requests + 1.0)).max(0.0)
     }
 }

@@ -341,3 +341,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn nothing_is_rejected_at_exactly_the_factor() {
+    for requests in 101..=200_u32 {
+        let config = ThrottleConfig::default().factor(f64::from(requests) / 100.0);
+        let mut client = Client::new(config);
+        client.call(Critical, Classification::Success, 100);
+        client.call(Critical, Classification::Refused, requests as usize - 100);
+        let probability = client.core.rejection_probability(Critical, client.now);
+        assert!(probability <= 0.0, "{requests} requests: {probability}");
+    }
+}

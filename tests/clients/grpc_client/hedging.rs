@@ -85,10 +85,9 @@ async fn overflow_commits_the_call_to_one_attempt() {
 }
 
 /// Fails one attempt with `pushback`, and returns the other once the client has seen the failure.
-async fn fail_one(pushback: Option<&'static str>) -> (Hedged, Attempt) {
+async fn fail_one(pushback: &'static str) -> (Hedged, Attempt) {
     let (mut hedged, [mut other, failing]) = hedged(0).await;
-    let status = Status::unavailable("down");
-    failing.fail(pushback.into_iter().fold(status, with_pushback));
+    failing.fail(with_pushback(Status::unavailable("down"), pushback));
     // On this single thread, three round trips outlast the delivery of the failure.
     let probe = Pipeline::builder("probe").build();
     let probe = client(
@@ -107,10 +106,12 @@ async fn fail_one(pushback: Option<&'static str>) -> (Hedged, Attempt) {
 }
 
 #[tokio::test]
-async fn failure_leaves_the_other_attempts_running() {
-    let (mut hedged, other) = fail_one(None).await;
-    skip(MINUTE).await;
+async fn failure_starts_the_next_attempt_and_leaves_the_others_running() {
+    let (mut hedged, [mut other, failing]) = hedged(0).await;
+    failing.fail(Status::unavailable("down"));
     let mut third = hedged.server.next().await;
+    hedged.requests.send(message("b")).unwrap();
+    assert_eq!(other.read().await.unwrap(), "b");
     assert_eq!(third.read().await.unwrap(), "a");
     assert_eq!(third.read().await.unwrap(), "b");
     third.reply("c");
@@ -122,7 +123,7 @@ async fn failure_leaves_the_other_attempts_running() {
 #[tokio::test]
 async fn pushback_prevents_further_hedged_attempts() {
     for pushback in ["-1", "600000"] {
-        let (hedged, other) = fail_one(Some(pushback)).await;
+        let (hedged, other) = fail_one(pushback).await;
         skip(2 * MINUTE).await;
         other.fail(Status::unavailable("last"));
         assert_eq!(hedged.call.error().await.message(), "last");

@@ -40,9 +40,10 @@ async fn hosts_are_bounded_and_keyed_by_origin() {
     let client = stack(Client::builder()).with(middleware).build();
     for port in 1..=4 {
         let request = client.get(format!("http://127.0.0.1:{port}/stock"));
-        request.send().await.unwrap_err();
+        let error = request.send().await.unwrap_err();
+        assert_eq!(error.rejected().is_some(), port > 2, "{error}");
     }
-    assert_eq!((hosts.len(), hosts.evicted()), (2, 2));
-    let breaker = hosts.get("http://127.0.0.1:4").breaker().unwrap();
+    assert_eq!((hosts.len(), hosts.rejected()), (2, 2));
+    let breaker = hosts.get("http://127.0.0.1:1").breaker().unwrap();
     assert_eq!(breaker.state(), BreakerState::Open);
 }

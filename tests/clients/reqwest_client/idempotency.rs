@@ -96,6 +96,17 @@ async fn streaming_body_is_sent_once() {
 }
 
 #[tokio::test]
+async fn failed_get_is_hedged_at_once_and_post_is_not() {
+    let server = Server::with_status(500).await;
+    let hedge = HedgeConfig::delay(SHORT * 100_000);
+    let client = client(Pipeline::builder("shop").hedge(hedge).idempotent());
+    finishes(client.get(&server.url).send()).await.unwrap();
+    assert_eq!(server.take_requests(), 2);
+    client.post(&server.url).send().await.unwrap();
+    assert_eq!(server.take_requests(), 1);
+}
+
+#[tokio::test]
 async fn get_is_hedged_and_post_is_not() {
     let server = Server::start(async |number, request: Request| match request.method() {
         &Method::GET if number == 1 => std::future::pending().await,

@@ -4,7 +4,7 @@ use futures::FutureExt;
 use greenroom::prelude::*;
 use greenroom_resilience::breaker::BreakerState;
 use greenroom_resilience::pipeline::RejectReason;
-use greenroom_resilience::{Classification, Outcome};
+use greenroom_resilience::{Classification, HedgeConfig, Outcome};
 use tokio::time::Instant;
 
 use crate::guarded::shop::{
@@ -89,6 +89,22 @@ async fn unknown_outcome_is_retried_only_if_message_can_be_rebuilt() {
         .ask_retryable(|reply| ShopMsg::Flaky(3, reply))
         .await;
     assert_eq!(answer.unwrap(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_ask_is_hedged_at_once_only_if_its_message_can_be_rebuilt() {
+    let system = System::new("asks");
+    let (shop, gate) = spawn_shop(&system, 8).await;
+    let hedge = HedgeConfig::delay(ms(1_000));
+    let guarded = shop.guarded(&build(pipeline_builder().hedge(hedge).idempotent()));
+    let start = Instant::now();
+    let answer = guarded.ask_retryable(|reply| ShopMsg::Flaky(1, reply));
+    assert_eq!((answer.await.unwrap(), start.elapsed()), (2, ms(0)));
+    let once = guarded.ask(|reply| ShopMsg::Flaky(9, reply)).await;
+    assert_eq!(
+        (once.unwrap_err().outcome(), gate.handled()),
+        (Outcome::Unknown, 3)
+    );
 }
 
 #[tokio::test(start_paused = true)]

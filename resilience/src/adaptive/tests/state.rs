@@ -365,3 +365,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn limit_decreases_only_above_the_exact_failure_rate() {
+    for percent in 1..99_u32 {
+        for failed in [percent, percent + 1] {
+            let config = AdaptiveLimiterConfig::aimd().limit_range(1..=100);
+            let config = config.initial_limit(100).window(ms(100));
+            let mut harness = Harness::new(config.failure_rate(f64::from(percent) / 100.0));
+            harness.saturate();
+            (0..failed).for_each(|_| harness.complete_oldest(Classification::Unknown));
+            (failed..99).for_each(|_| harness.complete_oldest(Classification::Success));
+            harness.now = ms(100);
+            harness.complete_oldest(Classification::Success);
+            assert_eq!(harness.core.limit() < 100, failed > percent, "{percent}%");
+        }
+    }
+}

@@ -34,8 +34,10 @@ impl TestRng {
             true => Window::calls(10),
             false => Window::time(ms(10 + self.below(60))),
         };
+        if !self.one_in(4) {
+            config = config.window(window);
+        }
         config
-            .window(window)
             .min_calls(1 + self.below(9) as u32)
             .open_duration(ms(1 + self.below(9)))
             .half_open(HalfOpen::Calls(1 + self.below(3) as u32))
@@ -110,6 +112,7 @@ async fn run(seed: u64) -> u32 {
                 harness.breaker.set_control(control);
                 harness.core.set_control(control);
             }
+            18 if rng.one_in(10) => advance(ms(9_900)).await,
             _ => advance(ms(rng.below(12))).await,
         }
         let (status, now) = (harness.breaker.status(), harness.origin.elapsed());

@@ -7,6 +7,7 @@ mod model;
 mod ramp;
 mod reconfigure;
 mod state;
+mod thresholds;
 
 use std::time::Duration;
 

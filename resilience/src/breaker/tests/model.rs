@@ -102,7 +102,7 @@ impl Model {
         }
         let too_many = |failed: &[bool], total: usize| {
             let count = failed.iter().filter(|failed| **failed).count();
-            count > 0 && count as f64 >= self.params.rate * total as f64
+            count > 0 && count as f64 / total as f64 >= self.params.rate
         };
         match &mut self.phase {
             Phase::Open { .. } => unreachable!("an open breaker issues no permits"),

@@ -179,6 +179,55 @@ async fn older_call_does_not_overwrite_newer_entry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn load_slower_than_max_join_age_fills_the_cache() {
+    let config = short_ttl().ttl(ms(60_000)).max_join_age(ms(200));
+    for (latency, expected_loads) in [(199, 1), (300, 2), (1_900, 10)] {
+        let (cache, loads) = (cache(config), Cell::new(0));
+        let load = || async {
+            loads.set(loads.get() + 1);
+            sleep(ms(latency)).await;
+            Ok(7)
+        };
+        let requests = (0..500).map(async |number| {
+            sleep(ms(10 * number)).await;
+            assert_eq!(cache.get_or_call("a", load).await, Ok(7));
+        });
+        futures::future::join_all(requests).await;
+        assert_eq!(loads.get(), expected_loads, "{latency} ms");
+    }
+}
+
+/// Three loads start 20 ms apart, and end in every order. Each succeeds or fails.
+#[tokio::test(start_paused = true)]
+async fn cache_holds_newest_result_that_started_after_invalidation() {
+    for case in 0..27 * 8 * 6_u64 {
+        let latencies = [1, 3, 9].map(|digit| [31, 62, 93][(case / digit % 3) as usize]);
+        let succeeds = |load: u64| (case / 27) >> load & 1 == 1;
+        let invalidated_at = [10, 30, 55, 75, 95, 999][(case / (27 * 8)) as usize];
+        let cache = cache(short_ttl().ttl(ms(60_000)).max_join_age(ms(20)));
+        let completed = Cell::new(None);
+        let requests = (0..3).map(async |load| {
+            sleep(ms(20 * load)).await;
+            let call = cache.get_or_call("a", || async {
+                sleep(ms(latencies[load as usize])).await;
+                let now = 20 * load + latencies[load as usize];
+                if succeeds(load) && !(20 * load..now).contains(&invalidated_at) {
+                    completed.set(completed.get().max(Some(load as u32)));
+                }
+                succeeds(load).then_some(load as u32).ok_or("down")
+            });
+            let _result = call.await;
+            assert_eq!(cache.get("a"), completed.get().map(Ok), "case {case}");
+        });
+        tokio::join!(futures::future::join_all(requests), async {
+            sleep(ms(invalidated_at)).await;
+            cache.invalidate("a");
+            completed.set(None);
+        });
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn entry_count_is_bounded_by_capacity() {
     let cache = Cache::<u32, u32, ()>::new(&short_ttl()).expect("valid config");
     for key in 0..100_000 {

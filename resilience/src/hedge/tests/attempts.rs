@@ -94,18 +94,48 @@ async fn first_success_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failure_ends_call_only_if_no_other_attempt_is_running() {
+async fn failure_starts_next_attempt_at_once_and_ends_call_only_if_none_is_left() {
     let pipeline = build(builder().hedge(hedge()));
-    let busy = || Err(CallError::Inner("busy", Outcome::Refused));
-    let lost = || Err(CallError::Inner("busy", Outcome::Unknown));
-    let not_found = Err(CallError::Inner("not found", Outcome::Done));
+    let failed = |outcome| Err(CallError::Inner("busy", outcome));
+    let not_found = || Err(CallError::Inner("not found", Outcome::Done));
+    let busy = |elapsed| (elapsed, Err("busy"));
     let cases = [
-        (&[(5, Err("busy"))][..], busy(), 1, 5),
+        (&[busy(5), (5, Ok(2))][..], Ok(2), 2, 10),
+        (
+            &[(0, Err("lost")), (0, Ok(503)), (0, Ok(3))][..],
+            Ok(3),
+            3,
+            0,
+        ),
+        // The third attempt starts one delay after the second.
+        (&[busy(5), (90, Ok(2)), (1, Ok(3))][..], Ok(3), 3, 26),
+        (&[(90, Ok(1)), busy(1), (1, Ok(3))][..], Ok(3), 3, 22),
         (&[(30, Err("lost")), (25, Ok(2))][..], Ok(2), 3, 45),
-        (&[(25, Err("busy")), (1, Err("busy"))][..], busy(), 2, 25),
-        (&[(25, Err("lost")), (7, Err("busy"))][..], lost(), 2, 27),
-        (&[(25, Ok(503)), (7, Ok(503))][..], Ok(503), 2, 27),
-        (&[(90, Ok(1)), (5, Err("not found"))][..], not_found, 2, 25),
+        (
+            &[busy(25), busy(1), busy(1)][..],
+            failed(Outcome::Refused),
+            3,
+            25,
+        ),
+        (
+            &[(1, Err("lost")), busy(1), busy(1)][..],
+            failed(Outcome::Unknown),
+            3,
+            3,
+        ),
+        (
+            &[(25, Ok(503)), (7, Ok(503)), (1, Ok(503))][..],
+            Ok(503),
+            3,
+            27,
+        ),
+        (&[(5, Err("not found"))][..], not_found(), 1, 5),
+        (
+            &[(90, Ok(1)), (5, Err("not found"))][..],
+            not_found(),
+            2,
+            25,
+        ),
     ];
     for (attempts, result, started, elapsed) in cases {
         assert_eq!(
@@ -113,6 +143,65 @@ async fn failure_ends_call_only_if_no_other_attempt_is_running() {
             (result, started, ms(elapsed))
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_starts_next_attempt_only_if_idempotency_and_budget_allow() {
+    let attempts = [(1, Err("busy")), (1, Ok(2))];
+    let non_idempotent = build(builder().non_idempotent().hedge(hedge()));
+    assert_eq!(call(&non_idempotent, &attempts).await.1, 1);
+    // A quantile without samples has no delay yet.
+    let pipeline = build(builder().hedge(HedgeConfig::quantile(0.9)));
+    for expected in [2, 2, 2, 1] {
+        assert_eq!(call(&pipeline, &attempts).await.1, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_attempt_starts_during_the_delay_that_the_service_requested() {
+    let hedge = HedgeConfig::delay(ms(20)).max_attempts(3);
+    let hedged = builder().hedge(hedge);
+    let retried = builder().retry(RetryConfig::constant(ms(0))).hedge(hedge);
+    // Each attempt fails after the given time, and requests the given delay.
+    for (builder, attempts, expected) in [
+        (&hedged, &[(1, Some(50))][..], &[0][..]),
+        (&hedged, &[(1, Some(0)), (1, None), (1, None)], &[0, 1, 2]),
+        (&hedged, &[(60, None), (1, Some(50))], &[0, 20]),
+        (
+            &hedged,
+            &[(60, None), (1, Some(9)), (1, None)],
+            &[0, 20, 40],
+        ),
+        (&retried, &[(60, None), (1, Some(50))], &[0, 20, 71]),
+    ] {
+        let (pipeline, origin) = (build(builder.clone()), Instant::now());
+        let starts = RefCell::new(Vec::new());
+        let requested = |result: &Result<(), Option<u64>>| result.err()?.map(ms);
+        let call = pipeline.call_builder().retry_after(requested);
+        let call = call.call_with(|attempt| {
+            starts.borrow_mut().push(origin.elapsed().as_millis());
+            let failure = attempts.get(attempt.number() as usize - 1).copied();
+            async move {
+                let Some((elapsed, delay)) = failure else {
+                    return Ok(());
+                };
+                sleep(ms(elapsed)).await;
+                Err(delay)
+            }
+        });
+        let _result = call.await;
+        assert_eq!(*starts.borrow(), expected, "{attempts:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_result_is_dropped_before_next_attempt() {
+    let (pipeline, connection) = (build(builder().hedge(hedge())), Rc::new(()));
+    let call = pipeline.call(|| {
+        assert_eq!(Rc::strong_count(&connection), 1);
+        std::future::ready(Err::<(), _>(Rc::clone(&connection)))
+    });
+    assert!(call.await.is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,10 +280,10 @@ async fn outer_policies_see_hedged_attempts_as_one() {
             .attempt_timeout(ms(50))
             .hedge(hedge()),
     );
-    let both = [(25, Err("lost")), (7, Err("lost"))];
-    let (result, started, _) = call(&pipeline, &both).await;
+    let all = [(25, Err("lost")), (7, Err("lost")), (7, Err("lost"))];
+    let (result, started, _) = call(&pipeline, &all).await;
     assert!(result.is_err());
-    assert_eq!(started, 2, "one bulkhead permit covers both attempts");
+    assert_eq!(started, 3, "one bulkhead permit covers all attempts");
     // The breaker has recorded one failure. The attempt timeout runs from the first attempt.
     let (result, started, elapsed) = call(&pipeline, &[]).await;
     let Err(CallError::Rejected(rejected, _)) = result else {
@@ -231,10 +320,9 @@ async fn hedges_and_retries_share_one_budget() {
         .budget(budget);
     let shared = build(builder().retry(retry).hedge(HedgeConfig::delay(ms(20))));
     let hedge_only = build(builder().hedge(HedgeConfig::delay(ms(20)).budget(budget)));
-    let retried = [(0, Err("busy")), (0, Ok(2))];
+    let retried = [(0, Err("busy")), (0, Err("busy")), (0, Ok(3))];
     let hedged = [(30, Ok(1)), (5, Ok(2))];
-    assert_eq!(call(&shared, &retried).await, (Ok(2), 2, ms(1)));
-    assert_eq!(call(&shared, &hedged).await, (Ok(2), 2, ms(25)));
+    assert_eq!(call(&shared, &retried).await, (Ok(3), 3, ms(1)));
     assert_eq!(call(&shared, &hedged).await, (Ok(1), 1, ms(30)));
     let (result, started, _) = call(&shared, &retried).await;
     assert_eq!((result.is_err(), started), (true, 1));
@@ -253,7 +341,7 @@ async fn quantile_delay_is_learned_from_successes_and_slow_calls() {
     }
     // 18 of 20 calls took at most 18 ms. Failures faster than that are not sampled.
     for _ in 0..20 {
-        assert_eq!(call(&pipeline, &[(1, Err("busy"))]).await.1, 1);
+        assert_eq!(call(&pipeline, &[(1, Err("busy")); 2]).await.1, 2);
     }
     assert_eq!(call(&pipeline, &[(18, Ok(1))]).await.1, 1);
     let slow = [(90, Ok(1)), (2, Ok(2))];
@@ -371,20 +459,23 @@ proptest! {
 /// and its latency.
 fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u64) {
     let mut running = vec![(0, attempts[0])];
-    let mut started = 1;
+    let (mut started, mut next_at) = (1, delay);
     for now in 0.. {
         while let Some(at) = running
             .iter()
             .position(|(started_at, (elapsed, _))| started_at + elapsed == now)
         {
             let (_, (_, result)) = running.remove(at);
-            if result != Err("busy") || running.is_empty() {
+            if result == Err("busy") && started < attempts.len() {
+                running.push((now, attempts[started]));
+                (started, next_at) = (started + 1, now + delay);
+            } else if result != Err("busy") || running.is_empty() {
                 return (result, started, now);
             }
         }
-        if started < attempts.len() && now == started as u64 * delay {
+        if started < attempts.len() && now == next_at {
             running.push((now, attempts[started]));
-            started += 1;
+            (started, next_at) = (started + 1, now + delay);
         }
     }
     unreachable!("every attempt eventually completes")

@@ -32,7 +32,8 @@ pub struct Event {
     /// The name of the pipeline that emitted the event.
     pub pipeline: Arc<str>,
     /// The policy that emitted the event, named after its builder method. It is `deadline` for the
-    /// caller's deadline, and `runtime` for a runtime shutdown.
+    /// caller's deadline, `runtime` for a runtime shutdown, and `keyed_pipeline` for a key that
+    /// does not fit.
     pub policy: &'static str,
     /// The type and details of the event.
     pub kind: EventKind,

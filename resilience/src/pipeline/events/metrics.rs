@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::breaker::BreakerState;
 use crate::pipeline::policy_state::Completion;
-use crate::pipeline::{Pipeline, Snapshot};
+use crate::pipeline::{KeyedPipeline, Pipeline, Snapshot};
 use crate::registry::Registry;
 
 /// The values of the `result` label, in the order of [`Counters::calls`].
@@ -205,6 +205,14 @@ impl Registry {
                 pipeline.report_metrics();
             }
         }
+    }
+}
+
+impl<K> KeyedPipeline<K> {
+    /// Reports the counters that the pipelines of all keys share, including the calls rejected for
+    /// lack of room; see [`Pipeline::report_metrics`]. It reports no gauges.
+    pub fn report_metrics(&self) {
+        self.rejecting.report_metrics();
     }
 }
 

@@ -352,3 +352,22 @@ async fn classifier_decides_which_results_are_retried() {
     let result = task.await.unwrap();
     assert_eq!(result, Err(CallError::Inner("syntax", Outcome::Done)));
 }
+
+#[tokio::test]
+async fn failed_blocking_attempt_is_hedged_at_once() {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    let builder = Pipeline::builder("db").hedge(HedgeConfig::delay(ms(3_600_000)));
+    let pipeline = builder.idempotent().build().unwrap();
+    let fails_once = || {
+        let has_failed = AtomicBool::new(false);
+        move || {
+            has_failed
+                .swap(true, Ordering::Relaxed)
+                .then_some(7)
+                .ok_or("down")
+        }
+    };
+    assert_eq!(pipeline.call_blocking(fails_once()).await, Ok(7));
+    assert_eq!(pipeline.call_sync(fails_once()), Ok(7));
+}

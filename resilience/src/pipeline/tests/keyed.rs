@@ -101,37 +101,49 @@ async fn closed_breaker_is_evicted_before_open_or_held_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn least_recently_used_is_evicted_when_all_are_active() {
-    let keyed = keyed(builder().circuit_breaker(sensitive_breaker()), 2);
-    for key in [1, 2] {
-        fail(&keyed.get(&key), 2).await;
+async fn traffic_on_other_keys_lifts_no_limit() {
+    let bulkhead = builder().bulkhead(BulkheadConfig::max_concurrent_calls(1));
+    let rate_limit = builder().rate_limit(RateLimiterConfig::per_second(1));
+    let breaker = builder().circuit_breaker(sensitive_breaker());
+    for (builder, failures) in [(bulkhead, 0), (rate_limit, 1), (breaker, 2)] {
+        let keyed = keyed(builder, 1);
+        fail(&keyed.get(&0), failures).await;
+        let mut in_flight = Box::pin(async { keyed.get(&0).call(pending::<ServiceResult>).await });
+        assert_eq!(poll!(&mut in_flight).is_pending(), failures == 0);
+        for key in 1..=100 {
+            let rejected = expect_rejected(keyed.get(&key).call(pending::<ServiceResult>).await);
+            assert_eq!(rejected.reason, RejectReason::TooManyKeys { capacity: 1 });
+            assert_eq!(rejected.outcome(), Outcome::Refused);
+        }
+        assert!(!is_admitted(&keyed.get(&0)).await, "{keyed:?}");
+        assert_eq!(
+            (keyed.len(), keyed.evicted(), keyed.rejected()),
+            (1, 0, 100)
+        );
+        drop(in_flight);
+        advance(ms(1_000)).await;
+        assert!(is_admitted(&keyed.get(&1)).await, "{keyed:?}");
     }
-    drop(keyed.get(&1));
-    drop(keyed.get(&3)); // Evicts key 2.
-    assert_eq!((keyed.len(), keyed.evicted()), (2, 1));
-    assert_eq!(keys_with_open_breaker(&keyed, &[1, 3]).await, [1]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_flight_call_completes_in_evicted_pipeline() {
-    let keyed = keyed(
-        builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)),
-        1,
-    );
-    let first = keyed.get(&1);
-    let mut in_flight = Box::pin(first.call(|| async {
-        sleep(ms(10)).await;
-        ServiceResult::Ok(7)
-    }));
-    assert!(poll!(&mut in_flight).is_pending());
-    let _second = keyed.get(&2);
-    assert_eq!(keyed.evicted(), 1);
-    assert!(
-        is_admitted(&keyed.get(&1)).await,
-        "a new pipeline should have no calls in flight"
-    );
-    assert_eq!(keyed.evicted(), 2, "key 2 also had a live clone");
-    assert_eq!(in_flight.await, Ok(7));
+async fn abandoned_half_open_breaker_does_not_keep_its_key() {
+    let keyed = keyed(builder().circuit_breaker(sensitive_breaker()), 1);
+    fail(&keyed.get(&1), 2).await;
+    advance(ms(1_000)).await;
+    assert!(is_admitted(&keyed.get(&1)).await);
+    assert!(is_admitted(&keyed.get(&2)).await);
+    assert_eq!((keyed.evicted(), keyed.rejected()), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_stay_in_use_do_not_hide_idle_ones() {
+    let keyed = keyed(builder(), 200);
+    let _held: Vec<_> = (0..100).map(|key| keyed.get(&key)).collect();
+    for key in 100..250 {
+        drop(keyed.get(&key));
+    }
+    assert_eq!(keyed.rejected(), 1, "only the first search gives up");
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,28 +173,16 @@ async fn failures_outside_window_do_not_make_eviction_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn used_rate_limit_or_budget_makes_eviction_count_until_idle() {
+async fn used_budget_makes_eviction_count_until_idle() {
     let retry = RetryConfig::constant(ms(1)).max_attempts(2);
-    for (builder, idle_after) in [
-        (
-            builder().rate_limit(RateLimiterConfig::per_second(2)),
-            ms(500),
-        ),
-        (builder().retry(retry).idempotent(), ms(10_000)),
-    ] {
-        let keyed = keyed(builder, 1);
-        for key in [1, 2] {
-            let call = keyed.get(&key);
-            let failed = call
-                .call_builder()
-                .classify(|_: &ServiceResult| Classification::Refused);
-            drop(failed.call(|| async { ServiceResult::Err("busy") }).await);
-        }
-        assert_eq!(keyed.evicted(), 1, "{keyed:?}");
-        advance(idle_after).await;
-        drop(keyed.get(&3));
-        assert_eq!(keyed.evicted(), 1, "{keyed:?}");
+    let keyed = keyed(builder().retry(retry).idempotent(), 1);
+    for key in [1, 2] {
+        fail(&keyed.get(&key), 1).await;
     }
+    assert_eq!(keyed.evicted(), 1);
+    advance(ms(10_000)).await;
+    drop(keyed.get(&3));
+    assert_eq!(keyed.evicted(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::backoff::Jitter;
+use crate::breaker::Window;
 use crate::bulkhead::BulkheadConfig;
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::RateLimiterConfig;
-use crate::retry::RetryConfig;
+use crate::retry::{RetryBudgetConfig, RetryConfig};
 
 fn lints(builder: PipelineBuilder) -> Vec<String> {
     let pipeline = builder
@@ -152,4 +153,61 @@ fn lints_hedge_delay_exceeding_timeout() {
     let late = HedgeConfig::quantile(0.9).min_delay(ms(300));
     assert_eq!(lints(builder().timeout(ms(300)).hedge(late)).len(), 1);
     assert_eq!(lints(builder().hedge(hedge())), [""; 0]);
+}
+
+#[test]
+fn lints_budget_that_stops_a_single_call() {
+    let budget = |min| RetryBudgetConfig::ratio(0.2).min_per_second(min);
+    let ten = |min| retry().max_attempts(10).budget(budget(min));
+    let expected = "retry: the budget can stop a single call after 4 of 10 attempts; raise \
+                    min_per_second or leave it unset";
+    assert_eq!(lints(builder().retry(ten(3))), [expected]);
+    assert_eq!(lints(builder().retry(ten(9))), [""; 0]);
+    let spaced = RetryConfig::constant(ms(1_000)).jitter(Jitter::None);
+    assert_eq!(lints(builder().retry(spaced.budget(budget(1)))), [""; 0]);
+
+    let hedge = || HedgeConfig::delay(ms(10));
+    let shared = lints(builder().retry(ten(9)).hedge(hedge()));
+    assert_eq!(shared, [expected.replace("4 of 10", "10 of 20")]);
+    let own = lints(builder().hedge(hedge().budget(budget(0))));
+    let expected = expected
+        .replace("retry", "hedge")
+        .replace("4 of 10", "1 of 2");
+    assert_eq!(own, [expected]);
+}
+
+#[test]
+fn lints_backoff_exceeding_max_elapsed() {
+    let limited = |max| builder().retry(retry().jitter(Jitter::None).max_elapsed(ms(max)));
+    let expected =
+        "retry: no retry can start, because a backoff of 100ms uses up the max_elapsed of 100ms";
+    assert_eq!(lints(limited(100)), [expected]);
+    assert_eq!(lints(limited(101)), [""; 0]);
+}
+
+#[test]
+fn lints_window_that_cannot_reach_min_calls() {
+    let default = || CircuitBreakerConfig::failure_rate(0.5);
+    let timed = || default().window(Window::time(ms(10_000)));
+    let behind_bulkhead = |breaker, limit| {
+        let bulkhead = BulkheadConfig::max_concurrent_calls(limit);
+        let builder = builder().circuit_breaker(breaker).bulkhead(bulkhead);
+        lints(builder.attempt_timeout(ms(5_000)))
+    };
+    let expected = "circuit_breaker: min_calls is 20, but the bulkhead lets only 16 calls to a \
+                    hung service fail within the window of 10s; use the default window or a \
+                    count-based one";
+    assert_eq!(behind_bulkhead(timed(), 8), [expected]);
+    assert_eq!(behind_bulkhead(timed(), 10), [""; 0]);
+    let counted = default().window(Window::calls(20));
+    for breaker in [default(), counted, timed().or_consecutive_failures(5)] {
+        assert_eq!(behind_bulkhead(breaker, 1), [""; 0]);
+    }
+    let behind_limit = |limit| lints(builder().circuit_breaker(timed()).rate_limit(limit));
+    let expected = [expected.replace("bulkhead", "rate_limit")];
+    let sliding = RateLimiterConfig::per(8, ms(5_000)).sliding_window();
+    assert_eq!(behind_limit(sliding), expected);
+    let bucket = |burst| RateLimiterConfig::per_second(1).burst(burst);
+    assert_eq!(behind_limit(bucket(6)), expected);
+    assert_eq!(behind_limit(bucket(10)), [""; 0]);
 }

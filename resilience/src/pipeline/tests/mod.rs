@@ -8,6 +8,8 @@ mod call_mut;
 mod call_sync;
 mod calls;
 mod cancellation;
+mod combinations;
+mod defaults;
 mod errors;
 mod keyed;
 mod lints;

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::{THIRTY_YEARS, ms};
 use crate::rate_limit::state_machine::RateLimiterCore;
-use crate::rate_limit::{KeyedRateLimiter, RateLimiterConfig, RateLimiterConfigError};
+use crate::rate_limit::{KeyedRateLimiter, RateLimited, RateLimiterConfig, RateLimiterConfigError};
 
 fn keyed(config: &RateLimiterConfig, capacity: usize) -> KeyedRateLimiter<u32> {
     KeyedRateLimiter::with_capacity(config, capacity).expect("the config is valid")
@@ -139,6 +139,39 @@ fn refund_for_evicted_key_is_ignored() {
     assert!(keyed.try_acquire(&2, 2, ms(0)).is_ok());
     keyed.refund(&1, evicted, ms(0));
     assert_eq!((keyed.len(), keyed.evicted()), (1, 1));
+}
+
+#[test]
+fn refund_from_before_eviction_is_ignored_after_key_returns() {
+    let bucket = RateLimiterConfig::per_second(1);
+    for config in [bucket.clone(), bucket.sliding_window()] {
+        let mut keyed = keyed(&config, 1);
+        let old = keyed.try_acquire(&1, 1, ms(0)).unwrap();
+        assert!(keyed.try_acquire(&2, 1, ms(0)).is_ok());
+        let new = keyed.try_acquire(&1, 1, ms(0)).unwrap();
+        keyed.refund(&1, old, ms(0));
+        assert_eq!(keyed.available(&1, ms(0)), 0, "{config:?}");
+        keyed.refund(&1, new, ms(0));
+        assert_eq!(keyed.available(&1, ms(0)), 1, "{config:?}");
+    }
+}
+
+#[test]
+fn full_limiter_rejects_new_keys_until_one_is_idle() {
+    let bucket = RateLimiterConfig::per_second(1);
+    for config in [bucket.clone(), bucket.sliding_window()] {
+        let mut keyed = KeyedRateLimiter::<u32>::with_max_keys(&config, 100).unwrap();
+        for key in 0..1_000 {
+            let expected = (key >= 100).then_some(RateLimited::TooManyKeys { capacity: 100 });
+            assert_eq!(keyed.try_acquire(&key, 1, ms(0)).err(), expected);
+        }
+        assert!((0..100).all(|key| keyed.available(&key, ms(0)) == 0));
+        assert!((100..200).all(|key| keyed.try_acquire(&key, 1, ms(1_000)).is_ok()));
+        assert_eq!(
+            (keyed.len(), keyed.evicted(), keyed.rejected()),
+            (100, 0, 900)
+        );
+    }
 }
 
 #[test]

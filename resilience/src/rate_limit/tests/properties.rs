@@ -188,6 +188,7 @@ proptest! {
                 Err(RateLimited::Exhausted { retry_after }) => {
                     prop_assert!(retry_after > config.max_wait || retry_after == Duration::MAX);
                 }
+                Err(RateLimited::TooManyKeys { .. }) => prop_assert!(false, "there are no keys"),
             }
             prop_assert!(admitted_immediately <= u64::from(config.capacity()));
             prop_assert!(limiter.available(now) <= config.capacity());

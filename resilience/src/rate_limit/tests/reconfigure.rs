@@ -170,3 +170,19 @@ fn reconfigure_with_extreme_values_does_not_overflow() {
         assert!(limiter.available(Duration::MAX) <= config.capacity());
     }
 }
+
+#[test]
+fn used_fraction_is_carried_over_exactly() {
+    let bucket = RateLimiterConfig::per_second(100);
+    let window = bucket.clone().sliding_window();
+    for (from, to) in [(&bucket, &window), (&window, &bucket)] {
+        for used in 0..=100 {
+            let mut limiter = limiter(from);
+            consume(&mut limiter, used, secs(7));
+            limiter
+                .reconfigure(to, secs(7))
+                .expect("the config is valid");
+            assert_eq!(limiter.available(secs(7)), 100 - used, "{to:?}");
+        }
+    }
+}

@@ -83,7 +83,12 @@ impl Registry {
         }
         let mut diagnostics = DiagnosticCollector::new(text);
         let instances = parse_document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
-        self.apply(&file, instances, diagnostics)
+        let names: Vec<_> = instances.keys().cloned().collect();
+        let changes = self.apply(&file, instances, diagnostics)?;
+        for pipeline in names.iter().filter_map(|name| self.get(name)) {
+            pipeline.log_lints();
+        }
+        Ok(changes)
     }
 
     /// Returns a [`ConfigWatcher`] that reloads the file at `path` when its contents change.

@@ -173,3 +173,19 @@ async fn hedge_layer_hedges_only_idempotent_requests() {
         assert_eq!(calls.get(), expected_calls, "idempotent: {idempotent}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn hedge_layer_sends_a_failed_request_again_at_once() {
+    for hedge in [HedgeConfig::delay(ms(20)), HedgeConfig::quantile(0.9)] {
+        let layer = hedge.layer("hedge").expect("the policies are valid");
+        let layer = layer.options(|_: &bool| CallOptions::new().idempotent());
+        let (calls, start) = (Cell::new(0), Instant::now());
+        let flaky = service_fn(|_: bool| {
+            let is_first = calls.replace(calls.get() + 1) == 0;
+            ready(if is_first { Err("down") } else { Ok(7) })
+        });
+        let service = ServiceBuilder::new().layer(layer).service(flaky);
+        assert_eq!(service.oneshot(true).await, Ok(7));
+        assert_eq!((calls.get(), start.elapsed()), (2, ms(0)));
+    }
+}

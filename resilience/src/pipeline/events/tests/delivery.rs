@@ -156,7 +156,7 @@ async fn subscription_survives_reconfiguration() {
 
 #[tokio::test(start_paused = true)]
 async fn keyed_pipeline_subscription_covers_all_keys() {
-    let shops = KeyedPipeline::<String>::new(builder().circuit_breaker(sensitive_breaker()), 2);
+    let shops = KeyedPipeline::<String>::new(builder().circuit_breaker(sensitive_breaker()), 3);
     let shops = shops.expect("the policies are valid");
     let mut events = shops.subscribe();
     for key in ["north", "south", "west"] {

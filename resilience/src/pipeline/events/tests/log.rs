@@ -11,6 +11,8 @@ use tracing::{Dispatch, Metadata, Subscriber};
 
 use super::*;
 use crate::breaker::ManualControl;
+use crate::pipeline::KeyedPipeline;
+use crate::registry::Registry;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
 
 /// A `tracing` subscriber that records the log lines of the current thread.
@@ -91,6 +93,7 @@ async fn exhausted_budget_logs_one_line_per_second() {
     let budget = RetryBudgetConfig::ratio(0.0).min_per_second(1);
     let retry = RetryConfig::constant(ms(0)).budget(budget);
     let shop = build(builder().retry(retry));
+    assert_eq!(logs.take().len(), 1, "the small budget is a lint");
     for _ in 0..50 {
         assert!(fail(&shop).await.is_err());
     }
@@ -117,4 +120,32 @@ async fn flapping_breaker_does_not_flood_the_log() {
         breaker.set_control(ManualControl::Automatic);
     }
     assert_eq!(logs.take().len(), 10);
+}
+
+#[test]
+fn lints_are_logged_once_by_every_way_to_build_a_pipeline() {
+    let logs = LogCapture::default();
+    let _guard = logs.install();
+    let budget = RetryBudgetConfig::default().min_per_second(1);
+    let doubtful = || builder().retry(RetryConfig::constant(ms(1)).budget(budget));
+    let expected = [
+        "WARN message=check the configuration: retry: the budget can stop a single call after 2 \
+         of 3 attempts; raise min_per_second or leave it unset pipeline=\"shop\"",
+    ];
+    build(doubtful());
+    assert_eq!(logs.take(), expected);
+    let keyed = KeyedPipeline::<u32>::new(doubtful(), 9).unwrap();
+    (0..3).for_each(|key| drop(keyed.get(&key)));
+    assert_eq!(logs.take(), expected);
+    let registry = Registry::new();
+    registry.insert(doubtful()).unwrap();
+    assert_eq!(logs.take(), expected);
+    registry.update(doubtful()).unwrap();
+    assert_eq!(logs.take(), expected);
+    #[cfg(feature = "config")]
+    {
+        let text = "instances.shop.retry.budget.min_per_second = 1";
+        Registry::new().load_str("app.toml", text).unwrap();
+        assert_eq!(logs.take(), expected);
+    }
 }

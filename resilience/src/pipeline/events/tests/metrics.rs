@@ -9,6 +9,7 @@ use crate::adaptive::AdaptiveLimiterConfig;
 use crate::breaker::{BreakerState, ManualControl};
 use crate::bulkhead::BulkheadConfig;
 use crate::hedge::HedgeConfig;
+use crate::pipeline::KeyedPipeline;
 use crate::rate_limit::RateLimiterConfig;
 use crate::registry::Registry;
 use crate::retry::RetryConfig;
@@ -17,8 +18,12 @@ use crate::throttle::ThrottleConfig;
 
 /// Runs a report and returns each series as `name{label=value,..}`, omitting the `pipeline` label.
 fn collect_metrics(pipeline: &Pipeline) -> Vec<(String, f64)> {
+    collect(|| pipeline.report_metrics())
+}
+
+fn collect(report: impl FnOnce()) -> Vec<(String, f64)> {
     let recorder = DebuggingRecorder::new();
-    with_local_recorder(&recorder, || pipeline.report_metrics());
+    with_local_recorder(&recorder, report);
     let snapshot = recorder.snapshotter().snapshot().into_vec();
     let mut series: Vec<_> = snapshot
         .into_iter()
@@ -149,7 +154,7 @@ async fn gauges_report_current_policy_state() {
         ("greenroom_hedge_delay_seconds{}", 0.25),
         ("greenroom_load_shed_utilization{}", 0.25),
         ("greenroom_rate_limit_permits_available{}", 9.0),
-        ("greenroom_retry_budget_available{}", 3.0),
+        ("greenroom_retry_budget_available{}", 5.0),
         ("greenroom_throttle_rejection_ratio{}", 0.0),
     ];
     assert_eq!(
@@ -190,4 +195,14 @@ async fn call_that_ends_in_a_conflict_is_counted_as_failed() {
             .into_iter()
             .any(|series| series == (failed.clone(), 1.0))
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_keyed_pipeline_counts_rejections() {
+    let keyed = KeyedPipeline::<u32>::new(builder(), 1).unwrap();
+    collect(|| keyed.report_metrics());
+    let _held = keyed.get(&1);
+    assert!(succeed(&keyed.get(&2)).await.is_err());
+    let name = "greenroom_pipeline_events_total{policy=keyed_pipeline,event=rejected}";
+    assert!(collect(|| keyed.report_metrics()).contains(&(name.to_owned(), 1.0)));
 }

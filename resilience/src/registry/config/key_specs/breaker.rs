@@ -50,10 +50,10 @@ pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
     FieldSpec {
         path: "circuit_breaker.window",
         types: &[Duration, Count],
-        default: Some("\"10s\""),
+        default: None,
         description: "The sliding window: a duration for a time-based window, or a number of \
-                      calls for a count-based window. The default is about as long as a user \
-                      would wait",
+                      calls for a count-based window. Default: the last 10 s, or the last \
+                      `min_calls` calls if fewer completed in that time",
     },
     FieldSpec {
         path: "circuit_breaker.min_calls",
@@ -130,9 +130,10 @@ pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
     FieldSpec {
         path: "circuit_breaker.half_open_timeout",
         types: &[Duration],
-        default: Some("\"60s\""),
+        default: None,
         description: "How long the half-open breaker waits for its trial calls, so that hanging \
-                      trial calls cannot block all others",
+                      trial calls cannot block all others. Default: 60 s, or as long as the \
+                      timeouts let a call take if that is longer",
     },
     FieldSpec {
         path: "circuit_breaker.on_cancel",

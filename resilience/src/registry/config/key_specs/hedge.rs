@@ -58,6 +58,7 @@ pub(super) const HEDGE: &[FieldSpec] = &[
         types: &[Count],
         default: None,
         description: "The number of hedged attempts per second allowed regardless of `ratio`, so \
-                      that a low-traffic client can still hedge. Default: 3",
+                      that a low-traffic client can still hedge. Default: 3, and a reserve for \
+                      all attempts of one call",
     },
 ];

@@ -82,9 +82,10 @@ pub(super) const RETRY: &[FieldSpec] = &[
     FieldSpec {
         path: "retry.budget.min_per_second",
         types: &[Count],
-        default: Some("3"),
+        default: None,
         description: "The number of retries per second allowed regardless of `ratio`, so that a \
-                      low-traffic client can still retry",
+                      low-traffic client can still retry. Default: 3, and a reserve for all \
+                      attempts of one call",
     },
     FieldSpec {
         path: "retry.max_retry_after",
