@@ -202,7 +202,7 @@ async fn load_slower_than_max_join_age_fills_the_cache() {
 async fn cache_holds_newest_result_that_started_after_invalidation() {
     for case in 0..27 * 8 * 6_u64 {
         let latencies = [1, 3, 9].map(|digit| [31, 62, 93][(case / digit % 3) as usize]);
-        let succeeds = |load: u64| (case / 27) >> load & 1 == 1;
+        let succeeds = |load: u64| ((case / 27) >> load) & 1 == 1;
         let invalidated_at = [10, 30, 55, 75, 95, 999][(case / (27 * 8)) as usize];
         let cache = cache(short_ttl().ttl(ms(60_000)).max_join_age(ms(20)));
         let completed = Cell::new(None);

@@ -48,7 +48,10 @@ enum Policy {
 /// Returns every combination of retry, breaker, bulkhead and hedge, each other policy alone and
 /// with those four, and all policies together.
 fn combinations() -> Vec<Vec<Policy>> {
-    use Policy::*;
+    use Policy::{
+        Adaptive, Breaker, Bulkhead, Hedge, LoadShed, QueueingBulkhead, RateLimit, Retry, Throttle,
+        Timeout,
+    };
     let mut all = vec![Vec::new()];
     for choices in [
         &[Retry][..],

@@ -111,7 +111,12 @@ async fn traffic_on_other_keys_lifts_no_limit() {
         let mut in_flight = Box::pin(async { keyed.get(&0).call(pending::<ServiceResult>).await });
         assert_eq!(poll!(&mut in_flight).is_pending(), failures == 0);
         for key in 1..=100 {
-            let rejected = expect_rejected(keyed.get(&key).call(pending::<ServiceResult>).await);
+            let rejected = expect_rejected(
+                keyed
+                    .get(&key)
+                    .call(|| async { ServiceResult::Ok(7) })
+                    .await,
+            );
             assert_eq!(rejected.reason, RejectReason::TooManyKeys { capacity: 1 });
             assert_eq!(rejected.outcome(), Outcome::Refused);
         }
