@@ -219,7 +219,7 @@ impl Actor for EntitySupervisor {
     type Msg = EntitySupervisorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.supervise(self.strategy.clone());
+        ctx.supervise(self.strategy.clone().stop_concurrently());
         let interval = (self.limits.passivate_after / 4).max(Duration::from_millis(1));
         Ok(ctx.set_interval("sweep", interval, || EntitySupervisorMsg::Sweep)?)
     }

@@ -232,8 +232,8 @@ impl<M: Send + 'static> Pool<M> {
         self.shared.workers.lock().len()
     }
 
-    /// Stops the pool permanently. Each worker first handles its queued messages. Returns
-    /// immediately.
+    /// Stops the pool permanently. The workers stop concurrently, and each first handles its queued
+    /// messages. Returns immediately.
     pub fn stop(&self) {
         self.supervisor.stop();
     }

@@ -13,6 +13,9 @@ use crate::refs::Reply;
 use crate::runtime::{InstanceFn, SpawnError, spawn_child};
 use crate::signal::Signal;
 
+/// The start of each worker's name. The rest is its ID.
+const NAME_PREFIX: &str = "worker-";
+
 /// A message to a pool's supervisor.
 pub(super) enum PoolSupervisorMsg {
     /// Sets the number of workers.
@@ -58,7 +61,7 @@ impl<A: Actor> PoolSupervisor<A> {
             let id = self.next_worker_id;
             let spec = Arc::clone(&self.spec);
             let mailbox_spec = Arc::clone(&self.spec);
-            let (parent, name) = (ctx.cell.to_any_cell(), format!("worker-{id}"));
+            let (parent, name) = (ctx.cell.to_any_cell(), format!("{NAME_PREFIX}{id}"));
             let factory = InstanceFn(move || (spec.factory)());
             let actor = spawn_child::<A, _>(parent, Self::supervision, name, factory)
                 .restart(self.spec.restart)
@@ -78,12 +81,23 @@ impl<A: Actor> PoolSupervisor<A> {
         Ok(())
     }
 
-    fn shrink(&mut self, count: usize) {
-        for _ in 0..count {
-            let removed = self.update_workers(Vec::pop);
-            if let Some(worker) = removed {
-                worker.actor.stop();
-            }
+    fn shrink_to(&mut self, size: usize) {
+        for worker in self.update_workers(|workers| workers.split_off(size)) {
+            worker.actor.stop();
+        }
+    }
+
+    /// Removes the terminated worker `name` from the list. After a shrink it is not listed, and the
+    /// list is not copied, which would take quadratic time.
+    fn remove_worker(&mut self, name: &str) {
+        let workers = Arc::clone(&self.shared.workers.lock());
+        let id = name
+            .strip_prefix(NAME_PREFIX)
+            .and_then(|id| id.parse::<u64>().ok());
+        if let Some(id) = id
+            && let Ok(index) = workers.binary_search_by_key(&id, |worker| worker.id)
+        {
+            self.update_workers(|workers| workers.remove(index));
         }
     }
 
@@ -92,7 +106,7 @@ impl<A: Actor> PoolSupervisor<A> {
         let result = if workers >= current {
             self.grow(workers - current, ctx).await
         } else {
-            self.shrink(current - workers);
+            self.shrink_to(workers);
             Ok(())
         };
         let workers = match result {
@@ -141,7 +155,7 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
     type Msg = PoolSupervisorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.supervise(self.spec.strategy.clone());
+        ctx.supervise(self.spec.strategy.clone().stop_concurrently());
         self.update_workers(Vec::clear);
         let workers = self.spec.workers.load(Ordering::Relaxed);
         self.grow(workers, ctx).await?;
@@ -165,10 +179,8 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
 
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
         if let Signal::ChildStopped { path, .. } = signal {
-            let is_empty = self.update_workers(|workers| {
-                workers.retain(|worker| worker.actor.path() != path);
-                workers.is_empty()
-            });
+            self.remove_worker(path.name());
+            let is_empty = self.shared.workers.lock().is_empty();
             if is_empty {
                 self.shared.availability.close();
             }

@@ -82,7 +82,9 @@ pub struct Strategy {
     pub(super) window: Duration,
     pub(super) reset_backoff_after: Duration,
     pub(super) backoff: Backoff,
-    pub(crate) independent: bool,
+    pub(super) independent: bool,
+    /// Whether a stopping supervisor stops all children at once, instead of in reverse start order.
+    pub(crate) stops_concurrently: bool,
     decider: Option<Decider>,
 }
 
@@ -96,6 +98,7 @@ impl Strategy {
             backoff: Backoff::exponential(Duration::from_millis(20)..=Duration::from_secs(5))
                 .jitter(Jitter::Equal),
             independent: false,
+            stops_concurrently: false,
             decider: None,
         }
     }
@@ -116,6 +119,7 @@ impl Strategy {
     pub fn independent() -> Self {
         Self {
             independent: true,
+            stops_concurrently: true,
             ..Self::one_for_one()
         }
     }
@@ -191,6 +195,13 @@ impl Strategy {
         decider: impl Fn(&Failure) -> OnFailure + Send + Sync + 'static,
     ) -> Self {
         self.decider = Some(Arc::new(decider));
+        self
+    }
+
+    /// Makes a stopping supervisor stop all children at once. For children that are
+    /// interchangeable, so that their start order has no meaning.
+    pub(crate) fn stop_concurrently(mut self) -> Self {
+        self.stops_concurrently = true;
         self
     }
 

@@ -45,10 +45,13 @@ impl System {
     /// This runs the `Announce` and `Drain` hooks, stops all actors in reverse start order, and
     /// then runs the `Close` hooks. Each actor drains its mailbox within its own grace period.
     ///
-    /// Siblings stop one at a time, so in the worst case their grace periods add up. The state of a
-    /// killed or abandoned actor may be dropped shortly after this method returns. Do not await
-    /// this method in a handler: the actor would wait for its own termination until it is killed at
-    /// the end of its grace period. Call it from a separate task instead.
+    /// Siblings stop one at a time, so in the worst case their grace periods add up. Pool workers,
+    /// entities and [independent](crate::supervision::Strategy::independent) children stop
+    /// concurrently.
+    ///
+    /// The state of a killed or abandoned actor may be dropped shortly after this method returns.
+    /// Do not await this method in a handler: the actor would wait for its own termination until it
+    /// is killed at the end of its grace period. Call it from a separate task instead.
     ///
     /// # Errors
     ///

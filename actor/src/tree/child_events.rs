@@ -252,7 +252,7 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
         let deferred_drop = children.close();
         (
             children.in_start_order(),
-            children.strategy.independent,
+            children.strategy.stops_concurrently,
             deferred_drop,
         )
     };

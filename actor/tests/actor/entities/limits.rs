@@ -160,22 +160,22 @@ impl SlowStopper {
 
 #[tokio::test(start_paused = true)]
 async fn entities_stop_concurrently() {
-    let system = System::new("test");
-    let slow = system
-        .entities("slow", |_: &u32| SlowStopper)
-        .await
-        .unwrap();
-    for key in 0..1_000 {
-        slow.get(&key).unwrap().activate().await.unwrap();
+    for strategy in [Strategy::independent(), Strategy::one_for_one()] {
+        let system = System::new("test");
+        let slow = system.entities("slow", |_: &u32| SlowStopper);
+        let slow = slow.supervision(strategy).await.unwrap();
+        for key in 0..1_000 {
+            slow.get(&key).unwrap().activate().await.unwrap();
+        }
+        let start = tokio::time::Instant::now();
+        slow.stop();
+        slow.terminated().await;
+        assert!(
+            start.elapsed() < Duration::from_secs(2),
+            "{:?}",
+            start.elapsed()
+        );
     }
-    let start = tokio::time::Instant::now();
-    slow.stop();
-    slow.terminated().await;
-    assert!(
-        start.elapsed() < Duration::from_secs(2),
-        "{:?}",
-        start.elapsed()
-    );
 }
 
 /// Only 1,000 entities may be active, so most accesses passivate or reactivate one.

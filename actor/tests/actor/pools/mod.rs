@@ -4,6 +4,7 @@ mod autoscale;
 mod faults;
 mod resize;
 mod routing;
+mod stop;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,0 +1,74 @@
+//! The workers of a pool stop concurrently.
+
+use greenroom::prelude::*;
+use greenroom::supervision::{OnFailure, Strategy};
+use tokio::time::Instant;
+
+use crate::support::*;
+
+/// Spawns a pool of `size` workers that each take 1 s to stop.
+async fn slow_pool(strategy: Strategy, size: usize) -> (System, Pool<Command>) {
+    let (system, harness) = (System::new("pools"), Harness::default());
+    let factory = move || harness.factory(&spec("worker").stop_delay(secs(1)))();
+    let pool = system.pool("pool", size, factory).supervision(strategy);
+    let pool = pool.await.expect("pool starts");
+    (system, pool)
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_stops_workers_concurrently_under_every_strategy() {
+    for strategy in [
+        one_for_one(),
+        one_for_all(),
+        rest_for_one(),
+        Strategy::independent(),
+    ] {
+        let (system, _pool) = slow_pool(strategy, 32).await;
+        let start = Instant::now();
+        system.shutdown().await.expect("clean shutdown");
+        assert_eq!(start.elapsed().as_secs(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pool_restart_stops_workers_concurrently() {
+    let strategy = one_for_one().on_failure(|_| OnFailure::Escalate);
+    let (_system, pool) = slow_pool(strategy, 32).await;
+    let old_workers = pool.workers();
+    pool.tell(Command::Fail).await.expect("tell succeeds");
+    sleep(ms(1_100)).await;
+    assert!(old_workers.iter().all(ActorRef::is_stopped));
+    assert!(!pool.workers().iter().any(ActorRef::is_stopped));
+    assert_eq!(pool.size(), 32);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shrinking_stops_workers_concurrently() {
+    let (_system, pool) = slow_pool(one_for_one(), 32).await;
+    let (workers, start) = (pool.workers(), Instant::now());
+    pool.resize(2).await.expect("resize succeeds");
+    for worker in &workers[2..] {
+        worker.terminated().await;
+    }
+    assert_eq!(start.elapsed().as_secs(), 1);
+    sleep(ms(1)).await;
+    assert_eq!(pool.workers(), workers[..2]);
+}
+
+/// A burst of failures restarts the pool while a steady load continues.
+#[tokio::test(start_paused = true)]
+async fn pool_serves_a_steady_load_again_after_it_has_restarted() {
+    let (_system, pool) = slow_pool(one_for_one().intensity(1, secs(30)), 8).await;
+    let poisoned = pool.workers().remove(0);
+    for _ in 0..2 {
+        poisoned.try_tell(Command::Panic).expect("tell succeeds");
+    }
+    let mut failed = 0;
+    for _ in 0..200 {
+        failed += u32::from(pool.ask(Command::GetInstance).await.is_err());
+        sleep(ms(10)).await;
+    }
+    assert!(poisoned.is_stopped(), "the pool should have restarted");
+    assert!(failed <= 1, "only an ask at the failed worker may fail");
+    assert_eq!(pool.size(), 8);
+}
