@@ -23,7 +23,7 @@ use super::timers::Timers;
 use super::watches::Watches;
 use crate::id::ActorPath;
 use crate::mailbox::{Batch, Envelope, QueuedSignal, SignalPayload};
-use crate::refs::{ActorRef, Adapter, AnyActor, Watcher, WatcherId};
+use crate::refs::{ActorRef, Adapter, AnyActor, Branch, Watcher, WatcherId};
 use crate::signal::Terminated;
 use crate::supervision::RestartType;
 use crate::tree::ActorCell;
@@ -99,11 +99,22 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Cancels the current instance's timers and tasks, and clears its request to stop.
+    /// Cancels the current instance's timers, tasks and watches of its descendants, and clears its
+    /// request to stop.
     pub(crate) fn clear_instance_state(&mut self) {
         self.self_stop = None;
         self.cancel_timers();
         self.abort_tasks();
+        let id = self.cell.header.id;
+        self.cancel_watches(&|branch, _| branch.child == id && branch.is_descendant);
+    }
+
+    /// Cancels the watches that match `predicate`. See [`Watches::cancel`].
+    pub(crate) fn cancel_watches(&mut self, predicate: &dyn Fn(Branch, bool) -> bool) {
+        let watcher = self.watcher_id();
+        if let Some(extras) = &mut self.extras {
+            extras.watches.cancel(watcher, predicate);
+        }
     }
 
     /// Cancels all of this actor's watches. Called when the actor terminates.
@@ -185,7 +196,7 @@ impl<A: Actor> Context<A> {
     ///
     /// The actor keeps its reference, mailbox, name and watches, so no message is lost, and senders
     /// notice only the time that `started` takes. The instance stops as it does in a restart: its
-    /// timers are canceled, its children are stopped, and `stopped` is called with
+    /// timers are canceled, its children are unwatched and stopped, and `stopped` is called with
     /// [`Finished`](crate::StopReason::Finished).
     ///
     /// Use this for actors that load their state in `started`. [`Entities`](crate::Entities)
@@ -232,10 +243,12 @@ impl<A: Actor> Context<A> {
     /// terminates, or right away if it already has. The signal is delivered after all the messages
     /// that `other` put in this actor's mailbox.
     ///
-    /// A watch survives restarts of either actor. Watching the same actor again replaces the watch,
-    /// so it is safe to call this from `started`. A parent receives
-    /// [`Signal::ChildStopped`](crate::Signal::ChildStopped) without watching its children, but
-    /// that signal is not ordered with the child's messages.
+    /// A watch survives restarts of either actor, unless this actor's restart
+    /// [terminates `other`](crate::guide::supervision#death-watch), as it does a child. Watching
+    /// the same actor again replaces the watch, so it is safe to call this from `started`.
+    ///
+    /// A parent receives [`Signal::ChildStopped`](crate::Signal::ChildStopped) without watching its
+    /// children, but that signal is not ordered with the child's messages.
     #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         self.register_watch(
@@ -268,7 +281,11 @@ impl<A: Actor> Context<A> {
         target: &Arc<dyn AnyActor>,
         make_payload: impl FnOnce(Terminated) -> SignalPayload<A::Msg> + Send + 'static,
     ) {
-        let superseded = self.extras_mut().watches.insert(target);
+        let header = &self.cell.header;
+        let is_same_system = Arc::ptr_eq(target.environment(), &header.environment);
+        let parent = header.parent.as_ref().filter(|_| is_same_system);
+        let branch = parent.and_then(|parent| target.branch_of(parent.header().id));
+        let superseded = self.extras_mut().watches.insert(target, branch);
         let cell = Arc::downgrade(&self.cell);
         let callback = move |terminated| {
             if let Some(cell) = cell.upgrade() {

@@ -4,13 +4,16 @@
 //!
 //! Watches and watchers are stored in ordered maps keyed by id. Adding or removing one stays cheap
 //! when there are many, and notifications have a deterministic order.
+//!
+//! A restart cancels the watches of the actors that it terminates, as in Pekko. A new instance that
+//! was told of them would take them for its own, fail, and cause the same restart again.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use crate::mailbox::SupersededFlag;
-use crate::refs::{AnyActor, WatcherId};
+use crate::refs::{AnyActor, Branch, WatcherId};
 
 /// The minimum number of entries at which the watches of terminated actors are swept.
 const MIN_SWEEP_THRESHOLD: usize = 64;
@@ -19,10 +22,27 @@ const MIN_SWEEP_THRESHOLD: usize = 64;
 #[derive(Default)]
 pub(crate) struct Watches {
     /// The watched actors, by system and actor ID. Terminated ones remain until the next sweep.
-    watched: BTreeMap<WatcherId, (Watched, SupersededFlag)>,
+    watched: BTreeMap<WatcherId, Watch>,
     /// The number of watches at which those of terminated actors are next removed. It is twice the
     /// number left by the last cleanup, so that adding a watch takes amortized constant time.
     sweep_threshold: usize,
+}
+
+struct Watch {
+    target: Watched,
+    /// The flag that suppresses the notification. Shared with the callback, and then with the
+    /// queued signal.
+    superseded: SupersededFlag,
+    /// The target's position below the watcher's parent. A restart of the watcher terminates only
+    /// actors that have one.
+    branch: Option<Branch>,
+}
+
+impl Watch {
+    /// Returns whether a restart may still have to suppress the notification.
+    fn is_cancelable(&self) -> bool {
+        self.branch.is_some() && Arc::strong_count(&self.superseded) > 1
+    }
 }
 
 /// A reference to a watched actor.
@@ -41,10 +61,10 @@ impl Watched {
         }
     }
 
-    fn upgrade(self) -> Option<Arc<dyn AnyActor>> {
+    fn upgrade(&self) -> Option<Arc<dyn AnyActor>> {
         match self {
             Self::Weak(target) => target.upgrade(),
-            Self::Strong(target) => Some(target),
+            Self::Strong(target) => Some(Arc::clone(target)),
         }
     }
 }
@@ -53,10 +73,15 @@ impl Watches {
     /// Records a watch of `target`, and returns a flag that is set if a later watch of the same
     /// actor replaces it. Setting the flag suppresses the old watch's notification even if that is
     /// already queued, because the new watch reports the same termination.
-    pub(crate) fn insert(&mut self, target: &Arc<dyn AnyActor>) -> SupersededFlag {
+    pub(crate) fn insert(
+        &mut self,
+        target: &Arc<dyn AnyActor>,
+        branch: Option<Branch>,
+    ) -> SupersededFlag {
         if self.watched.len() >= self.sweep_threshold.max(MIN_SWEEP_THRESHOLD) {
-            // An actor that is gone cannot be watched again, so its entry is not needed.
-            self.watched.retain(|_, (entry, _)| !entry.is_terminated());
+            // An actor that is gone cannot be watched again, so only a restart needs its entry.
+            self.watched
+                .retain(|_, watch| !watch.target.is_terminated() || watch.is_cancelable());
             self.sweep_threshold = 2 * self.watched.len();
         }
         let superseded = SupersededFlag::default();
@@ -64,21 +89,51 @@ impl Watches {
             true => Watched::Strong(Arc::clone(target)),
             false => Watched::Weak(Arc::downgrade(target)),
         };
-        let entry = (watched, Arc::clone(&superseded));
-        if let Some((_, previous)) = self.watched.insert(watch_key(&**target), entry) {
-            previous.store(true, Ordering::Release);
+        let watch = Watch {
+            target: watched,
+            superseded: Arc::clone(&superseded),
+            branch,
+        };
+        if let Some(previous) = self.watched.insert(watch_key(&**target), watch) {
+            previous.superseded.store(true, Ordering::Release);
         }
         superseded
     }
 
+    /// Forgets the watch of `target`, unless a restart may have to suppress its queued signal.
     pub(crate) fn remove(&mut self, target: &dyn AnyActor) {
-        self.watched.remove(&watch_key(target));
+        let key = watch_key(target);
+        if !self.watched.get(&key).is_some_and(Watch::is_cancelable) {
+            self.watched.remove(&key);
+        }
+    }
+
+    /// Cancels the watches of `watcher` that match `predicate`, and suppresses their queued
+    /// signals. `predicate` receives the target's branch and whether the target has stopped.
+    pub(crate) fn cancel(&mut self, watcher: WatcherId, predicate: &dyn Fn(Branch, bool) -> bool) {
+        self.watched.retain(|_, watch| {
+            let Some(branch) = watch.branch else {
+                return true;
+            };
+            let target = watch.target.upgrade();
+            if !predicate(
+                branch,
+                target.as_ref().is_none_or(|target| target.is_stopped()),
+            ) {
+                return true;
+            }
+            watch.superseded.store(true, Ordering::Release);
+            if let Some(target) = target {
+                target.unwatch(watcher);
+            }
+            false
+        });
     }
 
     /// Cancels every watch of `watcher`.
     pub(crate) fn unwatch_all(&mut self, watcher: WatcherId) {
-        let entries = std::mem::take(&mut self.watched).into_values();
-        for target in entries.filter_map(|(entry, _)| entry.upgrade()) {
+        let watches = std::mem::take(&mut self.watched).into_values();
+        for target in watches.filter_map(|watch| watch.target.upgrade()) {
             target.unwatch(watcher);
         }
     }
@@ -108,7 +163,7 @@ mod tests {
         for _ in 0..100 * MIN_SWEEP_THRESHOLD {
             let path = ActorPath::root("gone");
             let dead: Arc<dyn AnyActor> = Arc::new(DeadRef::new(path, Arc::clone(&environment)));
-            watches.insert(&dead);
+            watches.insert(&dead, None);
             assert!(watches.watched.len() <= MIN_SWEEP_THRESHOLD);
         }
     }

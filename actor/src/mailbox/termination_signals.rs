@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::failure::suppress_panic;
 use crate::signal::Terminated;
 
-/// A flag that is set when a newer watch will report the same termination.
+/// A flag that is set when a newer watch will report the same termination, or a restart has
+/// canceled the watch.
 pub(crate) type SupersededFlag = Arc<AtomicBool>;
 
 /// A signal that is delivered in order with the messages, unless it has been superseded.

@@ -53,6 +53,12 @@ pub(crate) trait AnyActor: Send + Sync {
         false
     }
 
+    /// Returns this actor's position below `supervisor`, an actor of the same system. Returns
+    /// `None` if it is elsewhere in the tree, or is not a local actor.
+    fn branch_of(&self, _supervisor: ActorId) -> Option<Branch> {
+        None
+    }
+
     /// Records that this actor is waiting for `target`.
     fn add_wait_target(&self, target: Arc<dyn AnyActor>);
 
@@ -61,6 +67,15 @@ pub(crate) trait AnyActor: Send + Sync {
 
     /// Removes the wait target whose `Arc` points to `address`.
     fn remove_wait_target(&self, address: usize);
+}
+
+/// The position of an actor below a supervisor.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Branch {
+    /// The supervisor's child on the path to the actor.
+    pub(crate) child: ActorId,
+    /// Whether the actor is a descendant of `child`, instead of `child` itself.
+    pub(crate) is_descendant: bool,
 }
 
 /// A wrapper around an actor reference, such as a message adapter, that has its own id and

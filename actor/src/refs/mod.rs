@@ -25,7 +25,7 @@ pub(crate) use adapter::Adapter;
 pub use ask::Ask;
 pub use call_target::Target;
 pub(crate) use delivery_traits::{
-    AnyActor, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
+    AnyActor, Branch, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
 };
 pub use error::{AskError, SendError, TrySendError};
 pub(crate) use permit::Permit;

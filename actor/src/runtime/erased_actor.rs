@@ -17,6 +17,7 @@ use futures::future::BoxFuture;
 use crate::behavior::{Actor, Context, SelfStop};
 use crate::failure::ActorResult;
 use crate::mailbox::Attachment;
+use crate::refs::Branch;
 use crate::signal::{Signal, StopReason};
 
 /// The state of an actor's task that depends on the actor's type.
@@ -48,6 +49,8 @@ pub(super) trait ErasedActor: Send {
     /// background tasks started by earlier instances are skipped.
     fn next_instance(&mut self);
 
+    fn is_first_instance(&self) -> bool;
+
     fn message_type(&self) -> &'static str;
 
     /// Returns the number of dequeued messages that are ready to be handled.
@@ -72,6 +75,8 @@ pub(super) trait ErasedActor: Send {
     fn on_message_end(&mut self, attachment: Arc<dyn Attachment>);
 
     fn clear_instance_state(&mut self);
+
+    fn cancel_watches(&mut self, predicate: &dyn Fn(Branch, bool) -> bool);
 
     fn unwatch_all(&mut self);
 }
@@ -105,6 +110,10 @@ impl<A: Actor> ErasedActor for TypedState<A> {
 
     fn next_instance(&mut self) {
         self.ctx.instance += 1;
+    }
+
+    fn is_first_instance(&self) -> bool {
+        self.ctx.instance == 0
     }
 
     fn message_type(&self) -> &'static str {
@@ -151,6 +160,10 @@ impl<A: Actor> ErasedActor for TypedState<A> {
 
     fn clear_instance_state(&mut self) {
         self.ctx.clear_instance_state();
+    }
+
+    fn cancel_watches(&mut self, predicate: &dyn Fn(Branch, bool) -> bool) {
+        self.ctx.cancel_watches(predicate);
     }
 
     fn unwatch_all(&mut self) {

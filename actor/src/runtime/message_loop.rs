@@ -339,10 +339,13 @@ impl<'a> Lifecycle<'a> {
         if header.clear_flags(flag::TIMER) != 0 {
             self.actor.fire_timers();
         }
-        if header.clear_flags(flag::SIGNALS) != 0 {
+        if header.has_flag(flag::SIGNALS) {
             while let Some(signal) = next_signal(&*self.core.cell)? {
                 self.deliver_signal(signal).await?;
             }
+            // Cleared last, so that an instance that fails and is resumed gets the other signals.
+            // Only this task sets the flag.
+            self.core.cell.header().clear_flags(flag::SIGNALS);
         }
         if self
             .core
@@ -452,7 +455,7 @@ fn check_hook_result(
 }
 
 /// Takes the child failure that was escalated to this actor, if any.
-fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
+pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
     let mut children = cell.header().children.lock();
     children
         .as_mut()

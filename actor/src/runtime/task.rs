@@ -26,7 +26,7 @@ use futures::{FutureExt, TryFutureExt};
 use super::erased_actor::{ErasedActor, TypedState};
 use super::factory::{Construction, Factory, Instance};
 use super::interrupt::{Interrupt, interruptible};
-use super::message_loop::{CurrentMessage, Exit};
+use super::message_loop::{CurrentMessage, Exit, take_escalated_failure};
 use crate::behavior::{Actor, Context, SelfStop};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic, suppress_panic};
@@ -37,7 +37,7 @@ use crate::time::instant_after;
 use crate::tree::termination::{self, StopStage, start_grace_period};
 use crate::tree::{
     ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, finalize, flag,
-    notify_parent, stop_children, wait_for_command,
+    group_restart_terminates, notify_parent, stop_children, wait_for_command,
 };
 
 /// The condition in which a failure has left an instance.
@@ -266,23 +266,27 @@ impl<'a> Lifecycle<'a> {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(failure))) => return Err(Exit::StartFailed(failure)),
             Ok(Err(Interrupt::Killed)) => return Err(Exit::Killed),
-            Ok(Err(Interrupt::Halted)) => return Err(Exit::Halted { forced: true }),
+            Ok(Err(Interrupt::Halted)) => {
+                // The grace period was started either by an escalation or by a group restart.
+                let escalated = take_escalated_failure(&*self.core.cell);
+                return Err(escalated.map_or(Exit::Halted { forced: true }, Exit::StartFailed));
+            }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
-        match self.core.ready.take() {
-            Some(ready) => drop(ready.send(Ok(()))),
-            None if was_passivated => {}
-            None => {
-                self.core
-                    .cell
-                    .header()
-                    .stats
-                    .restarts
-                    .fetch_add(1, Ordering::Relaxed);
-                notify_parent(self.core.cell.header(), ChildEventKind::Restarted);
+        let is_restart = match self.core.ready.take() {
+            Some(ready) => {
+                drop(ready.send(Ok(())));
+                // A group restart may have interrupted the first start.
+                !self.actor.is_first_instance()
             }
+            None => !was_passivated,
+        };
+        let header = self.core.cell.header();
+        if is_restart {
+            header.stats.restarts.fetch_add(1, Ordering::Relaxed);
+            notify_parent(header, ChildEventKind::Restarted);
         }
-        self.core.cell.header().stats.set_state(ActorState::Running);
+        header.stats.set_state(ActorState::Running);
         Ok(())
     }
 
@@ -309,7 +313,9 @@ impl<'a> Lifecycle<'a> {
 
     /// Handles `exit`, consulting the supervisor if necessary, and returns what to do next.
     async fn resolve_exit(&mut self, exit: Exit) -> AfterExit {
-        if let Some(ready) = self.core.ready.take() {
+        // If a group restart interrupts the first start, the spawner waits for the next instance.
+        let is_halted = matches!(exit, Exit::Halted { .. });
+        if let Some(ready) = self.core.ready.take_if(|_| !is_halted) {
             return self.handle_failed_first_start(exit, ready).await;
         }
         match exit {
@@ -466,7 +472,10 @@ impl<'a> Lifecycle<'a> {
             }
             ControlEvent::Halt => RestartWait::Supervisor,
         };
-        self.stop_instance(hook_reason).await;
+        let wait = match self.stop_instance(hook_reason).await {
+            true => RestartWait::Supervisor,
+            false => wait,
+        };
         self.wait_for_restart(wait, stop_reason).await
     }
 
@@ -496,6 +505,10 @@ impl<'a> Lifecycle<'a> {
                     return AfterExit::Start;
                 }
                 ControlEvent::Command(Command::Restart { delay } | Command::Start { delay }) => {
+                    // All members have halted, so the actors that they stop have terminated.
+                    self.actor.cancel_watches(&|branch, has_stopped| {
+                        has_stopped && group_restart_terminates(&*self.core.cell, branch)
+                    });
                     RestartWait::Backoff(delay)
                 }
                 ControlEvent::Halt => RestartWait::Supervisor,

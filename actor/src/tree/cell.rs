@@ -16,7 +16,7 @@ use crate::mailbox::{
     Envelope, Evicted, EvictionReason, Mailbox, MailboxPolicy, QueuedSignal, RefusalReason,
     Refused, Reservation, SignalPayload,
 };
-use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
+use crate::refs::{ActorRef, AnyActor, Branch, Deliver, Undelivered, Watcher, WatcherId};
 use crate::signal::Terminated;
 use crate::time::TimerCallback;
 
@@ -253,6 +253,10 @@ impl<M: Send + 'static> AnyActor for ActorCell<M> {
         self.header.unwatch(watcher);
     }
 
+    fn branch_of(&self, supervisor: ActorId) -> Option<Branch> {
+        self.header.branch_of(supervisor)
+    }
+
     fn add_wait_target(&self, target: Arc<dyn AnyActor>) {
         add_wait_target(self, target);
     }
@@ -408,6 +412,20 @@ impl CellHeader {
         };
         // The callback may own a `watch_with` message, whose destructor may panic.
         suppress_panic(move || drop(removed));
+    }
+
+    fn branch_of(&self, supervisor: ActorId) -> Option<Branch> {
+        let mut child = self;
+        loop {
+            let parent = child.parent.as_ref()?.header();
+            if parent.id == supervisor {
+                return Some(Branch {
+                    child: child.id,
+                    is_descendant: child.id != self.id,
+                });
+            }
+            child = parent;
+        }
     }
 
     fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {

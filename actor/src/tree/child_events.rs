@@ -13,13 +13,22 @@ use std::task::Poll;
 
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, flag};
-use super::children::{Children, PendingFailure};
+use super::children::Children;
 use super::command::{ChildEvent, ChildEventKind, Command};
 use super::group_restart::{GroupRestart, GroupRestartStep, RemovedMember, send_command};
 use super::termination::{self, StopStage};
 use crate::failure::{Failure, suppress_panic};
+use crate::id::ActorId;
 use crate::signal::Signal;
 use crate::supervision::{Directive, RestartType, Scope, decide_with_resumable};
+
+/// A child failure that the supervisor has not decided on yet.
+struct PendingFailure {
+    failure: Failure,
+    resumable: bool,
+    /// Whether the child is already stopping.
+    stopping: bool,
+}
 
 /// Handles all pending events from the children of `parent`.
 pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
@@ -36,19 +45,17 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
                 stopping,
             } => {
                 let pending = PendingFailure {
-                    child,
-                    name,
                     failure,
                     resumable,
                     stopping,
                 };
-                on_child_failed(parent, pending);
+                on_child_failed(parent, child, &name, pending);
             }
             ChildEventKind::Halted => {
-                advance_group_restart(parent, |group| group.on_halted(child, false))
+                advance_group_restart(parent, |group| (group.on_halted(child), None))
             }
             ChildEventKind::Restarted => {
-                advance_group_restart(parent, |group| (group.on_started(child), None))
+                advance_group_restart(parent, |group| group.on_started(child))
             }
             ChildEventKind::Terminated(reason) => {
                 // A stopping instance receives no signals. Building a path at every level would
@@ -57,13 +64,13 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
                     let path = parent.header().path().child(&name);
                     queue_signal(parent, Signal::ChildStopped { path, reason });
                 }
-                advance_group_restart(parent, |group| group.on_halted(child, true));
+                advance_group_restart(parent, |group| group.on_terminated(child));
             }
         }
     }
 }
 
-/// Advances the current group restart, if any. Once it completes, handles the deferred failures.
+/// Advances the current group restart, if any.
 fn advance_group_restart(
     parent: &dyn AnyCell,
     update: impl FnOnce(&mut GroupRestart) -> (GroupRestartStep, RemovedMember),
@@ -75,49 +82,34 @@ fn advance_group_restart(
         return;
     };
     suppress_panic(move || drop(removed));
-    if !step.execute() {
-        return;
-    }
-    let done = with_children(parent, |children| {
-        (
-            children.group_restart.take(),
-            std::mem::take(&mut children.deferred_failures),
-        )
-    });
-    let Some((group, deferred)) = done else {
-        return;
-    };
-    suppress_panic(move || drop(group));
-    // One of these may start a new group restart, which defers the remaining ones again.
-    for failure in deferred {
-        on_child_failed(parent, failure);
+    if step.execute() {
+        let group = with_children(parent, |children| children.group_restart.take());
+        suppress_panic(move || drop(group));
     }
 }
 
-fn on_child_failed(parent: &dyn AnyCell, failure: PendingFailure) {
-    // Owned outside the closure, so that the failure is not dropped under the lock.
-    let mut failure = Some(failure);
-    let child = with_children(parent, |children| {
-        let pending = failure.as_mut()?;
-        let child = children
-            .find(&pending.name)
-            .filter(|existing| existing.header().id == pending.child)?;
-        pending.stopping |= child.header().has_flag(flag::STOP);
-        match &children.group_restart {
-            // A child that is already stopping is handled independently of any group restart.
-            _ if pending.stopping => Some(child),
-            // The child is about to be halted anyway.
-            Some(group) if group.contains(pending.child) && !group.is_starting() => None,
-            Some(group) if !group.contains(pending.child) => {
-                children.deferred_failures.extend(failure.take());
-                None
-            }
-            _ => Some(child),
-        }
+fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: PendingFailure) {
+    let found = with_children(parent, |children| {
+        let group = children.group_restart.as_ref();
+        let will_halt = group.is_some_and(|group| group.will_halt(id));
+        (children.find(name), will_halt)
     });
-    if let (Some(Some(child)), Some(failure)) = (child, failure) {
-        apply_strategy(parent, &child, &failure);
+    let Some((Some(child), will_halt)) = found else {
+        return;
+    };
+    if child.header().id != id {
+        return;
     }
+    pending.stopping |= child.header().has_flag(flag::STOP);
+    // A child that is already stopping is handled independently of any group restart.
+    if pending.stopping || !will_halt {
+        return apply_strategy(parent, &child, &pending);
+    }
+    tracing::warn!(
+        child = %child.header().path(), failure = format_args!("{:#}", pending.failure),
+        "a child failed while a group restart was about to stop it"
+    );
+    advance_group_restart(parent, |group| (group.on_failed(), None));
 }
 
 /// Applies the parent's strategy to a child's failure, and executes the resulting directive.
@@ -204,23 +196,16 @@ fn restart_group(
     scope: Scope,
     delay: std::time::Duration,
 ) {
-    let step = with_children(parent, |children| {
-        if let Some(group) = &mut children.group_restart {
-            group.reset(delay);
-            return group.next_step();
-        }
-        let mut members = children.in_start_order();
-        if scope == Scope::RestForOne {
-            members.retain(|member| member.header().id >= child.header().id);
-        }
-        children
-            .group_restart
-            .insert(Box::new(GroupRestart::new(members, delay)))
-            .next_step()
-    });
-    if let Some(step) = step {
-        step.execute();
+    let Some(mut members) = with_children(parent, |children| {
+        children.group_restart.get_or_insert_default();
+        children.unordered()
+    }) else {
+        return;
+    };
+    if scope == Scope::RestForOne {
+        members.retain(|member| member.header().id >= child.header().id);
     }
+    advance_group_restart(parent, |group| (group.add(&members, delay), None));
 }
 
 fn queue_signal(parent: &dyn AnyCell, signal: Signal) {
@@ -240,8 +225,8 @@ fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) ->
         .map(|children| f(children))
 }
 
-/// Stops the children in reverse start order, each within its own grace period. Independent
-/// children are stopped concurrently. If `parent` is killed, all remaining children are killed.
+/// Stops the children in reverse start order, or concurrently if the strategy says so, each within
+/// its own grace period. If `parent` is killed, all remaining children are killed.
 pub(crate) async fn stop_children(parent: &dyn AnyCell) {
     let (cells, concurrently, deferred_drop) = {
         let mut children = parent.header().children.lock();

@@ -34,8 +34,6 @@ pub(crate) struct Children {
     /// A throwaway restart history, used in place of that of a child that has already terminated.
     scratch_history: RestartHistory,
     pub(crate) group_restart: Option<Box<GroupRestart>>,
-    /// Failures that are handled after the current group restart completes.
-    pub(crate) deferred_failures: VecDeque<PendingFailure>,
     /// Signals not yet delivered to the `signal` hook. For each spawned child there is at most one
     /// `ChildStopped` and one `ChildRestarted`.
     pub(crate) signals: VecDeque<Signal>,
@@ -51,19 +49,8 @@ pub(crate) struct Children {
 #[expect(dead_code, reason = "the fields exist only to be dropped")]
 pub(crate) struct DeferredDrop {
     group_restart: Option<Box<GroupRestart>>,
-    deferred_failures: VecDeque<PendingFailure>,
     signals: VecDeque<Signal>,
     escalated: Option<Failure>,
-}
-
-/// A child failure that the supervisor has not decided on yet.
-pub(crate) struct PendingFailure {
-    pub(crate) child: ActorId,
-    pub(crate) name: Box<str>,
-    pub(crate) failure: Failure,
-    pub(crate) resumable: bool,
-    /// Whether the child is already stopping.
-    pub(crate) stopping: bool,
 }
 
 impl Children {
@@ -75,7 +62,6 @@ impl Children {
             shared_history: RestartHistory::default(),
             scratch_history: RestartHistory::default(),
             group_restart: None,
-            deferred_failures: VecDeque::new(),
             signals: VecDeque::new(),
             escalated: None,
             closed: false,
@@ -167,13 +153,12 @@ impl Children {
         children.map(|child| Arc::clone(&child.cell)).collect()
     }
 
-    /// Discards the pending group restart, failures and signals because the instance is stopping.
-    /// They are not delivered to a later instance.
+    /// Discards the pending group restart, escalation and signals because the instance is
+    /// stopping. They are not delivered to a later instance.
     pub(crate) fn close(&mut self) -> DeferredDrop {
         self.closed = true;
         DeferredDrop {
             group_restart: self.group_restart.take(),
-            deferred_failures: std::mem::take(&mut self.deferred_failures),
             signals: std::mem::take(&mut self.signals),
             escalated: self.escalated.take(),
         }
@@ -184,8 +169,8 @@ impl Children {
         // A group restart that begins while the children are being stopped completes when the last
         // of them has terminated.
         debug_assert!(
-            self.group_restart.is_none() && self.deferred_failures.is_empty(),
-            "no group restart or deferred failure may remain after `close`"
+            self.group_restart.is_none(),
+            "no group restart may remain after `close`"
         );
         debug_assert!(
             self.signals.is_empty() && self.escalated.is_none(),

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::cell::AnyCell;
 use super::cell_header::flag;
 use super::child_events::handle_child_events;
+use super::termination::cancel_grace_timer;
 use crate::failure::Failure;
 use crate::id::ActorId;
 use crate::signal::StopReason;
@@ -82,14 +83,21 @@ pub(crate) async fn wait_for_command(
         if header.has_flag(flag::STOP & stop_mask) {
             return Poll::Ready(ControlEvent::Stop);
         }
-        if header.clear_flags(flag::HALT | flag::FORCE_HALT) != 0 {
+        let flags = header.clear_flags(flag::HALT | flag::FORCE_HALT | flag::COMMAND);
+        if flags & flag::FORCE_HALT != 0 {
+            // No hook is running, so the actor is not stuck and must not be abandoned.
+            cancel_grace_timer(cell);
+        }
+        let command = match flags & flag::COMMAND {
+            0 => None,
+            _ => header.control.lock().take_command(),
+        };
+        // A halt request supersedes an earlier command, unless that terminates the actor.
+        if flags & flag::HALT != 0 && !matches!(command, Some(Command::Terminate)) {
             return Poll::Ready(ControlEvent::Halt);
         }
-        if header.clear_flags(flag::COMMAND) != 0 {
-            let command = header.control.lock().take_command();
-            if let Some(command) = command {
-                return Poll::Ready(ControlEvent::Command(command));
-            }
+        if let Some(command) = command {
+            return Poll::Ready(ControlEvent::Command(command));
         }
         match sleep.as_mut().as_pin_mut() {
             Some(mut sleep) => sleep.poll_unpin(cx).map(|()| ControlEvent::TimedOut),

@@ -1,5 +1,14 @@
 //! Group restarts, which halt several children in reverse order and then start them in order.
+//!
+//! # Design
+//!
+//! A failure during a group restart adds the children that it affects to that restart. It cannot
+//! wait for the restart to complete, because a member's `started` hook may need the failed child.
+//!
+//! The supervisor has one request outstanding at a time, and never asks a halted member to halt
+//! again. Each `Halted` event therefore answers the current request.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,21 +18,28 @@ use super::command::Command;
 use super::stats::ActorState;
 use super::termination::{StopStage, start_grace_period};
 use crate::id::ActorId;
+use crate::refs::Branch;
 use crate::supervision::RestartType;
 
-/// The state machine of a group restart that is in progress.
+/// The state machine of a group restart that is in progress. Its maps are in start order, because
+/// IDs increase with each spawn.
+#[derive(Default)]
 pub(crate) struct GroupRestart {
-    members: Vec<Arc<dyn AnyCell>>,
+    /// The members that have yet to stop their instance.
+    to_halt: BTreeMap<ActorId, Arc<dyn AnyCell>>,
+    /// The members that have stopped their instance, and have yet to start a new one.
+    to_start: BTreeMap<ActorId, Arc<dyn AnyCell>>,
+    /// Every child that has been a member, including those that have restarted or terminated.
+    affected: BTreeMap<ActorId, RestartType>,
+    request: Option<Request>,
     delay: Duration,
-    phase: Phase,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Phase {
-    /// The group restart is stopping its members. Those from this index on have stopped.
-    Halting(usize),
-    /// The group restart is starting its members. Those before this index have restarted.
-    Starting(usize),
+/// A request that a member has not answered yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Halt(ActorId),
+    Start(ActorId),
 }
 
 /// The supervisor's next action in a group restart. It must be executed without holding a lock.
@@ -34,137 +50,132 @@ pub(crate) enum GroupRestartStep {
     Stop(Arc<dyn AnyCell>),
     /// Start a new instance of this child after the delay, and wait for its `Restarted` event.
     Start(Arc<dyn AnyCell>, Duration),
+    /// Wake this halting child, so that it checks whether it is waiting for a child that failed.
+    Wake(Arc<dyn AnyCell>),
     /// Do nothing until a child in the group restart reports its next event.
     Wait,
     /// The group restart is complete: all of its children have restarted.
     Done,
 }
 
-/// A terminated child that was removed from a group restart, if any. This may be the last reference
-/// to the child, so it must be dropped after the parent's `children` lock is released.
+/// A child that has left a group restart, if any. This may be the last reference to the child, so
+/// it must be dropped after the parent's `children` lock is released.
 pub(crate) type RemovedMember = Option<Arc<dyn AnyCell>>;
 
 impl GroupRestart {
-    /// Creates a group restart. `members` must be in start order.
-    pub(crate) fn new(members: Vec<Arc<dyn AnyCell>>, delay: Duration) -> Self {
-        let phase = Phase::Halting(members.len());
-        Self {
-            members,
-            delay,
-            phase,
+    /// Adds the children that a failure affects. `delay` is the backoff for that failure.
+    pub(crate) fn add(
+        &mut self,
+        members: &[Arc<dyn AnyCell>],
+        delay: Duration,
+    ) -> GroupRestartStep {
+        self.delay = self.delay.max(delay);
+        let mut superseded = None;
+        for member in members {
+            let id = member.header().id;
+            self.affected.insert(id, member.header().spec.restart);
+            if self.request == Some(Request::Start(id)) {
+                self.to_start.remove(&id);
+                superseded = Some(Arc::clone(member));
+            }
+            if !self.to_start.contains_key(&id) {
+                self.to_halt.insert(id, Arc::clone(member));
+            }
+        }
+        match superseded {
+            // It is the most recent one to start, so it is the first to stop.
+            Some(member) => self.halt(member),
+            None => self.on_failed(),
         }
     }
 
     pub(crate) fn contains(&self, id: ActorId) -> bool {
-        self.members.iter().any(|member| member.header().id == id)
+        self.will_halt(id) || self.to_start.contains_key(&id)
     }
 
-    /// Returns the children in this group restart that have stopped their instance, and cannot
-    /// restart until all the others have stopped theirs.
+    /// Returns whether this restart is going to stop the current instance of the child `id`.
+    pub(crate) fn will_halt(&self, id: ActorId) -> bool {
+        self.to_halt.contains_key(&id)
+    }
+
+    /// Returns whether this restart terminates the actors at `branch`: the descendants of a member,
+    /// or a temporary member itself.
+    pub(crate) fn terminates(&self, branch: Branch) -> bool {
+        let restart = self.affected.get(&branch.child);
+        restart.is_some_and(|restart| branch.is_descendant || *restart == RestartType::Temporary)
+    }
+
+    /// Returns the members that have failed or stopped their instance, and cannot restart until all
+    /// the others have stopped theirs.
     pub(crate) fn halted_members(&self) -> impl Iterator<Item = ActorId> {
-        let halting = matches!(self.phase, Phase::Halting(_));
-        let members = self.members.iter().filter(move |_| halting);
-        let headers = members.map(|member| member.header());
+        let halting = matches!(self.request, Some(Request::Halt(_)));
+        let members = self.to_halt.values().chain(self.to_start.values());
+        let headers = members.filter(move |_| halting).map(|cell| cell.header());
         let halted = headers.filter(|header| header.stats.state() == ActorState::Restarting);
         halted.map(|header| header.id)
     }
 
-    /// Returns whether the members are being started. Before that, a member's failure can be
-    /// ignored, because the member is about to be halted anyway.
-    pub(crate) fn is_starting(&self) -> bool {
-        matches!(self.phase, Phase::Starting(_))
-    }
-
-    /// Starts the group restart over, after a member has failed during the starting phase.
-    pub(crate) fn reset(&mut self, delay: Duration) {
-        self.phase = Phase::Halting(self.members.len());
-        self.delay = delay;
-        // Revoke pending start commands, so that no member starts out of order.
-        for member in &self.members {
-            member.header().control.lock().take_command();
-            member.header().clear_flags(flag::COMMAND);
+    /// Returns the next action after a member that has yet to halt has failed.
+    pub(crate) fn on_failed(&mut self) -> GroupRestartStep {
+        match self.request {
+            Some(Request::Halt(id)) => GroupRestartStep::Wake(Arc::clone(&self.to_halt[&id])),
+            Some(Request::Start(_)) | None => self.next_step(),
         }
     }
 
-    /// Records that member `id` has stopped its instance, or has terminated if `terminated` is set.
-    pub(crate) fn on_halted(
-        &mut self,
-        id: ActorId,
-        terminated: bool,
-    ) -> (GroupRestartStep, RemovedMember) {
-        let Some(index) = self
-            .members
-            .iter()
-            .position(|member| member.header().id == id)
-        else {
-            return (GroupRestartStep::Wait, None);
+    /// Records that the child `id` has stopped its instance.
+    pub(crate) fn on_halted(&mut self, id: ActorId) -> GroupRestartStep {
+        if self.complete(Request::Halt(id)) {
+            self.to_start.extend(self.to_halt.remove_entry(&id));
+        }
+        self.next_step()
+    }
+
+    /// Records that the child `id` has restarted.
+    pub(crate) fn on_started(&mut self, id: ActorId) -> (GroupRestartStep, RemovedMember) {
+        let removed = match self.complete(Request::Start(id)) {
+            true => self.to_start.remove(&id),
+            false => None,
         };
-        let should_advance = match self.phase {
-            Phase::Halting(from) if index + 1 == from => {
-                self.phase = Phase::Halting(index);
-                true
-            }
-            Phase::Starting(next) if terminated && index == next => true,
-            _ => false,
+        (self.next_step(), removed)
+    }
+
+    /// Records that the child `id` has terminated.
+    pub(crate) fn on_terminated(&mut self, id: ActorId) -> (GroupRestartStep, RemovedMember) {
+        self.complete(Request::Halt(id));
+        self.complete(Request::Start(id));
+        let removed = self.to_halt.remove(&id);
+        let removed = removed.or_else(|| self.to_start.remove(&id));
+        (self.next_step(), removed)
+    }
+
+    /// Marks `request` as answered. Returns `false` if it is not the outstanding one.
+    fn complete(&mut self, request: Request) -> bool {
+        let completed = self.request.take_if(|current| *current == request);
+        completed.is_some()
+    }
+
+    fn next_step(&mut self) -> GroupRestartStep {
+        if self.request.is_some() {
+            return GroupRestartStep::Wait;
+        }
+        if let Some((_, member)) = self.to_halt.last_key_value() {
+            return self.halt(Arc::clone(member));
+        }
+        let Some((id, member)) = self.to_start.first_key_value() else {
+            return GroupRestartStep::Done;
         };
-        let removed = terminated.then(|| self.remove_member(index));
-        let step = if should_advance {
-            self.next_step()
-        } else {
-            GroupRestartStep::Wait
-        };
-        (step, removed)
+        self.request = Some(Request::Start(*id));
+        // The backoff applies once per group, so only the first member waits.
+        GroupRestartStep::Start(Arc::clone(member), std::mem::take(&mut self.delay))
     }
 
-    /// Records that member `id` has restarted.
-    pub(crate) fn on_started(&mut self, id: ActorId) -> GroupRestartStep {
-        match self.phase {
-            Phase::Starting(next)
-                if self
-                    .members
-                    .get(next)
-                    .is_some_and(|member| member.header().id == id) =>
-            {
-                self.phase = Phase::Starting(next + 1);
-                self.next_step()
-            }
-            _ => GroupRestartStep::Wait,
+    fn halt(&mut self, member: Arc<dyn AnyCell>) -> GroupRestartStep {
+        self.request = Some(Request::Halt(member.header().id));
+        match member.header().spec.restart {
+            RestartType::Temporary => GroupRestartStep::Stop(member),
+            RestartType::Permanent | RestartType::Transient => GroupRestartStep::Halt(member),
         }
-    }
-
-    /// Returns the supervisor's next action.
-    pub(crate) fn next_step(&mut self) -> GroupRestartStep {
-        match self.phase {
-            Phase::Halting(0) => {
-                self.phase = Phase::Starting(0);
-                self.next_step()
-            }
-            Phase::Halting(from) => {
-                let member = Arc::clone(&self.members[from - 1]);
-                match member.header().spec.restart {
-                    RestartType::Temporary => GroupRestartStep::Stop(member),
-                    RestartType::Permanent | RestartType::Transient => {
-                        GroupRestartStep::Halt(member)
-                    }
-                }
-            }
-            Phase::Starting(next) => match self.members.get(next) {
-                // The backoff applies once per group, so only the first member waits.
-                Some(member) => {
-                    GroupRestartStep::Start(Arc::clone(member), std::mem::take(&mut self.delay))
-                }
-                None => GroupRestartStep::Done,
-            },
-        }
-    }
-
-    fn remove_member(&mut self, index: usize) -> Arc<dyn AnyCell> {
-        let member = self.members.remove(index);
-        let (Phase::Halting(cursor) | Phase::Starting(cursor)) = &mut self.phase;
-        if index < *cursor {
-            *cursor -= 1;
-        }
-        member
     }
 }
 
@@ -184,12 +195,29 @@ impl GroupRestartStep {
                 member.wake();
                 false
             }
+            Self::Wake(member) => {
+                member.wake();
+                false
+            }
             Self::Start(member, delay) => {
                 send_command(&*member, Command::Start { delay });
                 false
             }
         }
     }
+}
+
+/// Returns whether the group restart that `member` is part of terminates the actors at `branch`,
+/// which is relative to the parent of `member`.
+pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> bool {
+    let Some(parent) = &member.header().parent else {
+        return false;
+    };
+    let children = parent.header().children.lock();
+    let group = children
+        .as_ref()
+        .and_then(|children| children.group_restart.as_ref());
+    group.is_some_and(|group| group.terminates(branch))
 }
 
 /// Sends a supervisor's command to `child` and wakes it.

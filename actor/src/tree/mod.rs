@@ -18,6 +18,7 @@ pub(crate) use cell_header::{CellHeader, ChildSpec, flag};
 pub(crate) use child_events::{handle_child_events, stop_children};
 pub(crate) use children::Children;
 pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command};
+pub(crate) use group_restart::group_restart_terminates;
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;
 pub(crate) use termination::{finalize, notify_parent};

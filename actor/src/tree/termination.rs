@@ -105,6 +105,10 @@ impl TimerCallback for GraceTimer {
                 return spawn_abandon(&cell);
             }
         }
+        tracing::warn!(
+            actor = %header.path(), grace = ?header.spec.stop_grace,
+            "actor did not stop within its stop grace period, and is interrupted"
+        );
         cell.wake();
     }
 }

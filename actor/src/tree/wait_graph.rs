@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::cell::AnyCell;
 use super::cell_header::flag;
+use super::stats::ActorState;
 use crate::id::ActorId;
-use crate::refs::AnyActor;
 
 /// The maximum number of actors to visit in the wait-for graph. A deadlock that involves more is
 /// resolved when the grace period expires.
@@ -24,7 +24,12 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
     if halted.is_empty() {
         return false;
     }
-    let mut queue: Vec<Arc<dyn AnyActor>> = header.wait_targets.lock().as_slice().to_vec();
+    let mut queue = cell.wait_targets();
+    let mut starting = starting_children(cell);
+    while let Some(child) = starting.pop() {
+        queue.extend(child.wait_targets());
+        starting.extend(starting_children(&*child));
+    }
     for index in 0..MAX_VISITED_ACTORS {
         let Some(target) = queue.get(index) else {
             break;
@@ -37,6 +42,18 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
         queue.extend(targets);
     }
     false
+}
+
+/// Returns the children that the `started` hook of `cell` may be waiting for. A spawn records no
+/// wait target, because that would slow down every spawn.
+fn starting_children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
+    let is_starting = |cell: &dyn AnyCell| cell.header().stats.state() == ActorState::Starting;
+    let mut children = match &*cell.header().children.lock() {
+        Some(children) if is_starting(cell) => children.in_start_order(),
+        _ => Vec::new(),
+    };
+    children.retain(|child| is_starting(&**child));
+    children
 }
 
 /// Returns the halted members of every group restart that includes this actor or an ancestor.

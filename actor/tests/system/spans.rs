@@ -314,3 +314,37 @@ async fn logs_show_the_sources_of_a_failure() {
     recorder.span_of_event("reason=handler failed: writing: disk full");
     recorder.span_of_event("hook failed actor=/user/a failure=flushing: disk full");
 }
+
+/// Fails on `true`, and otherwise hangs.
+struct FailsOrHangs;
+
+impl Actor for FailsOrHangs {
+    type Msg = bool;
+
+    async fn handle(&mut self, fails: bool, _: &mut Context<Self>) -> ActorResult {
+        match fails {
+            true => Err(Failure::message("injected failure")),
+            false => std::future::pending().await,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn group_restart_logs_further_failures_and_expired_grace_periods() {
+    let recorder = Recorder::default();
+    let _installed = recorder.install();
+    let strategy = greenroom::supervision::Strategy::one_for_all();
+    let system = System::builder("logs").supervision(strategy).build();
+    let mut actors = Vec::new();
+    for name in ["a", "b", "c"] {
+        let actor = system.spawn(name, || FailsOrHangs).await;
+        actors.push(actor.expect("actor starts"));
+    }
+    for (index, fails) in [(2, false), (0, true), (1, true)] {
+        actors[index].tell(fails).await.expect("tell succeeds");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    recorder.span_of_event("was about to stop it child=/user/b failure=injected failure");
+    recorder.span_of_event("stop grace period, and is interrupted actor=/user/c grace=5s");
+}

@@ -6,3 +6,4 @@ mod tasks;
 mod timers;
 mod watch;
 mod watch_order;
+mod watch_restarts;

@@ -196,15 +196,17 @@ async fn panic_in_describe_fails_the_actor_and_counts_a_dead_letter() {
 
 #[tokio::test(start_paused = true)]
 async fn panic_in_signal_hook_fails_the_actor() {
-    struct PanicsOnSignal(u32);
+    struct PanicsOnSignal(u32, ActorRef<Command>);
     impl Actor for PanicsOnSignal {
         type Msg = Reply<u32>;
         async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
             if self.0 == 1 {
                 let harness = Harness::default();
                 let child = ctx.spawn("child", harness.factory(&spec("child"))).await?;
-                ctx.watch(&child);
                 child.kill();
+            } else if self.0 == 2 {
+                ctx.watch(&self.1);
+                self.1.kill();
             }
             Ok(())
         }
@@ -217,10 +219,11 @@ async fn panic_in_signal_hook_fails_the_actor() {
         }
     }
     let system = System::new("hooks");
+    let watched = Harness::default().spawn(&system, &spec("watched")).await;
     let mut instance = 0;
     let factory = move || {
         instance += 1;
-        PanicsOnSignal(instance)
+        PanicsOnSignal(instance, watched.clone())
     };
     let actor = system
         .spawn("nervous", factory)

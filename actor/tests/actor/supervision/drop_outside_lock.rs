@@ -215,6 +215,14 @@ async fn failures_obsoleted_by_group_restart_drop_outside_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn pending_failures_drop_outside_the_lock_when_parent_stops() {
     let fixture = Fixture::with_parent(parent_of_three().strategy(rest_for_one())).await;
+    // The failures stay pending as signals, because the parent is busy until it fails.
+    let fail_later = exec(|_| {
+        Box::pin(async {
+            sleep(secs(1)).await;
+            Err(Failure::message("injected failure"))
+        })
+    });
+    fixture.harness.tell("p", fail_later);
     fixture.harness.tell("c", Command::Work(secs(2)));
     sleep(ms(1)).await;
     fixture.fail("b");
@@ -228,8 +236,7 @@ async fn pending_failures_drop_outside_the_lock_when_parent_stops() {
         0,
         "failures should be pending"
     );
-    fixture.harness.tell("p", Command::Fail);
-    sleep(ms(1)).await;
+    sleep(secs(1)).await;
     // The other probe is a child's stop reason, which the child's reference still holds.
     assert_eq!(fixture.shutdown_and_count().await, 1);
 }

@@ -218,3 +218,32 @@ async fn escalation_waits_for_parent_to_finish_current_message() {
         ["boss starts", "boss worked", "boss starts", "boss 2"]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn escalation_during_started_fails_the_start() {
+    for is_first_start in [true, false] {
+        let (system, harness) = (System::new("escalation"), Harness::default());
+        let mut starts = vec![StartBehavior::Delayed(secs(3_600))];
+        if !is_first_start {
+            starts.insert(0, StartBehavior::Succeeds);
+        }
+        let parent = spec("boss")
+            .strategy(one_for_one().on_failure(|_| OnFailure::Escalate))
+            .child(spec("a"))
+            .child(spec("slow").start_behaviors(&starts));
+        let spawn = system.spawn("boss", harness.factory(&parent));
+        let (boss, ()) = tokio::join!(spawn.into_future(), async {
+            for _ in 0..starts.len() {
+                sleep(secs(1)).await;
+                harness.tell("a", Command::Fail);
+            }
+        });
+        if is_first_start {
+            assert!(matches!(boss, Err(SpawnError::Failed(_))), "{boss:?}");
+        } else {
+            sleep(secs(10)).await;
+            let boss = boss.expect("the first start succeeds");
+            assert_eq!(boss.ask(Command::GetInstance).await.ok(), Some(3));
+        }
+    }
+}

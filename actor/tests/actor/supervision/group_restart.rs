@@ -1,5 +1,7 @@
 //! Failures during a group restart.
 
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, Strategy};
 use greenroom_resilience::backoff::{Backoff, Jitter};
@@ -115,6 +117,40 @@ async fn earlier_sibling_failing_during_rest_for_one_is_restarted() {
         assert!(answer.is_ok(), "{name}: {answer:?}");
     }
     assert!(harness.instance("a").await > 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_start_under_rest_for_one_spares_earlier_members() {
+    let (system, harness) = (System::new("groups"), Harness::default());
+    let parent = spec("boss")
+        .strategy(rest_for_one())
+        .child(spec("a"))
+        .child(spec("b").start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Fails]))
+        .child(spec("c"));
+    harness.spawn(&system, &parent).await;
+    harness.tell("a", Command::Fail);
+    sleep(secs(1)).await;
+    assert_instances(&harness, [2, 3, 2]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_was_just_resumed_restarts_in_order() {
+    let strategy = one_for_all().on_failure(|failure| match failure.is_panic() {
+        true => OnFailure::Restart,
+        false => OnFailure::Resume,
+    });
+    let (system, harness) = (System::new("groups"), Harness::default());
+    harness.spawn(&system, &parent_of_three(strategy)).await;
+    harness.take_log();
+    // The supervisor handles both failures before `c` receives the first decision.
+    harness.tell("c", Command::Fail);
+    harness.tell("a", Command::Panic);
+    sleep(secs(1)).await;
+    let lines = harness.take_matching(&["is up"]);
+    assert_eq!(lines, ["a is up", "b is up", "c is up"]);
+    harness.tell("a", Command::Panic);
+    sleep(secs(1)).await;
+    assert_instances(&harness, [3, 3, 3]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,8 +280,35 @@ async fn child_spawned_during_group_restart_is_supervised() {
         }),
     );
     sleep(secs(10)).await;
-    assert_instances(&harness, [3, 3, 3]).await;
+    // The others were still in their backoff, so they restart once for both failures.
+    assert_instances(&harness, [2, 2, 2]).await;
     assert_eq!(harness.count("d is up"), 2);
+}
+
+/// On two threads, failures and decisions race with the requests of a group restart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_failures_never_stall_a_group() {
+    for strategy in [one_for_all(), rest_for_one()] {
+        let failures = AtomicU32::new(0);
+        let strategy = strategy
+            .intensity(u32::MAX, secs(1))
+            .backoff(Backoff::constant(ms(0)))
+            .on_failure(move |_| match failures.fetch_add(1, Relaxed) % 3 {
+                0 => OnFailure::Resume,
+                _ => OnFailure::Restart,
+            });
+        let (system, harness) = (System::new("groups"), Harness::default());
+        harness.spawn(&system, &parent_of_three(strategy)).await;
+        for _ in 0..300 {
+            for name in ["c", "a", "b", "c"] {
+                harness.tell(name, Command::Fail);
+            }
+            for name in ["a", "b", "c"] {
+                harness.instance(name).await;
+            }
+        }
+        assert_eq!(harness.instance("boss").await, 1);
+    }
 }
 
 /// Returns a command whose handler asks the actor `other` for its instance number.
@@ -306,6 +369,24 @@ async fn child_that_later_awaits_failed_member_does_not_delay_restart() {
     assert_eq!(harness.instance("b").await, 2);
     let elapsed = start.elapsed();
     assert!((ms(490)..ms(600)).contains(&elapsed), "{elapsed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_awaiting_sibling_that_fails_later_does_not_delay_restart() {
+    // `a` is either a member already, or joins the restart when it fails.
+    for strategy in [one_for_all(), rest_for_one()] {
+        let (system, harness) = (System::new("groups"), Harness::default());
+        harness.spawn(&system, &parent_of_three(strategy)).await;
+        harness.tell("a", Command::Work(ms(500)));
+        harness.tell("a", Command::Fail);
+        harness.tell("c", ask_from_handler(&harness, "a"));
+        sleep(ms(1)).await;
+        harness.tell("b", Command::Fail);
+        let start = Instant::now();
+        assert_instances(&harness, [2, 2, 2]).await;
+        let elapsed = start.elapsed();
+        assert!((ms(490)..ms(600)).contains(&elapsed), "{elapsed:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

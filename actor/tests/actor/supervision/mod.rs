@@ -2,6 +2,7 @@
 
 mod backoff;
 mod defaults;
+mod dependencies;
 mod directives;
 mod drop_outside_lock;
 mod error_chains;

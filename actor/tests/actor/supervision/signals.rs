@@ -1,6 +1,7 @@
 //! The signals that a supervisor receives about its children, and their timing.
 
 use greenroom::prelude::*;
+use greenroom::supervision::OnFailure;
 
 use crate::support::*;
 
@@ -160,4 +161,38 @@ async fn new_instance_gets_no_signals_from_previous_children() {
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("boss observes"));
     assert_eq!(lines, [""; 0]);
+}
+
+/// Logs each child that stops, and then fails.
+struct FailsOnSignal(Harness);
+
+#[actor]
+impl FailsOnSignal {
+    #[started]
+    async fn spawn_and_stop(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        for name in ["a", "b"] {
+            let child = ctx.spawn(name, self.0.factory(&spec(name))).await?;
+            child.stop();
+            child.terminated().await;
+        }
+        Ok(())
+    }
+
+    #[signal]
+    fn on_signal(&mut self, _signal: Signal) -> ActorResult {
+        self.0.log("signal");
+        Err(Failure::message("injected failure"))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn instance_that_is_resumed_after_a_signal_receives_the_remaining_ones() {
+    let strategy = one_for_one().on_failure(|_| OnFailure::Resume);
+    let system = System::builder("signals").supervision(strategy).build();
+    let harness = Harness::default();
+    let shared = harness.clone();
+    let parent = system.spawn("boss", move || FailsOnSignal(shared.clone()));
+    parent.await.expect("actor starts");
+    sleep(secs(1)).await;
+    assert_eq!(harness.count("signal"), 2);
 }
