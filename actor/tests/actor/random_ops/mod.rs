@@ -2,7 +2,7 @@
 //! every message is accounted for.
 
 mod driver;
-mod rng;
+pub(crate) mod rng;
 mod tracker;
 mod tree_actor;
 

@@ -10,5 +10,6 @@ mod error_panics;
 mod escalation;
 mod group_restart;
 mod order;
+mod random_trees;
 mod restart_types;
 mod signals;
