@@ -4,7 +4,7 @@ use greenroom::SpawnError;
 use greenroom::prelude::*;
 use greenroom::supervision::OnFailure;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::support::*;
 
@@ -232,12 +232,14 @@ async fn escalation_during_started_fails_the_start() {
             .child(spec("a"))
             .child(spec("slow").start_behaviors(&starts));
         let spawn = system.spawn("boss", harness.factory(&parent));
-        let (boss, ()) = tokio::join!(spawn.into_future(), async {
+        let spawn = timeout(secs(600), spawn.into_future());
+        let (boss, ()) = tokio::join!(spawn, async {
             for _ in 0..starts.len() {
                 sleep(secs(1)).await;
                 harness.tell("a", Command::Fail);
             }
         });
+        let boss = boss.expect("the start should end");
         if is_first_start {
             assert!(matches!(boss, Err(SpawnError::Failed(_))), "{boss:?}");
         } else {
