@@ -11,6 +11,7 @@ mod deadlines;
 mod failover;
 mod health;
 mod isolation;
+mod lease_change;
 mod metrics;
 mod orders;
 mod overload;

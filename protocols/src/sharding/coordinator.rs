@@ -61,7 +61,7 @@ struct CoordinatorHost {
 
 enum CoordinatorMsg {
     RenewLease(RenewLease),
-    AssignFailed(CoordinatorError),
+    ProposeFailed(CoordinatorError),
 }
 
 /// An error that prevents the leader from running the shard coordinator.
@@ -144,14 +144,16 @@ impl CoordinatorHost {
         Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))
     }
 
-    fn assign(
+    /// Proposes `command`, and passes `committed` to the state machine once it has been applied.
+    fn propose(
         &self,
         command: ShardMapCommand<MemberId>,
+        committed: Input<MemberId>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let log = self.log.clone();
         let (routing, name) = (Arc::clone(&self.routing), self.name.clone());
-        let assign = async move {
+        let propose = async move {
             let epoch = log.propose(&command).await??;
             if let ShardMapCommand::Assign(_, owners) = &command {
                 routing.log_assignment(&name, owners);
@@ -159,12 +161,12 @@ impl CoordinatorHost {
             Ok(epoch)
         };
         ctx.pipe_to_self(
-            assign,
+            propose,
             |result: Result<Result<u64, CoordinatorError>, Failure>| match result {
-                Ok(Ok(_)) => DriverMsg::Input(Input::Assigned),
-                Ok(Err(error)) => DriverMsg::Host(CoordinatorMsg::AssignFailed(error)),
+                Ok(Ok(_)) => DriverMsg::Input(committed),
+                Ok(Err(error)) => DriverMsg::Host(CoordinatorMsg::ProposeFailed(error)),
                 Err(_) => {
-                    DriverMsg::Host(CoordinatorMsg::AssignFailed(ProposeError::Unknown.into()))
+                    DriverMsg::Host(CoordinatorMsg::ProposeFailed(ProposeError::Unknown.into()))
                 }
             },
         )?;
@@ -197,7 +199,7 @@ impl Host for CoordinatorHost {
                     lease_duration: lease,
                     ..
                 } = coordinator.config();
-                if (renewal.shard_count, renewal.lease_duration) != (*shards, *lease) {
+                if !coordinator.accepts(&renewal) {
                     let theirs = (renewal.shard_count, renewal.lease_duration);
                     tracing::error!(
                         node = %member.name(), ?theirs, ours = ?(shards, lease),
@@ -214,9 +216,9 @@ impl Host for CoordinatorHost {
                 self.pending_grants.insert(member.clone(), reply);
                 Ok(Some(Input::RenewLease(member, renewal)))
             }
-            // The assignment may or may not be committed. Fail, so that the coordinator restarts
+            // The command may or may not be committed. Fail, so that the coordinator restarts
             // from the shard map in the log.
-            CoordinatorMsg::AssignFailed(error) => Err(error.into()),
+            CoordinatorMsg::ProposeFailed(error) => Err(error.into()),
         }
     }
 
@@ -226,7 +228,11 @@ impl Host for CoordinatorHost {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         match output {
-            Output::Assign(command) => self.assign(command, ctx)?,
+            Output::Assign(command) => self.propose(command, Input::Assigned, ctx)?,
+            Output::RecordLease(_) if self.leadership.epoch().is_none() => {
+                return Err(ProposeError::NoLeader.into());
+            }
+            Output::RecordLease(command) => self.propose(command, Input::LeaseRecorded, ctx)?,
             Output::Grant(member, grant) => {
                 let reply = self.pending_grants.remove(&member);
                 // Only a leader with a valid leader lease may grant shard leases.

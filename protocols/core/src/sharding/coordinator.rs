@@ -3,12 +3,14 @@
 //! # Design
 //!
 //! Shard ownership is replicated, but leases are held only in the leader's memory. Renewing them
-//! through the log would cost one write per node per second.
+//! through the log would cost one write per node per second. Only their longest duration is
+//! replicated, because the next coordinator may be configured with a shorter one.
 //!
 //! Assignments are fenced by an epoch that the coordinator claims through the log. The Raft term
 //! would not be enough, because a command that the old leader's node proposes is forwarded to the
 //! new leader.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
 use std::time::Duration;
@@ -28,7 +30,8 @@ use super::{WeightedNode, rebalance};
 /// The coordinator starts from a [`ShardMap`] in which it holds the [latest
 /// epoch](ShardMapCommand::ClaimCoordinator). The driver must deliver its grants only while the
 /// node is the log's leader. Leases are not persisted: a new coordinator waits until all leases
-/// that its predecessors may have granted have expired.
+/// that its predecessors may have granted have expired, for which it uses
+/// [`ShardMap::longest_lease`].
 #[doc(alias = "ClusterSharding", alias = "placement")]
 #[derive(Debug, Clone)]
 pub struct ShardCoordinator<N> {
@@ -39,6 +42,8 @@ pub struct ShardCoordinator<N> {
     nodes: BTreeMap<N, NodeState>,
     /// The time until which unknown nodes may hold leases from the previous coordinator.
     previous_leases_expiry: Duration,
+    /// Whether an [`Output::RecordLease`] has not been committed yet.
+    is_recording_lease: bool,
     handoff: Option<ActiveHandoff<N>>,
     /// The number of handoffs started.
     handoff_seq: u64,
@@ -54,6 +59,8 @@ pub enum Input<N> {
     RenewLease(N, LeaseRenewal),
     /// The command from [`Output::Assign`] has been committed to the log.
     Assigned,
+    /// The command from [`Output::RecordLease`] has been committed to the log.
+    LeaseRecorded,
 }
 
 /// An output of [`ShardCoordinator`].
@@ -64,6 +71,9 @@ pub enum Output<N> {
     /// Propose this command to the log. If the proposal fails, either another node is the leader or
     /// this coordinator must be restarted.
     Assign(ShardMapCommand<N>),
+    /// Propose this command like that of [`Assign`](Self::Assign), but only while this node is the
+    /// leader. Otherwise, restart this coordinator: another one may be granting longer leases.
+    RecordLease(ShardMapCommand<N>),
 }
 
 #[derive(Debug, Clone)]
@@ -88,24 +98,37 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     pub fn new(now: Duration, epoch: u64, shard_map: ShardMap<N>, config: ShardingConfig) -> Self {
         // If no shard was ever assigned, there are no earlier leases to wait for.
         let is_first = shard_map.owners().is_empty();
-        let previous_leases_expiry = now + config.lease_duration * u32::from(!is_first);
+        // The owners also need a whole lease of this coordinator's duration to find it.
+        let longest_lease = shard_map.longest_lease().max(config.lease_duration);
+        let previous_leases_expiry = now + longest_lease * u32::from(!is_first);
         let owners = shard_map.owners().iter().map(|owner| owner.node.clone());
         let initial_state = NodeState {
             lease_expiry: previous_leases_expiry,
             last_renewal: None,
             reply_deadline: None,
         };
-        Self {
+        let mut coordinator = Self {
             epoch,
             nodes: owners.map(|node| (node, initial_state.clone())).collect(),
             shard_map,
             previous_leases_expiry,
+            is_recording_lease: false,
             handoff: None,
             handoff_seq: 0,
             rebalance_at: Some(now + config.rebalance_delay()),
             outputs: VecDeque::new(),
             config,
-        }
+        };
+        coordinator.record_lease_if_due(now);
+        coordinator
+    }
+
+    /// Returns whether the sender of `renewal` has this coordinator's configuration. Other renewals
+    /// are ignored, because a node assumes that a grant has the duration that it asked for.
+    #[must_use]
+    pub fn accepts(&self, renewal: &LeaseRenewal) -> bool {
+        renewal.shard_count == self.config.shard_count
+            && renewal.lease_duration == self.config.lease_duration
     }
 
     /// Returns the coordinator's copy of the shard map.
@@ -160,7 +183,46 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.rebalance_at = Some(now);
     }
 
+    /// Returns when to record this coordinator's lease duration: at once if that raises the record,
+    /// and after the longer leases have expired if it lowers it.
+    fn record_lease_at(&self) -> Option<Duration> {
+        match self
+            .config
+            .lease_duration
+            .cmp(&self.shard_map.longest_lease())
+        {
+            _ if self.is_recording_lease => None,
+            Ordering::Equal => None,
+            Ordering::Greater => Some(Duration::ZERO),
+            Ordering::Less => Some(self.previous_leases_expiry),
+        }
+    }
+
+    const fn record_lease_command(&self) -> ShardMapCommand<N> {
+        ShardMapCommand::RecordLease(self.epoch, self.config.lease_duration)
+    }
+
+    fn record_lease_if_due(&mut self, now: Duration) {
+        if self.record_lease_at().is_some_and(|at| at <= now) {
+            self.is_recording_lease = true;
+            let command = self.record_lease_command();
+            self.outputs.push_back(Output::RecordLease(command));
+        }
+    }
+
+    fn handle_lease_recorded(&mut self) {
+        self.is_recording_lease = false;
+        let recorded = self.shard_map.apply(self.record_lease_command());
+        debug_assert!(recorded.is_ok(), "a committed command must apply");
+    }
+
+    /// Returns whether the next coordinator would wait for a lease that is granted now.
+    fn may_grant(&self) -> bool {
+        self.config.lease_duration <= self.shard_map.longest_lease()
+    }
+
     fn advance(&mut self, now: Duration) {
+        self.record_lease_if_due(now);
         let before = self.nodes.len();
         self.nodes.retain(|_, node| now < node.lease_expiry);
         if self.nodes.len() < before {
@@ -177,7 +239,9 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             self.rebalance_at = None;
             self.start_rebalance(now);
         }
-        self.send_grants(now);
+        if self.may_grant() {
+            self.send_grants(now);
+        }
     }
 
     /// Returns `true` if every involved node with a valid lease has completed the current handoff
@@ -310,8 +374,10 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
 
     fn handle(&mut self, now: Duration, input: Input<N>) {
         match input {
+            Input::RenewLease(_, renewal) if !self.accepts(&renewal) => {}
             Input::RenewLease(node, renewal) => self.handle_renewal(now, node, renewal),
             Input::Assigned => self.handle_assigned(now),
+            Input::LeaseRecorded => self.handle_lease_recorded(),
         }
         self.advance(now);
     }
@@ -326,8 +392,12 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
 
     fn poll_timeout(&self) -> Option<Duration> {
         let nodes = self.nodes.values();
-        let nodes = nodes.flat_map(|node| [Some(node.lease_expiry), node.reply_deadline]);
+        let reply_deadline = |node: &NodeState| node.reply_deadline.filter(|_| self.may_grant());
+        let nodes = nodes.flat_map(|node| [Some(node.lease_expiry), reply_deadline(node)]);
         let rebalance_at = self.rebalance_at.filter(|_| self.handoff.is_none());
-        nodes.flatten().chain(rebalance_at).min()
+        nodes
+            .chain([rebalance_at, self.record_lease_at()])
+            .flatten()
+            .min()
     }
 }

@@ -1,12 +1,13 @@
 //! The replicated map from shards to their owners.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// The owner of each shard and the current coordinator's epoch. This is the state machine of a
-/// replicated log.
+/// The owner of each shard, the current coordinator's epoch, and the longest lease. This is the
+/// state machine of a replicated log.
 #[doc(alias = "GrainDirectory")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShardMap<N> {
@@ -15,6 +16,8 @@ pub struct ShardMap<N> {
     version: u64,
     /// The owner of each shard, indexed by shard number. Empty until shards are first assigned.
     owners: Vec<Owner<N>>,
+    #[serde(default)]
+    longest_lease: Duration,
 }
 
 /// The node that owns a shard, with the fencing token of its ownership.
@@ -35,6 +38,8 @@ pub enum ShardMapCommand<N> {
     /// Assigns shards to nodes as the coordinator of this epoch. The first assignment must cover
     /// all shards.
     Assign(u64, BTreeMap<u32, N>),
+    /// Sets the [longest lease](ShardMap::longest_lease) as the coordinator of this epoch.
+    RecordLease(u64, Duration),
 }
 
 /// The reason why a [`ShardMapCommand`] was rejected.
@@ -42,7 +47,7 @@ pub enum ShardMapCommand<N> {
 #[non_exhaustive]
 pub enum ShardMapError {
     /// A newer coordinator has claimed the shard map.
-    #[error("shard assignment rejected: a newer coordinator has claimed the shard map")]
+    #[error("shard map command rejected: a newer coordinator has claimed the shard map")]
     StaleCoordinator,
     /// A shard does not exist, or the first assignment leaves a shard without an owner.
     #[error("shard assignment rejected: its shards do not match those of the shard map")]
@@ -62,19 +67,28 @@ impl<N: Clone + Ord> ShardMap<N> {
         &self.owners
     }
 
+    /// Returns the longest duration of any lease that may still be valid.
+    #[must_use]
+    pub const fn longest_lease(&self) -> Duration {
+        self.longest_lease
+    }
+
     /// Applies `command` and returns the current coordinator epoch.
     ///
     /// # Errors
     ///
-    /// Returns a [`ShardMapError`] if an assignment comes from a stale coordinator or names invalid
+    /// Returns a [`ShardMapError`] if `command` comes from a stale coordinator or names invalid
     /// shards.
     pub fn apply(&mut self, command: ShardMapCommand<N>) -> Result<u64, ShardMapError> {
         match command {
             ShardMapCommand::ClaimCoordinator => self.coordinator_epoch += 1,
-            ShardMapCommand::Assign(epoch, _) if epoch != self.coordinator_epoch => {
+            ShardMapCommand::Assign(epoch, _) | ShardMapCommand::RecordLease(epoch, _)
+                if epoch != self.coordinator_epoch =>
+            {
                 return Err(ShardMapError::StaleCoordinator);
             }
             ShardMapCommand::Assign(_, owners) => self.assign(owners)?,
+            ShardMapCommand::RecordLease(_, duration) => self.longest_lease = duration,
         }
         Ok(self.coordinator_epoch)
     }
@@ -132,6 +146,7 @@ impl<N> Default for ShardMap<N> {
             coordinator_epoch: 0,
             version: 0,
             owners: Vec::new(),
+            longest_lease: Duration::ZERO,
         }
     }
 }

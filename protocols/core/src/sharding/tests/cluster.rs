@@ -1,8 +1,10 @@
 //! A simulated sharded cluster with a modeled replicated log.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
-use greenroom_sim::{Link, NodeId, World};
+use greenroom_sim::{Fault, Link, NodeId, World};
 
 use super::peer::{Event, LEADER_CANDIDATES, MemberId, Peer, PeerInput};
 use super::*;
@@ -30,16 +32,27 @@ pub(super) struct Cluster {
     claims: BTreeMap<NodeId, Claim>,
     /// Proposals that are not committed yet, each with its commit time and proposer.
     proposed: Vec<(Duration, NodeId, ShardMapCommand<MemberId>)>,
-    proposal_count: usize,
+    /// The number of proposed lease durations and assignments. Each kind cycles through the delays.
+    proposal_counts: [usize; 2],
     pub(super) assignment_count: u64,
+    /// The lease duration with which a node restarts, unless it is that of [`test_config`].
+    lease_durations: Rc<RefCell<BTreeMap<NodeId, Duration>>>,
 }
 
 impl Cluster {
     pub(super) fn new(seed: u64, nodes: u32, loss: f64) -> Self {
         let link = Link::datagram(ms(1)..ms(20)).loss(loss).duplicates(loss);
         let mut world = World::new(seed, link);
+        let lease_durations = Rc::<RefCell<BTreeMap<NodeId, Duration>>>::default();
         for _ in 0..nodes {
-            world.add(|boot| Peer::open(&boot, test_config()));
+            let durations = Rc::clone(&lease_durations);
+            world.add(move |boot| {
+                let mut config = test_config();
+                if let Some(duration) = durations.borrow().get(&boot.node) {
+                    config.lease_duration = *duration;
+                }
+                Peer::open(&boot, config)
+            });
         }
         Self {
             world,
@@ -47,9 +60,18 @@ impl Cluster {
             leader: (NodeId(0), 0, Duration::ZERO),
             claims: BTreeMap::new(),
             proposed: Vec::new(),
-            proposal_count: 0,
+            proposal_counts: [0; 2],
             assignment_count: 0,
+            lease_durations,
         }
+    }
+
+    /// Restarts `node` with another lease duration.
+    pub(super) fn restart_with_lease(&mut self, node: NodeId, duration: Duration) {
+        self.lease_durations.borrow_mut().insert(node, duration);
+        self.world.inject(Fault::Crash(node));
+        self.world.clear(&Fault::Crash(node));
+        self.claims.remove(&node);
     }
 
     /// Runs the simulation for `duration`. Whenever there is no leader, elects one for
@@ -69,6 +91,7 @@ impl Cluster {
                 claims.insert(node, (peer.owned_shards(SHARDS), expiry));
             });
             self.commit();
+            self.check_leases_are_recorded();
         }
     }
 
@@ -88,23 +111,28 @@ impl Cluster {
     /// Commits proposals after a delay, unless a newer coordinator has claimed the shard map.
     fn commit(&mut self) {
         let now = self.world.now();
-        for (at, node, Event::Assign(command)) in self.world.take_events() {
-            let commit_delay = ms([5, 50, 1_000, 5_000][self.proposal_count % 4]);
-            self.proposal_count += 1;
+        for (at, node, Event::Propose(command)) in self.world.take_events() {
+            let is_assignment = matches!(command, ShardMapCommand::Assign(..));
+            let count = &mut self.proposal_counts[usize::from(is_assignment)];
+            let commit_delay = ms([5, 50, 1_000, 5_000][*count % 4]);
+            *count += 1;
             self.proposed.push((at + commit_delay, node, command));
         }
         let due = self.proposed.extract_if(.., |(at, ..)| *at <= now);
         for (_, node, command) in due.collect::<Vec<_>>() {
-            let ShardMapCommand::Assign(epoch, targets) = &command else {
-                panic!("expected coordinators to propose only assignments")
-            };
-            let (epoch, shards) = (*epoch, targets.clone());
-            if self.shard_map.apply(command).is_err() {
+            if self.shard_map.apply(command.clone()).is_err() {
                 continue;
             }
-            self.assignment_count += 1;
-            self.check_no_double_owner(&shards);
-            self.world.input(node, PeerInput::Assigned(epoch));
+            let committed = match command {
+                ShardMapCommand::Assign(epoch, shards) => {
+                    self.assignment_count += 1;
+                    self.check_no_double_owner(&shards);
+                    PeerInput::Assigned(epoch)
+                }
+                ShardMapCommand::RecordLease(epoch, _) => PeerInput::LeaseRecorded(epoch),
+                ShardMapCommand::ClaimCoordinator => panic!("expected no claim by a coordinator"),
+            };
+            self.world.input(node, committed);
         }
     }
 
@@ -119,6 +147,19 @@ impl Cluster {
                     "{node} still owns reassigned shard {shard} in epoch {epoch} at {now:?}"
                 );
             }
+        }
+    }
+
+    /// Checks that a coordinator that started now would wait for every node that trusts its copy of
+    /// the shard owners.
+    fn check_leases_are_recorded(&self) {
+        let (now, recorded) = (self.world.now(), self.shard_map.longest_lease());
+        for (node, (_, expiry)) in &self.claims {
+            let knows_owners = self.world.node(*node).region.last_owner(0).is_some();
+            assert!(
+                !knows_owners || *expiry <= now + recorded,
+                "{node} has a lease until {expiry:?} at {now:?}, but the record is {recorded:?}"
+            );
         }
     }
 

@@ -1,5 +1,6 @@
 //! Shard handoff under node failures and leader changes.
 
+use greenroom_machine::SeededRng;
 use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, for_seeds};
 
 use super::cluster::{Cluster, SHARDS};
@@ -30,18 +31,51 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     coverage
 }
 
-#[test]
-fn no_shard_has_two_owners_under_random_faults() {
-    let mix = FaultMix::new(5, ms(20_000))
+/// Like [`run_with_faults`], but nodes keep restarting with a short or a long lease.
+fn run_with_mixed_leases(seed: u64, faults: &Schedule) -> Coverage {
+    let durations = [ms(1_000), ms(9_000)];
+    let (mut cluster, mut rng) = (Cluster::new(seed, 5, 0.05), SeededRng::new(seed));
+    let mut coverage = Coverage::default();
+    cluster.world.apply_schedule(faults);
+    for _ in 0..20 {
+        let recorded = cluster.shard_map.longest_lease();
+        cluster.run(ms(2_000), term_length(seed));
+        let now_recorded = cluster.shard_map.longest_lease();
+        coverage.add("lowered", u64::from(now_recorded < recorded));
+        coverage.add("raised", u64::from(now_recorded > recorded));
+        let node = NodeId(rng.random_below(5) as u32);
+        cluster.restart_with_lease(node, durations[rng.random_below(2) as usize]);
+    }
+    cluster.heal();
+    let duration = durations[seed as usize % 2];
+    (0..5).for_each(|node| cluster.restart_with_lease(NodeId(node), duration));
+    cluster.run(ms(45_000), ms(60_000));
+    assert_eq!(cluster.shard_map.longest_lease(), duration);
+    cluster.expect_balanced();
+    coverage
+}
+
+fn fault_mix() -> FaultMix {
+    FaultMix::new(5, ms(20_000))
         .with(5, |sampler| Fault::Crash(sampler.node()))
         .with(5, |sampler| Fault::Pause(sampler.node()))
         .with(3, |sampler| Fault::Partition(sampler.partition_side()))
         .with(3, |sampler| Fault::OneWay(sampler.partition_side()))
         .with(3, |sampler| {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
-        });
-    let coverage = for_schedules(0..60, &mix, run_with_faults);
+        })
+}
+
+#[test]
+fn no_shard_has_two_owners_under_random_faults() {
+    let coverage = for_schedules(0..60, &fault_mix(), run_with_faults);
     coverage.require([("assigned", 240), ("crash", 60), ("pause", 60)]);
+}
+
+#[test]
+fn mixed_lease_durations_are_safe_under_random_faults() {
+    let coverage = for_schedules(0..30, &fault_mix(), run_with_mixed_leases);
+    coverage.require([("lowered", 3), ("raised", 30)]);
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub(super) enum PeerInput {
     BecomeLeader(Duration, u64, ShardMap<MemberId>),
     /// The assignment proposed in this coordinator epoch has been committed.
     Assigned(u64),
+    /// The lease duration proposed in this coordinator epoch has been committed.
+    LeaseRecorded(u64),
     SetWeight(u32),
     Sim(Received<PeerMessage>),
 }
@@ -32,11 +34,12 @@ pub(super) enum PeerInput {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Event {
     /// The coordinator proposes this command to the log.
-    Assign(ShardMapCommand<MemberId>),
+    Propose(ShardMapCommand<MemberId>),
 }
 
 pub(super) struct Peer {
     pub(super) id: MemberId,
+    pub(super) config: ShardingConfig,
     pub(super) region: ShardRegion<MemberId>,
     leadership: Option<(Duration, u64, ShardCoordinator<MemberId>)>,
     /// The sequence number of each node's unanswered renewal.
@@ -54,7 +57,8 @@ impl Peer {
         let id = (boot.node, boot.boot_count);
         let mut peer = Self {
             id,
-            region: ShardRegion::new(boot.now, id, 1, config),
+            region: ShardRegion::new(boot.now, id, 1, config.clone()),
+            config,
             leadership: None,
             pending_renewals: BTreeMap::new(),
             leader: NodeId(0),
@@ -105,9 +109,9 @@ impl Peer {
         while let Some(output) = coordinator.poll_output() {
             match output {
                 Output::Grant(to, grant) => grants.push((to, grant)),
-                Output::Assign(command) => {
+                Output::Assign(command) | Output::RecordLease(command) => {
                     self.effects
-                        .push_back(Effect::Event(Event::Assign(command)));
+                        .push_back(Effect::Event(Event::Propose(command)));
                 }
             }
         }
@@ -117,6 +121,14 @@ impl Peer {
                 .remove(&to)
                 .expect("every grant answers a renewal");
             self.send(to.0, PeerMessage::Grant(to, seq, grant));
+        }
+    }
+
+    fn handle_committed(&mut self, epoch: u64, input: Input<MemberId>) {
+        if let Some((_, current_epoch, coordinator)) = &mut self.leadership
+            && *current_epoch == epoch
+        {
+            coordinator.handle(self.now, input);
         }
     }
 
@@ -151,17 +163,13 @@ impl Machine for Peer {
         self.now = now;
         match input {
             PeerInput::BecomeLeader(term_end, epoch, shard_map) => {
-                let config = cluster::test_config();
+                let config = self.config.clone();
                 let coordinator = ShardCoordinator::new(now, epoch, shard_map, config);
                 self.pending_renewals.clear();
                 self.leadership = Some((term_end, epoch, coordinator));
             }
-            PeerInput::Assigned(epoch) => match &mut self.leadership {
-                Some((_, current_epoch, coordinator)) if *current_epoch == epoch => {
-                    coordinator.handle(now, Input::Assigned);
-                }
-                _ => {}
-            },
+            PeerInput::Assigned(epoch) => self.handle_committed(epoch, Input::Assigned),
+            PeerInput::LeaseRecorded(epoch) => self.handle_committed(epoch, Input::LeaseRecorded),
             PeerInput::SetWeight(weight) => self.region.handle(now, RegionInput::SetWeight(weight)),
             PeerInput::Sim(Received::Message { from, message }) => {
                 self.handle_message(from, message)

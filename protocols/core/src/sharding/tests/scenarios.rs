@@ -9,7 +9,9 @@ use super::*;
 struct TestCoordinator(ShardCoordinator<u32>, Duration);
 
 impl TestCoordinator {
-    fn new(shard_map: ShardMap<u32>) -> Self {
+    fn new(mut shard_map: ShardMap<u32>) -> Self {
+        let record = ShardMapCommand::RecordLease(1, test_config().lease_duration);
+        shard_map.apply(record).expect("epoch is current");
         Self(
             ShardCoordinator::new(ms(0), 1, shard_map, test_config()),
             ms(0),
@@ -58,7 +60,7 @@ fn shard_is_not_granted_before_assignment_commits() {
     );
     let mut grants = outputs.iter().filter_map(|output| match output {
         Output::Grant(_, grant) => Some(grant),
-        Output::Assign(_) => None,
+        Output::Assign(_) | Output::RecordLease(_) => None,
     });
     assert!(grants.all(|grant| grant.owners.is_empty()));
 
@@ -66,7 +68,7 @@ fn shard_is_not_granted_before_assignment_commits() {
     let outputs = coordinator.renew_for(ms(100), &renewals);
     let grants_shards = |output: &Output<u32>| match output {
         Output::Grant(_, grant) => !grant.owners.is_empty(),
-        Output::Assign(_) => false,
+        Output::Assign(_) | Output::RecordLease(_) => false,
     };
     assert_eq!(
         outputs
@@ -75,6 +77,19 @@ fn shard_is_not_granted_before_assignment_commits() {
             .count(),
         2
     );
+}
+
+#[test]
+fn lease_is_not_granted_before_its_duration_commits() {
+    let coordinator = ShardCoordinator::new(ms(0), 0, ShardMap::default(), test_config());
+    let mut coordinator = TestCoordinator(coordinator, ms(0));
+    let is_grant = |output: &Output<u32>| matches!(output, Output::Grant(..));
+    let outputs = coordinator.renew_for(ms(10_000), &[(0, renewal(0))]);
+    assert!(matches!(outputs[0], Output::RecordLease(_)));
+    assert!(!outputs.iter().any(is_grant));
+
+    coordinator.0.handle(coordinator.1, Input::LeaseRecorded);
+    assert!(coordinator.renew_for(ms(0), &[]).iter().any(is_grant));
 }
 
 /// akkadotnet/akka.net#6973: a shard took longer to stop than the coordinator waited, and was
