@@ -1,7 +1,5 @@
 //! [`Cluster::paxos`]: a write-once register whose acceptors are the voters.
 
-use std::collections::BTreeSet;
-
 use greenroom_protocols::paxos::PaxosRegister;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -35,11 +33,10 @@ impl Cluster {
             return Err(ClusterError::config("etcd.endpoints", reason));
         }
         let start = async {
-            let (replicas, topology) = (&self.0.replicas, &self.0.replicas.topology);
+            let replicas = &self.0.replicas;
             let voters = match &replicas.voter_tracker {
-                Some(tracker) => tracker.known_voters().await,
-                None if topology.voters.is_empty() => BTreeSet::from([topology.name.clone()]),
-                None => topology.voters.keys().cloned().collect(),
+                Some(tracker) => tracker.agreed_voters().await,
+                None => replicas.topology.voter_names(),
             };
             // The local store can be restored into a running cluster, which would bring back an
             // acceptor that has forgotten its promises. This store cannot.

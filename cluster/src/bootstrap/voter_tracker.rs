@@ -9,6 +9,7 @@ use futures::future::{BoxFuture, ready};
 use greenroom::remote::Node;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, codec};
 use greenroom_protocols::Membership;
+use greenroom_protocols::crdt::VoterSource;
 use greenroom_protocols::journal::{Journal, WriteBatch};
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, ReplicatedLog, ReplicatedLogBuilder, StateMachine, has_replica,
@@ -223,8 +224,20 @@ impl VoterTracker {
         Ok(log)
     }
 
-    /// Waits until the voters are known, and returns them.
-    pub(crate) async fn known_voters(&self) -> Voters {
+    /// Waits until at least one voter is known, and returns the voters.
+    pub(crate) async fn agreed_voters(&self) -> Voters {
+        loop {
+            let voters = self.known_voters().await;
+            if !voters.is_empty() {
+                return voters;
+            }
+            sleep(POLL_INTERVAL / 10).await;
+        }
+    }
+
+    /// Waits until logs can start, and returns the voters. There are none if this node has a
+    /// replica but no record, until it has read them from that replica.
+    async fn known_voters(&self) -> Voters {
         loop {
             let voters = self.voters.lock().clone();
             if let Ok(voters) = voters {
@@ -425,6 +438,17 @@ impl VoterTracker {
         let chosen = agreement::propose(&group, (round, self.name.clone()), voters, ask_to_vote);
         let chosen = chosen.await.ok_or("a node did not confirm the voters")?;
         Ok((Stage::Founding, chosen))
+    }
+}
+
+impl VoterSource for VoterTracker {
+    fn voters(&self) -> BoxFuture<'_, Result<Voters, String>> {
+        self.agreed_voters().map(Ok).boxed()
+    }
+
+    fn expects_back(&self, node: &NodeName) -> bool {
+        let voters = self.voters.lock();
+        voters.as_ref().is_ok_and(|voters| voters.contains(node))
     }
 }
 

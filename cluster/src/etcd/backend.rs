@@ -12,7 +12,7 @@ use greenroom::remote::Node;
 use greenroom::{ShutdownPhase, System};
 use greenroom_protocols::Membership;
 use greenroom_protocols::replicated_log::external::{LogStore, StoreError};
-use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use greenroom_protocols::replicated_log::{NodeName, ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::client::{Client, TIMEOUT};
 use super::election::Candidate;
 use super::log_store::EtcdLogStore;
+use super::replicator_voters::ReplicatorVoters;
 use super::session::{Round, Session, Shared};
 use super::settings::Settings;
 use crate::config::Config;
@@ -192,6 +193,12 @@ impl Etcd {
         registry.add_check(Arc::new(move || {
             ready(shared.problem.lock().clone()).boxed()
         }));
+    }
+
+    /// Returns the voters of the replicator `name`, for this `node`.
+    pub(crate) fn replicator_voters(&self, name: &str, node: &NodeName) -> Arc<ReplicatorVoters> {
+        let Shared { client, joined, .. } = &*self.shared;
+        Arc::new(ReplicatorVoters::new(client, *joined, name, node))
     }
 
     /// Starts a replica of the log `name`, whose entries are in etcd.

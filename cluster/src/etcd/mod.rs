@@ -11,6 +11,7 @@
 //! | `leaders/LOG` | The name of the leader, under its lease. The revision is the term. |
 //! | `leaders/postgres/LOG` | The same for a log in PostgreSQL. |
 //! | `logs/LOG/...` | The entries and the snapshot. See `log_store.rs`. |
+//! | `replicators/NAME` | The voters of a CRDT replicator, separated by spaces. |
 //!
 //! Nothing reads an old revision or uses a watch, so compaction cannot make a node miss a change.
 
@@ -18,6 +19,7 @@ mod backend;
 mod client;
 mod election;
 mod log_store;
+mod replicator_voters;
 mod session;
 mod settings;
 

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::prelude::*;
-use greenroom::testkit::TestCa;
+use greenroom::testkit::{MemoryNetwork, TestCa};
 use greenroom_cluster::backup::Store;
 use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_protocols::crdt::{Consistency, GCounter, Replicator, ReplicatorConfig};
 use greenroom_protocols::replicated_log::{GroupId, KeyValue, Leadership, ReplicatedLog};
 use greenroom_protocols::{Epoch, FenceGuard, Fenced};
 use greenroom_support::etcd::Server;
@@ -102,6 +103,54 @@ async fn nodes_find_each_other_and_share_entities_without_files() {
     let error = nodes[0].paxos::<u64>("plan").await.unwrap_err().to_string();
     assert_contains(&error, &["`etcd.endpoints`", "needs voters with disks"]);
     join_all(nodes.iter().map(stop)).await;
+}
+
+async fn start_replicator(
+    etcd: &Server,
+    network: &MemoryNetwork,
+    name: &str,
+) -> (Cluster, Replicator<u8, GCounter>) {
+    let (network, mut config) = (network.clone(), ReplicatorConfig::default());
+    let builder = node(etcd, name)
+        .toml(LONG_TTL)
+        .listen(format!("{name}:7000"));
+    let cluster = start(builder.configure_node(move |node| node.with_network(&network))).await;
+    config.request_timeout = Duration::from_secs(1);
+    let replicator = cluster.replicator("hits", config).await;
+    (cluster, replicator.expect("start the replicator"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires etcd"]
+async fn replicator_has_one_majority_even_if_both_sides_reach_etcd() {
+    let (etcd, [west, east]) = (Server::start(), <[MemoryNetwork; 2]>::default());
+    let has_majority = async |(_, hits): &(Cluster, Replicator<u8, GCounter>)| {
+        hits.update(0, 1, Consistency::Majority).await.is_ok()
+    };
+    let wait_for_voters = async |expected: &str| {
+        let get = [
+            "get",
+            "--print-value-only",
+            "/greenroom/shop/replicators/hits",
+        ];
+        eventually(expected, async || etcd.etcdctl(&get).trim() == expected).await;
+    };
+    let old = join_all(["n1", "n2"].map(|name| start_replicator(&etcd, &west, name))).await;
+    wait_for_voters("n1 n2").await;
+
+    // More nodes start on the other side of a partition than the cluster has.
+    let new = join_all(["n3", "n4", "n5"].map(|name| start_replicator(&etcd, &east, name))).await;
+    for _ in 0..3 {
+        assert_eq!(join_all(new.iter().map(has_majority)).await, [false; 3]);
+    }
+    stop(&old[1].0).await;
+    wait_for_voters("n1").await;
+
+    new[0].1.remove_node("n1".parse().unwrap()).await.unwrap();
+    eventually("n3 has a majority", async || has_majority(&new[0]).await).await;
+    wait_for_voters("n3 n4 n5").await;
+    assert!(!has_majority(&old[0]).await);
+    join_all(new.iter().chain(&old[..1]).map(|(node, _)| stop(node))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

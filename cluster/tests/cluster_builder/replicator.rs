@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use greenroom::codec;
-use greenroom::remote::{ReconnectingRef, RemoteMessage};
+use greenroom::remote::{NodeBuilder, ReconnectingRef, RemoteMessage};
 use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::{System, codec};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::crdt::Consistency::{All, Local, Majority};
 use greenroom_protocols::crdt::{
@@ -20,6 +20,7 @@ use greenroom_protocols::crdt::{
     ReplicatorConfig, RequestError, SetOp, Writer,
 };
 use greenroom_protocols::inspect::Statistics;
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::sleep;
 
@@ -176,6 +177,86 @@ fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
             assert_eq!(node.get(KEY, Local).await.unwrap().value(), 89);
         }
     });
+}
+
+/// Five nodes, of which `n1` to `n3` are the voters however they are configured.
+const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+
+/// Starts [`NODES`] with the settings `voters`. They restart with empty disks if `is_wiped`.
+async fn start_with_learners(
+    simulation: &TestCluster,
+    voters: &str,
+    is_wiped: &Rc<Cell<bool>>,
+) -> Replicas<GCounter> {
+    let replicas = Replicas(Rc::default());
+    let addresses = NODES.map(|name| format!("{name}:7000"));
+    let config = format!(
+        "{voters}\ndiscovery.addresses = {addresses:?}\n\
+         raft = {{heartbeat_interval = '1s', election_timeout_min = '3s', \
+         election_timeout_max = '5s'}}\nsharding = {{shard_count = 4, lease_duration = '10s'}}"
+    );
+    for (name, address) in NODES.into_iter().zip(addresses) {
+        simulation.set_dns(&address, &[name]);
+        let (replicas, is_wiped) = (Rc::clone(&replicas.0), Rc::clone(is_wiped));
+        let (config, disk) = (config.clone(), MemoryDisk::default());
+        let setup = async move |system: System, node: NodeBuilder| {
+            let storage = match is_wiped.get() {
+                true => MemoryStorage::default(),
+                false => MemoryStorage::with_disk(&disk),
+            };
+            let builder = Cluster::builder().toml(&config).node_name(name);
+            let builder = builder.listen(&address);
+            let builder = builder.storage(storage, MemoryStorage::default());
+            let builder = builder.configure_node(|_| node.down_after(Duration::MAX));
+            let cluster = builder.start(&system).await.expect("start the node");
+            let replicator = cluster.replicator("data", ReplicatorConfig::default());
+            let replicator = replicator.await.expect("start the replicator");
+            replicas.borrow_mut().insert(name, replicator);
+        };
+        simulation.start(name, setup).await;
+    }
+    for node in NODES {
+        let is_connected = async || replicas.on(node).keys(All).await.is_ok();
+        eventually("all nodes respond", is_connected).await;
+    }
+    replicas
+}
+
+#[test]
+fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
+    for voters in [
+        "cluster.voters = {n1 = 'n1:7000', n2 = 'n2:7000', n3 = 'n3:7000'}",
+        "cluster.expected_voters = ['n1', 'n2', 'n3']",
+        "cluster.expected_voters = 3",
+    ] {
+        run_cluster(6, async |simulation| {
+            let is_wiped = Rc::default();
+            let counters = start_with_learners(simulation, voters, &is_wiped).await;
+            let has_quorum = async |node| {
+                let counter = counters.on(node);
+                let (write, read, all) = tokio::join!(
+                    counter.update(KEY, 1, Majority),
+                    counter.get(KEY, Majority),
+                    counter.get(KEY, All),
+                );
+                write.is_ok() || read.is_ok() || all.is_ok()
+            };
+            // After the restarts, neither side knows the learners or the members of the other.
+            simulation.isolate(&NODES[2..]);
+            join_all(NODES.map(|node| simulation.restart(node))).await;
+            let quorums = join_all(NODES.map(has_quorum)).await;
+            assert_eq!(quorums, [true, true, false, false, false], "{voters}");
+
+            is_wiped.set(true);
+            simulation.isolate(&["n3"]);
+            simulation.restart("n3").await;
+            let n3 = counters.on("n3");
+            let error = n3.update(KEY, 1, Majority).await.unwrap_err();
+            let is_refused = matches!(error, RequestError::VotersUnknown(_));
+            assert_eq!(is_refused, voters.contains("expected"), "{voters}: {error}");
+            n3.update(KEY, 1, Local).await.unwrap();
+        });
+    }
 }
 
 #[test]

@@ -13,9 +13,11 @@ use greenroom_protocols_core::crdt::replicator::{
 };
 use greenroom_protocols_core::crdt::{Crdt, Data, ReplicaId};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::error::StartError;
 use super::host::{Command, DriverRef, KEYSPACE, ReplicatorHost, Traffic, record_codec};
+use super::voter_source::{InitialNodes, VoterSource};
 use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg};
 use crate::inspect::{Sample, Statistics};
@@ -28,6 +30,8 @@ use crate::membership::{Membership, local_member_id};
 pub struct Replicator<K: Data + Ord, T: Crdt> {
     driver: DriverRef<K, T>,
     traffic: Arc<Traffic>,
+    voters: Arc<dyn VoterSource>,
+    request_timeout: Duration,
     /// The time limit for the actor to reply, which allows for the wait in its mailbox.
     ask_timeout: Duration,
 }
@@ -80,6 +84,27 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         config: ReplicatorConfig,
         journal: Option<Journal>,
     ) -> Result<Self, StartError> {
+        let voters = InitialNodes(config.initial_nodes.iter().cloned().collect());
+        Self::start_with_voters(membership, name, config, journal, Arc::new(voters)).await
+    }
+
+    /// Like [`start`](Self::start), but takes the [voters](super#voters) from `voters`. It does not
+    /// wait until they are known.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`start`](Self::start).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the replicator is not started.
+    pub async fn start_with_voters(
+        membership: &Membership,
+        name: &str,
+        config: ReplicatorConfig,
+        journal: Option<Journal>,
+        voters: Arc<dyn VoterSource>,
+    ) -> Result<Self, StartError> {
         let (id, now) = (local_member_id(&membership.node), unix_millis());
         let previous = id.generation.number().saturating_sub(1);
         let generation = NodeGeneration::new(now, previous, id.generation.nonce());
@@ -110,8 +135,8 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         let members = members.iter().map(|member| member.id.name.clone());
         machine.handle(Duration::ZERO, Input::Members(members.collect()));
         let traffic = Arc::<Traffic>::default();
-        let nodes = config.initial_nodes;
-        let host = ReplicatorHost::new(membership, name, nodes, journal, Arc::clone(&traffic));
+        let source = Arc::clone(&voters);
+        let host = ReplicatorHost::new(membership, name, source, journal, Arc::clone(&traffic));
         let system = &membership.system;
         let spawn = system.spawn(actor_name, once(Driver::new(machine, host)));
         let driver = spawn.restart(RestartType::Temporary).await?;
@@ -119,6 +144,8 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         Ok(Self {
             driver,
             traffic,
+            voters,
+            request_timeout: config.request_timeout,
             ask_timeout: config.request_timeout + Duration::from_secs(5),
         })
     }
@@ -231,18 +258,38 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
 
     /// Declares that `node` is gone for good, so that quorums and pruning no longer wait for it.
     /// The removal is replicated. It does nothing if `node` is this node or is unknown. See
-    /// [pruning](super#pruning) for what happens if the node returns.
+    /// [pruning](super#pruning) for what happens if the node returns, and [voters](super#voters)
+    /// for how to replace one of those.
     ///
     /// # Errors
     ///
-    /// Returns [`RequestError::Unavailable`] if the replicator has stopped.
+    /// Returns [`RequestError::Unavailable`] if the replicator has stopped, and
+    /// [`RequestError::VotersUnknown`] if the [`VoterSource`] fails. It is safe to retry.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the node is not removed.
+    /// If cancelled, the node may be removed only from the voters. Call it again.
     pub async fn remove_node(&self, node: NodeName) -> Result<(), RequestError> {
+        let removed = self.voters.remove(node.clone()).await;
+        removed.map_err(RequestError::VotersUnknown)?;
         let sent = self.driver.tell(DriverMsg::Input(Input::Remove(node)));
         sent.await.map_err(|_| RequestError::Unavailable)
+    }
+
+    /// Passes the current voters to the state machine.
+    async fn refresh_voters(&self) -> Result<(), RequestError> {
+        let limit = self.request_timeout;
+        let voters = timeout(limit, self.voters.voters())
+            .await
+            .unwrap_or_else(|_| {
+                Err(format!(
+                    "none was found within {limit:?}; see the readiness of this node"
+                ))
+            });
+        let voters = Input::Voters(voters.map_err(RequestError::VotersUnknown)?);
+        let sent = self.driver.tell(DriverMsg::Input(voters));
+        let sent = sent.timeout(self.ask_timeout).await;
+        sent.map_err(|_| RequestError::Unavailable)
     }
 
     async fn request(
@@ -250,6 +297,9 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         update: Option<(K, T::Op)>,
         consistency: Consistency,
     ) -> Result<(), RequestError> {
+        if consistency != Consistency::Local {
+            self.refresh_voters().await?;
+        }
         let request = |reply| DriverMsg::Host(Command::Request(update, consistency, reply));
         let result = self.driver.ask(request).timeout(self.ask_timeout).await;
         result.map_err(|_| RequestError::Unavailable)?
@@ -336,6 +386,8 @@ impl<K: Data + Ord, T: Crdt> Clone for Replicator<K, T> {
         Self {
             driver: self.driver.clone(),
             traffic: Arc::clone(&self.traffic),
+            voters: Arc::clone(&self.voters),
+            request_timeout: self.request_timeout,
             ask_timeout: self.ask_timeout,
         }
     }

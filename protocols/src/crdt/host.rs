@@ -15,6 +15,7 @@ use greenroom_protocols_core::crdt::{Crdt, Data};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use super::voter_source::VoterSource;
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::{MemberState, Membership};
@@ -62,8 +63,7 @@ pub(super) struct ReplicatorHost<K, T> {
     node: NodeName,
     membership: Membership,
     peers: PeerGroup<Packet>,
-    /// The nodes that still count toward quorums after they have left.
-    initial_nodes: Vec<NodeName>,
+    voters: Arc<dyn VoterSource>,
     journal: Option<Journal>,
     traffic: Arc<Traffic>,
     last_request: u64,
@@ -95,7 +95,7 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
     pub(super) fn new(
         membership: &Membership,
         name: &str,
-        initial_nodes: Vec<NodeName>,
+        voters: Arc<dyn VoterSource>,
         journal: Option<Journal>,
         traffic: Arc<Traffic>,
     ) -> Self {
@@ -104,7 +104,7 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
             node: crate::membership::local_member_id(&membership.node).name,
             membership: membership.clone(),
             peers: PeerGroup::new(membership, format!("greenroom/replicator/{name}")),
-            initial_nodes,
+            voters,
             journal,
             traffic,
             last_request: 0,
@@ -147,7 +147,7 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
 async fn follow_members<K: Data + Ord, T: Crdt>(
     peers: PeerGroup<Packet>,
     membership: Membership,
-    initial_nodes: Vec<NodeName>,
+    voters: Arc<dyn VoterSource>,
     driver: DriverRef<K, T>,
 ) -> Option<()> {
     let (mut members, mut known) = (Vec::new(), BTreeSet::<NodeName>::new());
@@ -155,7 +155,7 @@ async fn follow_members<K: Data + Ord, T: Crdt>(
         members = peers.members_changed(&members).await.ok()?;
         let names: BTreeSet<_> = members.iter().map(|m| m.id.name.clone()).collect();
         let mut departed = &known - &names;
-        departed.retain(|node| !initial_nodes.contains(node));
+        departed.retain(|node| !voters.expects_back(node));
         let left = membership.query(move |gossip, _| {
             departed.retain(|node| gossip.state(node) == Some(MemberState::Left));
             departed
@@ -177,7 +177,7 @@ impl<K: Data + Ord, T: Crdt> Host for ReplicatorHost<K, T> {
         let inbox = ctx.adapt(|packet| DriverMsg::Host(Command::Packet(packet)))?;
         self.peers.publish(&inbox);
         let (peers, membership) = (self.peers.clone(), self.membership.clone());
-        let follow = follow_members(peers, membership, self.initial_nodes.clone(), ctx.myself());
+        let follow = follow_members(peers, membership, Arc::clone(&self.voters), ctx.myself());
         ctx.spawn_task(async move {
             follow.await;
         })?;

@@ -5,6 +5,7 @@
 mod error;
 mod handle;
 mod host;
+mod voter_source;
 
 pub use error::StartError;
 #[doc(inline)]
@@ -17,3 +18,4 @@ pub use greenroom_protocols_core::crdt::{
     OrSet, Overflow, PnCounter, Pruned, RegisterStore, ReplicaId, SetOp, SetStore, Writer,
 };
 pub use handle::{Replicator, Subscription};
+pub use voter_source::VoterSource;

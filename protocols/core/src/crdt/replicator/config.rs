@@ -18,7 +18,8 @@ pub struct ReplicatorConfig {
     /// Whether the values are written to this node's disk before a write is acknowledged. Default:
     /// `false`.
     pub is_durable: bool,
-    /// The nodes that count toward quorums even before this node has heard of them. Default: none.
+    /// The voters. They count toward quorums even before this node has heard of them, and every
+    /// quorum contains a majority of them. Default: none.
     pub initial_nodes: Vec<NodeName>,
     /// The time limit for a read or a write. Default: 5 s.
     pub request_timeout: Duration,

@@ -39,6 +39,8 @@ pub enum Input<K, O> {
     },
     /// The nodes that are currently reachable. Messages are exchanged only with them.
     Members(BTreeSet<NodeName>),
+    /// The voters, which replace [`ReplicatorConfig::initial_nodes`].
+    Voters(BTreeSet<NodeName>),
     /// The node has left for good.
     Remove(NodeName),
     /// A message from a node.
@@ -108,6 +110,8 @@ pub struct Replicator<K, T> {
     pub(super) now: Duration,
     pub(super) entries: BTreeMap<K, Entry<T>>,
     pub(super) roster: Roster,
+    /// The nodes of which every quorum contains a majority, unless there are none.
+    pub(super) voters: BTreeSet<NodeName>,
     pub(super) log: DeltaLog,
     /// The other nodes that are reachable.
     pub(super) members: BTreeSet<NodeName>,
@@ -149,6 +153,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         );
         let mut replicator = Self {
             next_pruning: config.prune_after / 2,
+            voters: config.initial_nodes.iter().cloned().collect(),
             config,
             codec,
             replica,
@@ -287,6 +292,12 @@ impl<K: Data + Ord, T: Crdt> Machine for Replicator<K, T> {
                 members.remove(self.replica.node());
                 self.members = members;
                 self.retransmit();
+            }
+            Input::Voters(voters) => {
+                for voter in voters.difference(&self.voters) {
+                    self.roster.0.entry(voter.clone()).or_default();
+                }
+                self.voters = voters;
             }
             Input::Remove(node) => self.remove_node(&node),
             Input::Message(from, message) => self.receive(&from, message),

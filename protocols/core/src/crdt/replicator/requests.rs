@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use greenroom_machine::NodeName;
 use thiserror::Error;
 
 use super::machine::{Entry, Output, Replicator};
@@ -16,9 +17,10 @@ const MAX_REQUESTS: usize = 4096;
 pub enum Consistency {
     /// Only this node, so the request succeeds during a partition.
     Local,
-    /// More than half of the nodes, including this one.
+    /// More than half of the nodes, including this one, and more than half of the
+    /// [voters](super::ReplicatorConfig::initial_nodes).
     Majority,
-    /// All nodes.
+    /// All nodes, and more than half of the voters even if those were removed.
     All,
 }
 
@@ -33,7 +35,8 @@ pub enum RequestError {
          and is still being replicated"
     )]
     Timeout {
-        /// The number of nodes that responded, including this one.
+        /// The number of nodes that responded, including this one. If only voters were missing,
+        /// both fields count only voters.
         responded: usize,
         /// The number of nodes that the consistency level requires.
         required: usize,
@@ -53,6 +56,10 @@ pub enum RequestError {
     /// Refused: too many requests are in progress. Nothing was changed, so retry later.
     #[error("too many requests are waiting for other nodes or for the disk; retry later")]
     Overloaded,
+    /// Refused: this node does not know the voters, so it cannot recognize a quorum. Nothing was
+    /// changed, so retry later.
+    #[error("cannot form a quorum because the voters are unknown: {0}")]
+    VotersUnknown(String),
     /// The replicator has stopped or did not respond. A write may or may not have been applied.
     #[error("the replicator has stopped or did not respond")]
     Unavailable,
@@ -71,6 +78,15 @@ pub(super) enum Awaits {
     Acks(u64),
     /// Answers to the sync request with this number.
     Sync(u64),
+}
+
+impl Awaits {
+    const fn is_met_by<K>(self, peer: &Peer<K>) -> bool {
+        match self {
+            Self::Acks(position) => peer.acked >= position,
+            Self::Sync(number) => peer.synced >= number,
+        }
+    }
 }
 
 impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
@@ -169,18 +185,38 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         let (mut responded, mut required) = (local, 1);
         if consistency != Consistency::Local {
             let nodes = self.nodes();
-            let has_responded = |peer: &&Peer<K>| match awaits {
-                Awaits::Acks(position) => peer.acked >= position,
-                Awaits::Sync(number) => peer.synced >= number,
-            };
             let peers = nodes.iter().filter_map(|node| self.peers.get(*node));
-            responded += peers.filter(has_responded).count();
+            responded += peers.filter(|peer| awaits.is_met_by(peer)).count();
             required = match consistency {
                 Consistency::All => nodes.len(),
                 _ => nodes.len() / 2 + 1,
             };
         }
         match local == 1 && responded >= required {
+            true => Ok(()),
+            false => Err(RequestError::Timeout {
+                responded,
+                required,
+            }),
+        }
+    }
+
+    /// Returns whether `request` has its quorum, and that includes a majority of the voters.
+    ///
+    /// A majority of the nodes is not enough. The sides of a partition can count different nodes,
+    /// because a node that starts on one side is unknown on the other.
+    fn outcome(&self, request: &Request) -> Result<(), RequestError> {
+        self.quorum(request.consistency, request.awaits)?;
+        if request.consistency == Consistency::Local || self.voters.is_empty() {
+            return Ok(());
+        }
+        let has_responded = |voter: &&NodeName| {
+            let peer = self.peers.get(*voter);
+            *voter == self.replica.node() || peer.is_some_and(|it| request.awaits.is_met_by(it))
+        };
+        let responded = self.voters.iter().filter(has_responded).count();
+        let required = self.voters.len() / 2 + 1;
+        match responded >= required {
             true => Ok(()),
             false => Err(RequestError::Timeout {
                 responded,
@@ -196,7 +232,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         requests.retain(|request| {
             let is_read = matches!(request.awaits, Awaits::Sync(_));
             let is_blocked = &mut is_blocked[request.consistency as usize][usize::from(is_read)];
-            *is_blocked = *is_blocked || self.quorum(request.consistency, request.awaits).is_err();
+            *is_blocked = *is_blocked || self.outcome(request).is_err();
             if !*is_blocked {
                 self.outputs.push_back(Output::Done(request.id, Ok(())));
             }
@@ -208,7 +244,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     pub(super) fn expire_requests(&mut self) {
         let now = self.now;
         while let Some(request) = self.requests.pop_front_if(|first| first.deadline <= now) {
-            let result = self.quorum(request.consistency, request.awaits);
+            let result = self.outcome(&request);
             self.stats.timeouts += u64::from(result.is_err());
             self.outputs.push_back(Output::Done(request.id, result));
         }
