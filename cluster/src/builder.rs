@@ -281,7 +281,8 @@ impl ClusterBuilder {
         };
         let stores = open_stores(system.clone()).await;
         let stores = stores.map_err(|error| ClusterError::start("the journals", error))?;
-        if !config.is_election_only() && !config.etcd.is_enabled() {
+        let has_replicas = !config.is_election_only() && !config.etcd.is_enabled();
+        if has_replicas {
             stores.claim(node.name(), &config).await?;
         }
         #[cfg(feature = "postgres")]
@@ -317,7 +318,9 @@ impl ClusterBuilder {
         if let Some(etcd) = &replicas.etcd {
             etcd.attach(&membership, &replicas.registry);
         }
-        replicas.claim_data_location().await?;
+        if has_replicas {
+            replicas.claim_data_location().await?;
+        }
         replicas.start_discovery(&config, &membership).await?;
         let cluster = Cluster::new(replicas, membership, stores.local, config)?;
         #[cfg(feature = "axum")]

@@ -39,6 +39,7 @@ pub(crate) struct Inner {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) services: Shared<BoxFuture<'static, Result<Services, ClusterError>>>,
     pub(crate) membership: Membership,
+    /// Unused with a database, so components must call [`Cluster::journal`] instead.
     pub(crate) local: JournalStore,
     pub(crate) event_stores: EventStores,
     pub(crate) sagas: SagaRegistry,

@@ -9,7 +9,8 @@ use crate::error::ClusterError;
 impl Cluster {
     /// Starts this node's member of the [PBFT group](greenroom_protocols::pbft) `name`, which
     /// replicates `A` despite Byzantine faults. Call it on each replica and client in `config`.
-    /// It keeps its journal in the local storage, and waits neither for Raft nor for other nodes.
+    /// It uses a node-local [journal](Self::journal), and waits neither for Raft nor for other
+    /// nodes. A cluster on etcd needs `postgres.url` for this method.
     ///
     /// # Errors
     ///
@@ -25,7 +26,7 @@ impl Cluster {
         config: PbftConfig,
     ) -> Result<Pbft<A>, ClusterError> {
         let start = async {
-            let journal = self.0.local.journal(format!("greenroom/pbft/{name}"));
+            let journal = self.journal(&format!("greenroom/pbft/{name}"));
             let cluster = &self.0.config.cluster_name;
             let group = Pbft::start(self.membership(), cluster, name, &journal, config).await?;
             self.registry()

@@ -1,4 +1,7 @@
 //! [`Stores`]: the two journal stores of a node, and the check that they belong to it.
+//!
+//! A store that a configuration does not use refuses writes. If it were in memory, a component that
+//! chose the wrong store would work until its first restart.
 
 use std::error::Error;
 use std::fs::{self, DirBuilder};
@@ -11,8 +14,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
 use greenroom_protocols::journal::{
-    FileStorage, JournalError, JournalStore, MemoryStorage, RecordKey, Storage, StorageError,
-    WriteBatch, WriteOp,
+    FileStorage, JournalError, JournalStore, RecordKey, Storage, StorageError, WriteBatch, WriteOp,
 };
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;
@@ -99,8 +101,7 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
     check_format(directory).map_err(|reason| ClusterError::config(DATA_DIR, reason))?;
     let replicated = open_storage(&directory.join(REPLICATED_DIR)).await?;
     if config.uses_postgres() {
-        // The node's journals are in the database, so the local store stays empty.
-        return Ok(custom(replicated, MemoryStorage::default()));
+        return Ok(custom(replicated, NoStorage::with_database()));
     }
     Ok(custom(
         replicated,
@@ -110,19 +111,28 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
 
 /// Returns the stores of a node on etcd, which opens no files.
 pub(crate) fn diskless(config: &Config) -> OpenStores {
-    match config.require_database() {
-        Ok(()) => custom(MemoryStorage::default(), MemoryStorage::default()),
-        Err(error) => refusing(error),
-    }
+    let reason = "a node on etcd stores no replicas, so this write would not be durable";
+    let replicated = NoStorage(ClusterError::config("etcd.endpoints", reason));
+    let local = config.require_database().err();
+    let local = local.map_or_else(NoStorage::with_database, NoStorage);
+    custom(replicated, local)
 }
 
-/// Returns stores that open no files. A write to a node-local journal fails with `error`.
+/// Returns stores that open no files. A write fails with `error`.
 pub(crate) fn refusing(error: ClusterError) -> OpenStores {
-    custom(MemoryStorage::default(), NoStorage(error))
+    custom(NoStorage(error.clone()), NoStorage(error))
 }
 
 /// A storage that is empty and refuses writes, which would not be durable.
 struct NoStorage(ClusterError);
+
+impl NoStorage {
+    /// Returns the local store of a node whose journals are in PostgreSQL.
+    fn with_database() -> Self {
+        let reason = "the node's journals are in the database; open them with `Cluster::journal`";
+        Self(ClusterError::config("postgres.url", reason))
+    }
+}
 
 impl Storage for NoStorage {
     const BLOCKING: bool = false;
@@ -202,9 +212,11 @@ impl Stores {
     pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
         let identity = format!("node {node} of cluster {:?}", config.cluster_name);
         // A store with an owner goes first, so that a refused node does not claim the other one.
-        let mut stores = [&self.local, &self.replicated];
+        let mut stores = vec![&self.local, &self.replicated];
         let local_owner = self.local.journal(IDENTITY).read(OWNER_KEYSPACE, ..).await;
-        if local_owner.is_ok_and(|records| records.is_empty()) {
+        if config.uses_postgres() {
+            stores.remove(0);
+        } else if local_owner.is_ok_and(|records| records.is_empty()) {
             stores.reverse();
         }
         for store in stores {

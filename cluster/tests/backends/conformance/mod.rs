@@ -1,5 +1,6 @@
 //! The conformance suite: the same faults and the same checks on every backend.
 
+mod durability;
 mod grants;
 mod node;
 mod suite;

@@ -1,0 +1,251 @@
+//! Every durable component keeps its data when all nodes restart, on every backend.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, join_all, try_join_all};
+use greenroom::testkit::MemoryNetwork;
+use greenroom::{ActorResult, Failure};
+use greenroom_cluster::timers::Schedule;
+use greenroom_cluster::{Cluster, ClusterBuilder};
+use greenroom_protocols::consistency::SessionToken;
+use greenroom_protocols::crdt::{Consistency, GCounter, ReplicatorConfig};
+use greenroom_protocols::journal::WriteBatch;
+use greenroom_protocols::pbft::{PbftConfig, SigningKey};
+use greenroom_protocols::replicated_log::StateMachine;
+use greenroom_protocols::two_phase::{
+    ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
+};
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use crate::orders::Services;
+use crate::shop::{VOTERS, add, counters, eventually, start, stop, wait_until_ready};
+
+/// PBFT needs four.
+const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+/// Timeouts that a busy machine does not trigger.
+const SHARDING: &str = "sharding = {shard_count = 4, lease_duration = '3s'}";
+const RAFT: &str = "raft = {election_timeout_min = '1s', election_timeout_max = '2s'}";
+
+/// Starts a component, and writes to it in the run with the given number. Returns a number that is
+/// higher than in the previous run only if the data of that run has survived.
+type Advance = for<'a> fn(&'a [Cluster], u64) -> LocalBoxFuture<'a, Result<u64, Failure>>;
+
+const COMPONENTS: [(&str, Advance); 11] = [
+    ("log", |nodes, _| log(nodes).boxed_local()),
+    ("consistent log", |nodes, _| consistent(nodes).boxed_local()),
+    ("lock", |nodes, _| lock(nodes).boxed_local()),
+    ("timers", |nodes, run| timers(nodes, run).boxed_local()),
+    ("journal", |nodes, run| journal(nodes, run).boxed_local()),
+    ("entities", |nodes, _| entities(nodes).boxed_local()),
+    ("sagas", |nodes, run| sagas(nodes, run).boxed_local()),
+    ("2PC", |nodes, _| two_phase(nodes).boxed_local()),
+    ("Paxos", |nodes, run| paxos(nodes, run).boxed_local()),
+    ("PBFT", |nodes, _| pbft(nodes).boxed_local()),
+    ("replicator", |nodes, _| replicator(nodes).boxed_local()),
+];
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl StateMachine for Sum {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, amount: u64) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Increment;
+
+impl TableOperation for Increment {
+    type Row = u64;
+
+    fn execute(&self, table: &mut TableTransaction<'_, u64>) -> ActorResult {
+        let count = table.get("count")?.unwrap_or_default() + 1;
+        Ok(table.put("count", count)?)
+    }
+}
+
+async fn log(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let logs = try_join_all(nodes.iter().map(|node| node.log::<Sum>("sum"))).await?;
+    let has_leader = async || logs[0].read(|_| ()).await.is_ok();
+    eventually("the log has a leader", has_leader).await;
+    Ok(logs[0].propose(&1).await?)
+}
+
+async fn consistent(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let logs = nodes.iter().map(|node| node.consistent_log::<Sum>("total"));
+    let logs = try_join_all(logs).await?;
+    wait_until_ready(&nodes[..1]).await;
+    Ok(logs[0].propose(&mut SessionToken::default(), 1).await?)
+}
+
+async fn lock(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let lock = nodes[0].lock("import").await?;
+    let token = lock.run(DEADLINE, async |lease| lease.fence(())).await?;
+    Ok(token.expect("the lock is held").epoch().number())
+}
+
+async fn timers(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
+    let timers = nodes[0].timers::<u8>("alarms").await?;
+    let tomorrow = Schedule::after(Duration::from_secs(86_400));
+    timers.set(&0, &run.to_string(), tomorrow).await?;
+    Ok(timers.list(&0).await?.len() as u64)
+}
+
+async fn journal(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
+    let (journal, mut batch) = (nodes[0].journal("runs"), WriteBatch::default());
+    batch.put(0, run, Vec::new());
+    journal.write(batch).await?;
+    Ok(journal.read_all(0).await?.len() as u64)
+}
+
+async fn entities(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let counters = join_all(nodes.iter().map(counters)).await;
+    Ok(add(&counters[0], "runs", 1).await)
+}
+
+async fn sagas(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
+    let services = Services::default();
+    let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
+    orders[0].run(run.to_string(), run).await?;
+    let outcomes = try_join_all((0..=run).map(|id| orders[0].outcome(id.to_string()))).await?;
+    Ok(outcomes.iter().flatten().count() as u64)
+}
+
+async fn two_phase(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let table = Arc::new(TransactionalTable::new(nodes[0].journal("table")));
+    let key = ParticipantKey::from_static("table");
+    let participant = nodes[0].participant(&key, Arc::clone(&table)).await?;
+    let coordinator = nodes[0].coordinator().await?;
+    coordinator
+        .begin()
+        .enlist(&key, &Increment)
+        .commit()
+        .await?;
+    let is_finished = async || participant.in_doubt().await.is_ok_and(|it| it.is_empty());
+    eventually("the participant has committed", is_finished).await;
+    Ok(table.rows().await["count"])
+}
+
+async fn paxos(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
+    let registers = try_join_all(nodes.iter().map(|node| node.paxos::<u64>("first"))).await?;
+    Ok(run - registers[0].propose(&run, DEADLINE).await?)
+}
+
+async fn pbft(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let key = |node: &str| SigningKey::from_seed(&[node.as_bytes()[1]; 32]);
+    let groups = nodes.iter().map(|node| {
+        let config = PbftConfig::new(key(node.node().name())).checkpoint_interval(2);
+        let add = |config: PbftConfig, name: &str| config.replica(name, key(name).public_key());
+        node.pbft::<Sum>("group", NODES.into_iter().fold(config, add))
+    });
+    let groups = try_join_all(groups).await?;
+    // Two commands are in a snapshot, and one is in the log.
+    groups[0].propose(&1).await?;
+    groups[0].propose(&1).await?;
+    Ok(groups[0].propose(&1).await?)
+}
+
+async fn replicator(nodes: &[Cluster]) -> Result<u64, Failure> {
+    let start =
+        |node| Cluster::replicator::<u8, GCounter>(node, "hits", ReplicatorConfig::durable());
+    let hits = try_join_all(nodes.iter().map(start)).await?;
+    hits[0].update(0, 1, Consistency::Local).await?;
+    let has_majority = async || hits[0].keys(Consistency::Majority).await.is_ok();
+    eventually("the replicator has a majority", has_majority).await;
+    Ok(hits[0].get(0, Consistency::Local).await?.value())
+}
+
+/// Runs the cluster twice, and checks all components but those that the backend `refuses`.
+async fn check(backend: impl Fn(ClusterBuilder) -> ClusterBuilder, refuses: &[&str]) {
+    let (directory, mut runs) = (TempDir::new().expect("create a directory"), Vec::new());
+    let mut components = COMPONENTS.to_vec();
+    components.retain(|(name, _)| !refuses.contains(name));
+    for run in 0..2 {
+        let network = MemoryNetwork::default();
+        let nodes = NODES.map(|name| {
+            let (network, builder) = (network.clone(), Cluster::builder().toml(SHARDING));
+            let builder = builder.node_name(name).listen(format!("{name}:7000"));
+            let builder = builder.data_dir(directory.path().join(name));
+            start(backend(builder).configure_node(move |node| node.with_network(&network)))
+        });
+        let nodes = join_all(nodes).await;
+        wait_until_ready(&nodes).await;
+        let values = components.iter().map(async |(name, advance)| {
+            match timeout(DEADLINE, advance(&nodes, run)).await {
+                Ok(Ok(value)) => value,
+                failed => panic!("{name} failed in run {run}: {failed:?}"),
+            }
+        });
+        runs.push(join_all(values).await);
+        join_all(nodes.iter().map(stop)).await;
+    }
+    let values = components.iter().zip(runs[0].iter().zip(&runs[1]));
+    let lost = values.filter(|(_, (before, after))| after <= before);
+    let lost: Vec<_> = lost.map(|((name, _), _)| name).collect();
+    assert!(lost.is_empty(), "these have lost their data: {lost:?}");
+}
+
+fn embedded(builder: ClusterBuilder) -> ClusterBuilder {
+    let voters = VOTERS.map(|voter| (voter, format!("{voter}:7000")));
+    builder.voters(voters).toml(RAFT)
+}
+
+#[cfg(unix)]
+fn postgres() -> greenroom_support::postgres::Server {
+    let server = greenroom_support::postgres::Server::start_with_options("-c fsync=off");
+    server.expect("PostgreSQL is installed")
+}
+
+#[tokio::test]
+async fn embedded_raft() {
+    check(embedded, &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn embedded_raft_with_discovery() {
+    let addresses = NODES.map(|name| format!("{name}:7000"));
+    let config = format!("cluster.expected_voters = 3\ndiscovery.addresses = {addresses:?}");
+    check(|builder| builder.toml(&config).toml(RAFT), &[]).await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn embedded_raft_and_postgres() {
+    let postgres = postgres();
+    let url = postgres.connection_string();
+    check(|builder| embedded(builder).postgres(&url), &[]).await;
+}
+
+#[cfg(all(unix, feature = "etcd"))]
+#[tokio::test]
+#[ignore = "requires etcd and PostgreSQL"]
+async fn etcd_and_postgres() {
+    let (etcd, postgres) = (greenroom_support::etcd::Server::start(), postgres());
+    let url = postgres.connection_string();
+    let backend = |builder: ClusterBuilder| builder.etcd([etcd.url()]).postgres(&url);
+    check(backend, &["Paxos"]).await;
+}
+
+#[cfg(all(unix, feature = "etcd"))]
+#[tokio::test]
+#[ignore = "requires etcd"]
+async fn etcd_alone() {
+    let etcd = greenroom_support::etcd::Server::start();
+    let need_database = ["journal", "entities", "sagas", "2PC", "PBFT", "replicator"];
+    let refuses = [&need_database[..], &["Paxos"]].concat();
+    check(|builder| builder.etcd([etcd.url()]), &refuses).await;
+}
