@@ -57,8 +57,18 @@ fn panic_message(payload: &(dyn Any + Send)) -> &str {
     constant.or_else(formatted).unwrap_or("(no message)")
 }
 
-/// Runs user code, converting a panic into a [`Failure`].
-pub(crate) fn catch_panic<T>(f: impl FnOnce() -> T) -> Result<T, Failure> {
+/// Runs `f`, converting a panic into a [`Failure`]. What `f` has borrowed mutably may be left in an
+/// inconsistent state.
+///
+/// # Errors
+///
+/// Returns the message of the panic, and its location if the [hook](install_hook) is installed.
+///
+/// ```
+/// let failure = greenroom::panic::catch_panic(|| panic!("no seats")).unwrap_err();
+/// assert_eq!(failure.to_string(), "panicked: no seats");
+/// ```
+pub fn catch_panic<T>(f: impl FnOnce() -> T) -> Result<T, Failure> {
     catch_unwind(AssertUnwindSafe(f)).map_err(Failure::from_panic)
 }
 

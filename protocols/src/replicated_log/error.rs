@@ -41,8 +41,9 @@ pub enum ProposeError {
     /// The command was applied, but its response could not be encoded or decoded. Do not retry it.
     #[error("the command was applied, but its response is unavailable: {0}")]
     ResponseUnavailable(#[source] CodecError),
-    /// This replica cannot decode a committed entry or a snapshot. Its journal is intact: restart
-    /// it with a release that can. Commands in flight may be applied by other replicas.
+    /// This replica cannot decode a committed entry or a snapshot, or a command has panicked. Its
+    /// journal is intact: restart it with a release that can handle the entry. Commands in flight
+    /// may be applied by other replicas.
     #[error("the replica has halted: {0}")]
     Halted(#[source] CodecError),
     /// The requested membership is invalid, or cannot be adopted yet. The membership is unchanged.

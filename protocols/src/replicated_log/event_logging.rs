@@ -9,7 +9,7 @@ use greenroom_protocols_core::raft::{Configuration, EntryId, Event};
 #[derive(Clone)]
 pub(super) struct ReplicaLogger {
     /// The name of the replicated log.
-    group: Arc<str>,
+    pub(super) group: Arc<str>,
     node: NodeName,
     /// The replica's current term.
     pub(super) term: u64,

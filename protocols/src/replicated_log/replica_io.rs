@@ -28,7 +28,7 @@ use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::snapshot_progress::{MAX_BACKLOG, REQUEST_OVERHEAD, Snapshots};
 use super::stale_journal::StaleJournalDetector;
-use super::state_machine::{StateMachine, decode_command};
+use super::state_machine::{StateMachine, apply_command};
 use super::stats::{ReplicaInfo, ReplicaStats};
 use super::transport::{Peers, Resolution};
 use crate::compact_encoding::Opaque;
@@ -268,13 +268,13 @@ impl<A: StateMachine> ReplicaHost<A> {
             let request = proposal.and_then(|(_, id)| self.pending.take(id));
             let response = match &entry.payload {
                 Payload::Command(command) if self.join_as.0 != MemberKind::Witness => {
-                    let command = match decode_command::<A>(command) {
-                        Ok(command) => command,
+                    let response = match apply_command(state_machine, command) {
+                        Ok(response) => response,
                         Err(error) => {
-                            return Err(self.halt(error.in_record(format_args!("entry {index}"))));
+                            let entry = format!("log {:?}: entry {index}", self.logger.group);
+                            return Err(self.halt(error.in_record(entry)));
                         }
                     };
-                    let response = state_machine.apply(command);
                     state_machine.check()?;
                     Some(response)
                 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use greenroom::codec::{self, CodecError, Stored};
+use greenroom::panic::catch_panic;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -19,9 +20,10 @@ use crate::inspect::Sample;
 /// not on a clock, on randomness or on the iteration order of a hash map. Put timestamps and random
 /// numbers into the command.
 ///
-/// It also must not panic: every replica would fail on the same command, and fail again after each
-/// restart. Report an invalid command in the response instead. A panic while the state is written
-/// to or read from a snapshot stops the replica too.
+/// It also must not panic: every replica of a log would halt at the same command, until it is
+/// [restarted with a corrected `apply`](super#a-command-that-panics). Report an invalid command in
+/// the response instead. A panic while the state is written to or read from a snapshot stops the
+/// replica too. A [PBFT group](crate::pbft#faulty-commands) rejects such a command.
 ///
 /// The state is periodically serialized with serde as a snapshot, which replaces the commands
 /// before it. A new log starts from [`Default::default`].
@@ -185,8 +187,31 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 }
 
-pub(super) fn decode_command<A: StateMachine>(record: &[u8]) -> Result<A::Command, CodecError> {
-    codec::decode(record, A::VERSION, A::migrate)
+pub(crate) fn decode_command<A: StateMachine>(record: &[u8]) -> Result<A::Command, CodecError> {
+    catch_codec_panic(|| codec::decode(record, A::VERSION, A::migrate))
+}
+
+/// Decodes and applies a committed command. After an error, `state` must not be used.
+pub(super) fn apply_command<A: StateMachine>(
+    state: &mut A,
+    record: &[u8],
+) -> Result<A::Response, CodecError> {
+    let command = decode_command::<A>(record)?;
+    catch_panic(|| state.apply(command)).map_err(|panic| {
+        CodecError::new(format!(
+            "the command {panic}; it is committed, so each replica halts here, also after a \
+             restart; keep the data, change `apply` to handle this command without a panic, and \
+             restart all nodes with that release"
+        ))
+    })
+}
+
+/// Runs `code`, which calls the application's serde implementations, and returns a panic as an
+/// error.
+pub(crate) fn catch_codec_panic<T>(
+    code: impl FnOnce() -> Result<T, CodecError>,
+) -> Result<T, CodecError> {
+    catch_panic(code).unwrap_or_else(|panic| Err(CodecError::new(panic.to_string())))
 }
 
 /// Passes the snapshot of `state` to `sink`, block by block.
@@ -227,7 +252,8 @@ pub(super) fn encode_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecE
     Ok(snapshot)
 }
 
-/// Like [`encode_state`], but the bytes do not depend on the iteration order of maps and sets.
+/// Like [`encode_state`], but the bytes do not depend on the iteration order of maps and sets. The
+/// caller must check that they decode.
 pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecError> {
     let mut snapshot = Vec::new();
     let mut sink = |block| {
@@ -253,13 +279,13 @@ pub(crate) fn decode_state<A: StateMachine>(
 pub(super) fn encode_response<A: StateMachine>(
     response: &A::Response,
 ) -> Result<Bytes, ProposeError> {
-    let record = codec::encode_unverified(A::STATE_VERSION, response);
+    let record = catch_codec_panic(|| codec::encode_unverified(A::STATE_VERSION, response));
     record
         .map(Bytes::from)
         .map_err(ProposeError::ResponseUnavailable)
 }
 
 pub(super) fn decode_response<A: StateMachine>(record: &[u8]) -> Result<A::Response, ProposeError> {
-    codec::decode(record, A::STATE_VERSION, A::migrate_response)
+    catch_codec_panic(|| codec::decode(record, A::STATE_VERSION, A::migrate_response))
         .map_err(ProposeError::ResponseUnavailable)
 }

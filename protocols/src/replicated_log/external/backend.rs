@@ -50,8 +50,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// store was restored from a backup.
     ///
     /// Commands are limited to 1 MiB. While the store is unavailable, requests other than
-    /// [local reads](Self::read_local) fail with [`ProposeError::NoLeader`]. An entry that is lost
-    /// or does not decode is a [fatal error](System::fail).
+    /// [local reads](Self::read_local) fail with [`ProposeError::NoLeader`]. An entry that is lost,
+    /// does not decode or panics is a [fatal error](System::fail).
     ///
     /// # Panics
     ///

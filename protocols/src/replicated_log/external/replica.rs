@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::replicated_log::state_machine::{decode_command, decode_state, encode_state};
+use crate::replicated_log::state_machine::{apply_command, decode_state, encode_state};
 use crate::replicated_log::{LeaderLease, ProposeError, ReadFn, StateMachine};
 
 /// The most bytes of commands in one entry. etcd accepts requests of up to 1.5 MiB.
@@ -284,8 +284,7 @@ impl<A: StateMachine> Replica<A> {
                 self.state.raise_tokens(entry.token_floor);
             }
             for command in entry.commands {
-                let command = decode_command::<A>(&command).map_err(in_entry)?;
-                let response = self.state.apply(command);
+                let response = apply_command(&mut self.state, &command).map_err(in_entry)?;
                 let checked = self.state.check();
                 checked.map_err(|error| in_entry(CodecError::new(error.to_string())))?;
                 if let Some(reply) = replies.next() {

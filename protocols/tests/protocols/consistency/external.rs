@@ -22,10 +22,10 @@ use super::support::{Latest, Log, read};
 
 /// The entries of a log, or `None` during an outage, in which requests time out.
 #[derive(Debug, Clone)]
-struct Store(Arc<Mutex<Option<Vec<Bytes>>>>);
+pub(crate) struct Store(Arc<Mutex<Option<Vec<Bytes>>>>);
 
 impl Store {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Arc::new(Mutex::new(Some(Vec::new()))))
     }
 
@@ -33,7 +33,11 @@ impl Store {
         Self(Arc::new(Mutex::new(self.0.lock().clone())))
     }
 
-    fn replica<A: StateMachine>(&self, system: &System, cluster_id: u8) -> ReplicatedLog<A> {
+    pub(crate) fn replica<A: StateMachine>(
+        &self,
+        system: &System,
+        cluster_id: u8,
+    ) -> ReplicatedLog<A> {
         let election = Follower(LeaderLease::new(Instant::now()));
         let floor = token_floor(cluster_id);
         ReplicatedLog::from_store(system, "log", self.clone(), election, floor)

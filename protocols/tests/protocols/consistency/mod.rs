@@ -1,7 +1,7 @@
 //! Consistency levels and session tokens.
 
 mod custom_backend;
-mod external;
+pub(crate) mod external;
 mod levels;
 mod random_faults;
 pub(crate) mod support;

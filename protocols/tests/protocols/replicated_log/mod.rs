@@ -8,6 +8,7 @@ mod failover;
 mod linearizability;
 #[cfg(feature = "openraft")]
 mod openraft;
+mod panics;
 mod power_loss;
 mod sessions_and_locks;
 mod snapshots;

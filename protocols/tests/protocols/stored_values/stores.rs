@@ -122,7 +122,7 @@ pub(super) const STORES: [(Store, &str); 9] = [
     (Store::Event, r#"event 0 of entity "ann""#),
     (Store::EntitySnapshot, r#"snapshot of entity "ann""#),
     (Store::Outbox, "outbox message accounts/ann"),
-    (Store::Command, "halted: entry "),
+    (Store::Command, "halted: log \"log\": entry "),
     (Store::LogSnapshot, "snapshot at entry "),
     (Store::SagaInput, r#"input of saga "ann""#),
     (Store::SagaResult, r#"result of step "charge""#),
