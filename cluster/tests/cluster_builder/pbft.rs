@@ -11,7 +11,7 @@ use greenroom_cluster::Cluster;
 use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::pbft::{Pbft, PbftConfig, PbftError, SigningKey};
 use greenroom_protocols::replicated_log::StateMachine;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use tokio::time::Instant;
 
 use crate::shop::{Deployment, assert_contains, eventually, stop};
@@ -124,6 +124,126 @@ async fn hash_collections_survive_view_change_state_transfer_and_restart() {
     assert_eq!(groups[0].read_local(count).await, Ok(17));
     let tags = groups[4].propose(&(0, "second".to_owned())).await.unwrap();
     assert_eq!(tags, ["first", "second"].map(String::from).into());
+}
+
+/// A value that misbehaves once a command has stored or returned it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+enum Defect {
+    #[default]
+    None,
+    FailsToEncode,
+    PanicsOnEncode,
+    FailsToDecode,
+    PanicsOnDecode,
+}
+
+#[derive(Debug, Default, PartialEq)]
+struct Defective(Defect);
+
+impl Serialize for Defective {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Defect::FailsToEncode => Err(ser::Error::custom("cannot encode")),
+            Defect::PanicsOnEncode => panic!("cannot encode"),
+            defect => defect.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Defective {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Defect::deserialize(deserializer)? {
+            Defect::FailsToDecode => Err(de::Error::custom("cannot decode")),
+            Defect::PanicsOnDecode => panic!("cannot decode"),
+            defect => Ok(Self(defect)),
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Attack {
+    None,
+    Panic,
+    Store(Defect),
+    Respond(Defect),
+    /// Nests the state beyond the depth limit of the codec.
+    Nest,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Nested(Vec<Self>);
+
+/// Counts each command before it carries out its attack.
+#[derive(Default, Serialize, Deserialize)]
+struct Victim(u64, Defective, Nested);
+
+impl StateMachine for Victim {
+    type Command = Attack;
+    type Response = (u64, Defective);
+
+    fn apply(&mut self, attack: Attack) -> Self::Response {
+        self.0 += 1;
+        match attack {
+            Attack::None => {}
+            Attack::Panic => panic!("an attack"),
+            Attack::Store(defect) => self.1 = Defective(defect),
+            Attack::Respond(defect) => return (self.0, Defective(defect)),
+            Attack::Nest => {
+                for _ in 0..greenroom::codec::MAX_DEPTH {
+                    self.2 = Nested(vec![std::mem::take(&mut self.2)]);
+                }
+            }
+        }
+        (self.0, Defective::default())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn faulty_commands_change_nothing_across_state_transfer_and_restart() {
+    let attacks = [
+        (Attack::Panic, "panicked in `apply`"),
+        (Attack::Store(Defect::FailsToEncode), "cannot be encoded"),
+        (Attack::Store(Defect::PanicsOnEncode), "cannot be encoded"),
+        (Attack::Store(Defect::FailsToDecode), "cannot be encoded"),
+        (Attack::Store(Defect::PanicsOnDecode), "cannot be encoded"),
+        (Attack::Respond(Defect::FailsToEncode), "cannot be encoded"),
+        (Attack::Respond(Defect::PanicsOnEncode), "cannot be encoded"),
+        (Attack::Nest, "cannot be encoded"),
+    ];
+    let mut deployment = Deployment::default();
+    let mut nodes = deployment.start_all(&NODES).await;
+    let mut groups = join_all(nodes.iter().map(join::<Victim>)).await;
+    stop(&nodes[3]).await;
+    // The first attack precedes all snapshots, and the others fall on and between checkpoints.
+    for (count, (attack, expected)) in (1..).zip(&attacks) {
+        for _ in 0..2 {
+            let error = groups[4].propose(attack).await.unwrap_err();
+            assert_contains(&error.to_string(), &["was rejected", *expected]);
+        }
+        assert_eq!(groups[4].propose(&Attack::None).await.unwrap().0, count);
+    }
+    assert_eq!(metric(&nodes[0], "rejected_commands_total").await, 16);
+
+    nodes[3] = deployment.start("n4").await;
+    groups[3] = join(&nodes[3]).await;
+    let has_caught_up = async || groups[3].read_local(|it| it.0).await == Ok(8);
+    eventually("n4 has caught up", has_caught_up).await;
+    assert_eq!(metric(&nodes[3], "state_transfers_total").await, 1);
+    // These follow the last checkpoint, so each replica executes them again after a restart.
+    for (attack, _) in &attacks[..2] {
+        groups[4].propose(attack).await.unwrap_err();
+    }
+    assert_eq!(groups[3].read_local(|it| it.0).await, Ok(8));
+
+    join_all(nodes.iter().map(stop)).await;
+    let nodes = deployment.start_all(&NODES).await;
+    let groups = join_all(nodes.iter().map(join::<Victim>)).await;
+    for count in 9..13 {
+        assert_eq!(groups[4].propose(&Attack::None).await.unwrap().0, count);
+    }
+    for node in &nodes[..4] {
+        assert_eq!(metric(node, "divergences_total").await, 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]

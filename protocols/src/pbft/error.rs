@@ -31,11 +31,18 @@ pub enum PbftError {
         /// The [limit](super::PbftConfig::max_command_size) in bytes.
         limit: usize,
     },
-    /// The command cannot be encoded, or the replicas cannot decode it. It was not applied.
+    /// The command cannot be encoded, the replicas cannot decode it, or they cannot encode its
+    /// response or the resulting state. It had no effect.
     #[error("the command was rejected: {0}")]
     InvalidCommand(#[source] CodecError),
-    /// The command was applied, but its response is too large or could not be encoded or decoded.
-    /// Do not retry it.
+    /// The command panicked in `apply`. It had no effect, and the replicas keep running.
+    #[error(
+        "the command was rejected: it panicked in `apply`, so the state is unchanged; the log of \
+         each replica has the cause"
+    )]
+    CommandPanicked,
+    /// The command was applied, but its response is too large or could not be decoded. Do not retry
+    /// it.
     #[error("the command was applied, but its response is unavailable: {0}")]
     ResponseUnavailable(#[source] CodecError),
     /// This node is only a client, so it has no state to read.
@@ -56,6 +63,9 @@ pub enum StartError {
     /// The [`PbftConfig`](super::PbftConfig) is invalid. Nothing was written.
     #[error("invalid PBFT configuration: {0}")]
     Config(String),
+    /// The initial state cannot be encoded and decoded.
+    #[error("cannot take a snapshot of the initial state: {0}")]
+    InitialState(#[source] CodecError),
     /// The journal was written by another node or with another configuration. It is intact.
     #[error(
         "the journal was written with other names, members, keys or limits; restore that \

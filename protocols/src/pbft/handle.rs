@@ -70,11 +70,13 @@ impl<A: StateMachine> Pbft<A> {
         let session = begin_session(&journal, (keys.domain, id), generation).await?;
         let keys: Arc<dyn Crypto> = Arc::new(keys);
         let client = Client::new(id, protocol.clone(), Arc::clone(&keys), session)?;
-        let replica = match id.0 < protocol.replicas {
-            true => Some(recover(&journal, id, protocol.clone(), keys, session).await?),
-            false => None,
-        };
         let counters = Arc::<Counters>::default();
+        let mut replica = None;
+        if id.0 < protocol.replicas {
+            let service = Application::new(name, protocol.max_operation_size, &counters);
+            let service = service.map_err(StartError::InitialState)?;
+            replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
+        }
         let host = MemberHost {
             name: name.to_owned(),
             id,
@@ -198,6 +200,7 @@ async fn recover<A: StateMachine>(
     config: Config,
     keys: Arc<dyn Crypto>,
     session: u64,
+    service: Application<A>,
 ) -> Result<Replica<Application<A>>, StartError> {
     let mut records = Vec::<Record>::new();
     for keyspace in Record::KEYSPACES {
@@ -205,10 +208,6 @@ async fn recover<A: StateMachine>(
             records.push(postcard::from_bytes(&record).map_err(undecodable)?);
         }
     }
-    let service = Application {
-        state: A::create(&std::env::temp_dir()),
-        max_response_size: config.max_operation_size,
-    };
     let mut replica = Replica::open(id, config, keys, service, session, records)?;
     while replica.is_halted()
         && let Some(output) = replica.poll_output()
@@ -262,6 +261,11 @@ impl<A: StateMachine> Statistics for Pbft<A> {
                 "greenroom_pbft_state_transfers_total",
                 "Snapshots that this replica has installed from its peers.",
                 &self.counters.state_transfers,
+            ),
+            counter(
+                "greenroom_pbft_rejected_commands_total",
+                "Commands that were undecodable, panicked, or had a result that cannot be encoded.",
+                &self.counters.rejected_commands,
             ),
             counter(
                 "greenroom_pbft_divergences_total",

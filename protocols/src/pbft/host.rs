@@ -95,10 +95,11 @@ pub(super) struct Counters {
     pub(super) state_transfers: AtomicU64,
     pub(super) divergences: AtomicU64,
     pub(super) rejected: AtomicU64,
+    pub(super) rejected_commands: AtomicU64,
 }
 
 /// Increments `counter`, and returns its new value.
-fn increment(counter: &AtomicU64) -> u64 {
+pub(super) fn increment(counter: &AtomicU64) -> u64 {
     counter.fetch_add(1, Ordering::Relaxed) + 1
 }
 

@@ -57,5 +57,7 @@ pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};
 pub use state_machine::StateMachine;
-pub(crate) use state_machine::{decode_state, encode_canonical_state};
+pub(crate) use state_machine::{
+    catch_codec_panic, decode_command, decode_state, encode_canonical_state,
+};
 pub use transport::InProcessNetwork;

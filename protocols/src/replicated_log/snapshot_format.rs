@@ -63,10 +63,10 @@ impl<'a> SnapshotWriter<'a> {
         version: u32,
         value: &T,
     ) -> Result<(), CodecError> {
-        let mut record = codec::encode(version, value)?;
-        if self.is_canonical {
-            record = canonical_record(version, value)?;
-        }
+        let record = match self.is_canonical {
+            true => canonical_record(version, value)?,
+            false => codec::encode(version, value)?,
+        };
         self.block.extend((record.len() as u64).to_le_bytes());
         if record.len() >= BLOCK_SIZE {
             self.flush()?;
