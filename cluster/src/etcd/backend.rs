@@ -9,8 +9,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::select;
 use greenroom::remote::Node;
-use greenroom::{ShutdownPhase, System};
+use greenroom::{Failure, ShutdownPhase, System};
 use greenroom_protocols::Membership;
+use greenroom_protocols::journal::JournalError;
 use greenroom_protocols::replicated_log::external::{LogStore, StoreError};
 use greenroom_protocols::replicated_log::{NodeName, ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
@@ -134,7 +135,7 @@ impl Etcd {
         }
         session.resign();
         let failure = self.system.failed().now_or_never();
-        if let Some(StoreError::DataLost(_)) = failure.as_ref().and_then(|it| it.downcast_ref())
+        if failure.as_ref().is_some_and(is_data_loss)
             && let Err(error) = self
                 .shared
                 .joined
@@ -259,4 +260,12 @@ async fn delay_start(
     }
     sleep(RETRY_DELAY).await;
     Ok(())
+}
+
+/// Returns whether `failure` says that etcd or PostgreSQL has lost acknowledged writes.
+fn is_data_loss(failure: &Failure) -> bool {
+    match failure.downcast_ref() {
+        Some(JournalError::Storage(error)) => error.is_data_loss(),
+        _ => matches!(failure.downcast_ref(), Some(StoreError::DataLost(_))),
+    }
 }

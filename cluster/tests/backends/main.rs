@@ -11,6 +11,8 @@ mod etcd;
 mod etcd_logs;
 #[cfg(unix)]
 mod lease;
+#[cfg(unix)]
+mod lost_writes;
 // Other systems have only one loopback address.
 #[cfg(target_os = "linux")]
 mod manifest;

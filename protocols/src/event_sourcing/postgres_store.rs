@@ -5,7 +5,7 @@ use std::iter::{repeat, zip};
 use std::mem;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, TryFutureExt, try_join, try_join_all};
 use greenroom::codec::CodecError;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
@@ -13,7 +13,7 @@ use greenroom::{ActorRef, AskError, SpawnError, System};
 use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 use serde::Serialize;
 use tokio_postgres::Row;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{ToSql, Type};
 
 use super::outbox::{OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE};
@@ -24,9 +24,10 @@ use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 /// An event store in a PostgreSQL database. Events survive the loss of all nodes and are as durable
 /// as the database.
 ///
-/// The store uses the tables `greenroom_events`, `greenroom_outbox` and `greenroom_shard_epochs`;
-/// the last holds the highest epoch of each shard. Missing tables are created. If the store's role
-/// may not create tables, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role.
+/// The store uses the tables `greenroom_events`, `greenroom_outbox`, `greenroom_shard_epochs`,
+/// which holds the highest epoch of each shard, and `greenroom_owners`, by which it notices
+/// [lost writes](crate::postgres#lost-writes). Missing tables are created. If the store's role may
+/// not create tables, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role.
 ///
 /// Concurrent appends from the entities of one node are batched into one transaction.
 #[derive(Debug, Clone)]
@@ -52,7 +53,7 @@ impl PostgresEventStore {
         entity_type: &str,
         postgres: &Postgres,
     ) -> Result<Self, SpawnError> {
-        let writer = PostgresWriter::open(entity_type, postgres)
+        let writer = PostgresWriter::open(system, entity_type, postgres)
             .await
             .map_err(|error| SpawnError::Failed(error.into()))?;
         let spawn = system.spawn(format!("event-store-{entity_type}"), once(writer));
@@ -103,11 +104,22 @@ const LOCK_TIMEOUT: &str = "10s";
 /// that callers get the cause of an outage.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The number of write counters in a database, which bounds the rows that restarts leave behind.
+/// Each store picks one at random. Two that share one can miss a loss, but never invent one.
+const WRITE_COUNTERS: u64 = 1 << 16;
+
 /// The actor that runs a store's queries. It batches concurrent requests into one round trip and
 /// one transaction.
 pub(super) struct PostgresWriter {
+    system: System,
     entity_type: String,
     pool: Pool,
+    /// The name of the row in `greenroom_owners` that counts this store's transactions. A database
+    /// loses its most recent commits, so this one row stands for all streams that the store has
+    /// loaded or appended to, even if their entities are no longer active.
+    counter: String,
+    /// The value of the counter after the last acknowledged transaction.
+    acknowledged: i64,
     /// The owner epoch (fencing token) of each shard, as confirmed by the database.
     claimed_epochs: BTreeMap<u32, u64>,
     loads: Vec<PendingLoad>,
@@ -224,15 +236,24 @@ impl PostgresWriter {
 }
 
 impl PostgresWriter {
-    async fn open(entity_type: &str, postgres: &Postgres) -> Result<Self, PostgresError> {
+    async fn open(
+        system: &System,
+        entity_type: &str,
+        postgres: &Postgres,
+    ) -> Result<Self, PostgresError> {
         let mut pool = Pool::open(postgres, 1, LOCK_TIMEOUT).await?;
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
         pool.reject_old_table("greenroom_events", &["entry", "kind"])
             .await?;
-        pool.create_table("greenroom_outbox", SCHEMA_SQL).await?;
+        for table in ["greenroom_outbox", "greenroom_owners"] {
+            pool.create_table(table, SCHEMA_SQL).await?;
+        }
         Ok(Self {
+            system: system.clone(),
             entity_type: entity_type.to_owned(),
             pool,
+            counter: format!("event store {}", system.random() % WRITE_COUNTERS),
+            acknowledged: 0,
             claimed_epochs: BTreeMap::new(),
             loads: Vec::new(),
             appends: BTreeMap::new(),
@@ -261,7 +282,11 @@ impl PostgresWriter {
             Err(error) => {
                 // The transaction that claimed these epochs may not have committed.
                 self.claimed_epochs.clear();
-                let error = EventError::from(JournalError::Storage(error.into()));
+                let error = StorageError::from(error);
+                if error.is_data_loss() {
+                    self.system.fail(JournalError::from(error.clone()));
+                }
+                let error = EventError::from(JournalError::from(error));
                 replies.for_each(|reply| reply.send(Err(error.clone())));
             }
         }
@@ -269,6 +294,44 @@ impl PostgresWriter {
 
     async fn begin(&self) -> Result<Transaction, PostgresError> {
         retry(RECONNECT_TIMEOUT, || self.pool.begin()).await
+    }
+
+    /// Fails if acknowledged transactions are missing. Otherwise, counts `transaction` if it
+    /// `is_write`, and returns the value for `acknowledged` once it has committed.
+    async fn check_counter(
+        &self,
+        transaction: &Transaction,
+        is_write: bool,
+    ) -> Result<i64, PostgresError> {
+        let query = if is_write { COUNT_WRITE } else { SELECT_COUNT };
+        let row = transaction
+            .query_typed_one(query, &[(&self.counter, Type::TEXT)])
+            .await?;
+        let stored = row.try_get::<_, Option<i64>>(0)?;
+        match stored.unwrap_or(self.acknowledged) {
+            stored if stored < self.acknowledged => Err(PostgresError::DataLost(format!(
+                "{} acknowledged writes to the events of {:?}",
+                self.acknowledged - stored,
+                self.entity_type
+            ))),
+            stored if is_write => Ok(stored + 1),
+            _ => Ok(self.acknowledged),
+        }
+    }
+
+    /// Locks `shards` for an append, and returns the result of [`Self::check_counter`].
+    async fn lock_shards(
+        &self,
+        transaction: &Transaction,
+        shards: &[i64],
+    ) -> Result<i64, PostgresError> {
+        let entity_type = self.entity_type.as_bytes();
+        let parameters: [(&(dyn ToSql + Sync), _); 2] =
+            [(&entity_type, Type::BYTEA), (&shards, Type::INT8_ARRAY)];
+        let lock = transaction.execute_typed(LOCK_SHARDS, &parameters);
+        // The statements are pipelined, so they take one round trip.
+        let (count, _) = try_join(self.check_counter(transaction, true), lock.err_into()).await?;
+        Ok(count)
     }
 
     async fn append_batch(
@@ -308,12 +371,7 @@ impl PostgresWriter {
         let epochs = column(|it| it.owner_epoch.number());
         let expected_seqs = column(|it| it.request.expected_seq);
         let new_seqs = column(|it| it.request.expected_seq + it.request.events.len() as u64);
-        transaction
-            .execute_typed(
-                LOCK_SHARDS,
-                &[(&entity_type, Type::BYTEA), (&shards, Type::INT8_ARRAY)],
-            )
-            .await?;
+        let count = self.lock_shards(&transaction, &shards).await?;
         let rows = transaction
             .query_typed(
                 APPEND_EVENTS,
@@ -335,6 +393,7 @@ impl PostgresWriter {
             )
             .await?;
         transaction.finish("COMMIT").await?;
+        self.acknowledged = count;
         Ok(rows.iter().map(append_result).collect())
     }
 
@@ -348,10 +407,11 @@ impl PostgresWriter {
         let owner_epochs = loads
             .iter()
             .map(|load| (*load.owner_epoch.scope(), load.owner_epoch.number()));
-        for (shard, epoch) in owner_epochs.collect::<BTreeSet<_>>() {
-            if self.claimed_epochs.get(&shard) == Some(&epoch) {
-                continue;
-            }
+        let claims: BTreeSet<_> = owner_epochs
+            .filter(|(shard, epoch)| self.claimed_epochs.get(shard) != Some(epoch))
+            .collect();
+        let count = self.check_counter(&transaction, !claims.is_empty()).await?;
+        for (shard, epoch) in claims {
             let rows_updated = transaction
                 .execute_typed(
                     CLAIM_SHARD,
@@ -385,6 +445,7 @@ impl PostgresWriter {
         // The queries are pipelined, so they take one round trip.
         let streams = try_join_all(streams).await?;
         transaction.finish("COMMIT").await?;
+        self.acknowledged = count;
         Ok(streams)
     }
 }
@@ -441,7 +502,20 @@ const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_outbox (
         entity_type bytea, id bytea, message bytea NOT NULL,
         PRIMARY KEY (entity_type, id)
+    );
+    CREATE TABLE IF NOT EXISTS greenroom_owners (
+        name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
+
+/// The SQL statement that increments a write counter, and returns its previous value.
+const COUNT_WRITE: &str = "
+    INSERT INTO greenroom_owners AS it VALUES ($1, 0, 1)
+        ON CONFLICT (name) DO UPDATE SET sequence = it.sequence + 1 RETURNING sequence - 1";
+
+/// The SQL query for a write counter. It returns null on a standby, which may only be behind.
+const SELECT_COUNT: &str = "
+    SELECT CASE WHEN NOT pg_is_in_recovery() THEN coalesce(max(sequence), 0) END
+        FROM greenroom_owners WHERE name = $1";
 
 /// The SQL statement that records the epoch of a shard's owner, unless a higher epoch is already
 /// recorded.

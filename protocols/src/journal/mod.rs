@@ -28,6 +28,8 @@ pub use memory::{MemoryDisk, MemoryStorage};
 pub(crate) use offline::OfflineStore;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
+#[cfg(feature = "postgres")]
+pub(crate) use postgres::SharedPostgresStorage;
 pub use record_format::{CorruptRecord, CorruptionKind};
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub(crate) use shared::{Claim, LeaseCheck, SharedStorage};

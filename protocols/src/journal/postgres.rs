@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
@@ -94,14 +95,6 @@ impl PostgresStorage {
     /// If cancelled, the tables may have been created.
     pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
         Self::with_pool(postgres, Pool::open(postgres, 1, "10s").await?).await
-    }
-
-    /// Opens the storage for use as a [`SharedStorage`].
-    pub(crate) async fn open_shared(postgres: &Postgres) -> Result<Self, PostgresError> {
-        let mut pool = Pool::open(postgres, 4, "10s").await?;
-        // A takeover waits for the row locks of a former owner that froze within a transaction.
-        pool.on_begin("SET LOCAL idle_in_transaction_session_timeout = '3s'");
-        Self::with_pool(postgres, pool).await
     }
 
     async fn with_pool(postgres: &Postgres, mut pool: Pool) -> Result<Self, PostgresError> {
@@ -285,11 +278,7 @@ impl PostgresStorage {
         match sequence - self.sequences[journal] {
             // An earlier attempt committed, but its response was lost.
             1 if epoch == self.epoch => Ok(()),
-            missing @ ..=-1 => Err(StorageError::new(format!(
-                "PostgreSQL has lost {} acknowledged writes to {label}; it was restored from a \
-                 backup, or failed over to an asynchronous replica",
-                -missing
-            ))),
+            missing @ ..=-1 => Err(lost_writes(missing.unsigned_abs(), label)),
             _ => Err(StorageError::new(format!(
                 "this process (epoch {}) is fenced: another one (epoch {epoch}) has taken over \
                  {label}; run one process per journal name",
@@ -317,6 +306,10 @@ impl PostgresStorage {
         transaction.finish("ROLLBACK").await?;
         Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
     }
+}
+
+fn lost_writes(count: u64, journal: &str) -> StorageError {
+    PostgresError::DataLost(format!("{count} acknowledged writes to {journal}")).into()
 }
 
 fn owner_key(journal: u64) -> String {
@@ -428,11 +421,57 @@ impl Storage for PostgresStorage {
     }
 }
 
-impl SharedStorage for PostgresStorage {
+/// A [`SharedStorage`] in the tables of a [`PostgresStorage`].
+pub(crate) struct SharedPostgresStorage {
+    storage: PostgresStorage,
+    /// The number of the last acknowledged write to each journal. It outlives a claim, so that the
+    /// next claim by this process notices if writes were lost in between.
+    acknowledged: Mutex<BTreeMap<u64, u64>>,
+    /// The first loss of writes. It fails all later requests, because a journal that looks intact
+    /// may have lost the writes of another process.
+    loss: OnceLock<StorageError>,
+}
+
+impl SharedPostgresStorage {
+    pub(crate) async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
+        let mut pool = Pool::open(postgres, 4, "10s").await?;
+        // A takeover waits for the row locks of a former owner that froze within a transaction.
+        pool.on_begin("SET LOCAL idle_in_transaction_session_timeout = '3s'");
+        Ok(Self {
+            storage: PostgresStorage::with_pool(postgres, pool).await?,
+            acknowledged: Mutex::default(),
+            loss: OnceLock::new(),
+        })
+    }
+
+    fn check(&self) -> Result<(), StorageError> {
+        self.loss.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Runs `write` unless writes were lost, and remembers what it has found out.
+    async fn track(
+        &self,
+        write: impl Future<Output = Result<Claim, StorageError>>,
+    ) -> Result<Claim, StorageError> {
+        self.check()?;
+        let claim = write.await.inspect_err(|error| {
+            if error.is_data_loss() {
+                self.loss.get_or_init(|| error.clone());
+            }
+        })?;
+        let mut acknowledged = self.acknowledged.lock();
+        let last = acknowledged.entry(claim.journal).or_default();
+        *last = claim.sequence.max(*last);
+        Ok(claim)
+    }
+}
+
+impl SharedStorage for SharedPostgresStorage {
     fn claim(&self, journal: u64) -> BoxFuture<'_, Result<Claim, StorageError>> {
-        let floor = token_floor(self.cluster_id).cast_signed();
+        let storage = &self.storage;
+        let floor = token_floor(storage.cluster_id).cast_signed();
         let claim = move || async move {
-            let owner = self.with_epoch(self.pool.new_epoch(floor).await?);
+            let owner = storage.with_epoch(storage.pool.new_epoch(floor).await?);
             let sequence = owner.take_over(&owner_key(journal)).await?;
             Ok(Claim {
                 journal,
@@ -440,17 +479,25 @@ impl SharedStorage for PostgresStorage {
                 sequence: sequence.cast_unsigned(),
             })
         };
-        Box::pin(async move { Ok(retry(self.reconnect_timeout, claim).await?) })
+        let acknowledged = self.acknowledged.lock().get(&journal).copied();
+        Box::pin(self.track(async move {
+            let claim = retry(storage.reconnect_timeout, claim).await?;
+            // The claim itself counts as a write.
+            match (acknowledged.unwrap_or(0) + 1).saturating_sub(claim.sequence) {
+                0 => Ok(claim),
+                missing => Err(lost_writes(missing, &owner_key(journal))),
+            }
+        }))
     }
 
     fn write(&self, claim: Claim, ops: Vec<WriteOp>) -> BoxFuture<'_, Result<Claim, StorageError>> {
-        let mut owner = self.with_epoch(claim.token.cast_signed());
+        let mut owner = self.storage.with_epoch(claim.token.cast_signed());
         owner.sequences = [(owner_key(claim.journal), claim.sequence.cast_signed())].into();
-        Box::pin(async move {
+        Box::pin(self.track(async move {
             owner.write_ops(&ops).await?;
             let sequence = claim.sequence + u64::from(!ops.is_empty());
             Ok(Claim { sequence, ..claim })
-        })
+        }))
     }
 
     fn read(
@@ -459,7 +506,9 @@ impl SharedStorage for PostgresStorage {
         max_bytes: usize,
     ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
         Box::pin(async move {
-            Ok(retry(self.reconnect_timeout, || self.read_range(&keys, max_bytes)).await?)
+            self.check()?;
+            let read = || self.storage.read_range(&keys, max_bytes);
+            Ok(retry(self.storage.reconnect_timeout, read).await?)
         })
     }
 }

@@ -1,7 +1,8 @@
 //! Journals in a storage that all nodes share, which one node at a time writes to.
 //!
 //! A failure of such a journal is not fatal to the system, because being fenced is the normal way
-//! to learn that another node has taken over.
+//! to learn that another node has taken over. The exception is a loss of acknowledged writes: the
+//! next owner would continue from an earlier state, and issue the same numbers again.
 
 use std::mem;
 use std::ops::RangeInclusive;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
-use greenroom::{Actor, ActorResult, Context};
+use greenroom::{Actor, ActorResult, Context, System};
 
 use super::epoch::cluster_id_of;
 use super::group_commit::{Records, WriteWaiter, WriterMsg};
@@ -56,8 +57,10 @@ impl dyn SharedStorage {
         has_lease: LeaseCheck,
         ctx: &mut Context<A>,
     ) -> Result<Journal, JournalError> {
-        let claim = self.claim(RecordKey::new(name, 0, 0).journal).await?;
+        let claim = self.claim(RecordKey::new(name, 0, 0).journal).await;
+        let claim = claim.inspect_err(|error| fail_on_data_loss(&ctx.system(), error))?;
         let writer = SharedWriter {
+            system: ctx.system(),
             storage: self,
             claim,
             has_lease,
@@ -91,8 +94,15 @@ impl dyn SharedStorage {
     }
 }
 
+fn fail_on_data_loss(system: &System, error: &StorageError) {
+    if error.is_data_loss() {
+        system.fail(JournalError::from(error.clone()));
+    }
+}
+
 /// An actor that combines the writes that arrive during one round trip into the next one.
 struct SharedWriter {
+    system: System,
     storage: Arc<dyn SharedStorage>,
     claim: Claim,
     has_lease: LeaseCheck,
@@ -109,7 +119,8 @@ impl SharedWriter {
             return Err(StorageError::new("the lease on the journal has expired"));
         }
         let ops = mem::take(&mut self.pending_ops);
-        self.claim = self.storage.write(self.claim, ops).await?;
+        let written = self.storage.write(self.claim, ops).await;
+        self.claim = written.inspect_err(|error| fail_on_data_loss(&self.system, error))?;
         for waiter in self.waiters.drain(..) {
             if let WriteWaiter::Task(waiter) = waiter {
                 // The caller may have dropped its receiver.

@@ -146,6 +146,7 @@ pub trait Storage: Send + 'static {
 pub struct StorageError {
     message: String,
     source: Option<Arc<dyn Error + Send + Sync>>,
+    pub(crate) is_data_loss: bool,
 }
 
 impl StorageError {
@@ -154,6 +155,7 @@ impl StorageError {
         Self {
             message: message.into(),
             source: None,
+            is_data_loss: false,
         }
     }
 
@@ -168,6 +170,13 @@ impl StorageError {
     pub fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
         self.source = Some(Arc::new(source));
         self
+    }
+
+    /// Returns whether the storage has lost writes that it had acknowledged. This is always a
+    /// [fatal error](greenroom::System::fail).
+    #[must_use]
+    pub const fn is_data_loss(&self) -> bool {
+        self.is_data_loss
     }
 
     /// Joins the messages of `error` and all of its sources.

@@ -18,7 +18,7 @@ pub(crate) use pool::retry;
 pub use pool::{Pool, Transaction};
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
-/// participant.
+/// participant, and the number of writes of each event store.
 const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
@@ -54,6 +54,13 @@ pub enum PostgresError {
     /// The server did not respond in time.
     #[error("PostgreSQL is unavailable: {0}")]
     Unavailable(String),
+    /// The given acknowledged writes are missing. This is a [fatal error](greenroom::System::fail).
+    #[error(
+        "PostgreSQL has lost {0}; it was restored from a backup, or failed over to an asynchronous \
+         replica, so idempotency keys and fencing tokens could be issued twice: stop all nodes and \
+         start them with a higher cluster ID"
+    )]
+    DataLost(String),
 }
 
 impl PostgresError {
@@ -80,7 +87,7 @@ impl PostgresError {
         // that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "57", "53300", "55P03", "25006", "25P03"];
         match self {
-            Self::Config { .. } => false,
+            Self::Config { .. } | Self::DataLost(_) => false,
             Self::Request(error) => error.code().is_none_or(|state| {
                 TRANSIENT
                     .iter()
@@ -93,7 +100,9 @@ impl PostgresError {
 
 impl From<PostgresError> for StorageError {
     fn from(error: PostgresError) -> Self {
-        Self::new(error.to_string()).with_source(error)
+        let mut converted = Self::new(error.to_string());
+        converted.is_data_loss = matches!(error, PostgresError::DataLost(_));
+        converted.with_source(error)
     }
 }
 

@@ -54,7 +54,7 @@ impl SagaStore {
     /// If cancelled, the tables may have been created.
     #[cfg(feature = "postgres")]
     pub async fn postgres(postgres: &Postgres) -> Result<Self, PostgresError> {
-        let storage = crate::journal::PostgresStorage::open_shared(postgres).await?;
+        let storage = crate::journal::SharedPostgresStorage::open(postgres).await?;
         Ok(Self(Arc::new(storage)))
     }
 }

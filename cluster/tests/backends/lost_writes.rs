@@ -1,0 +1,196 @@
+//! A PostgreSQL database that loses acknowledged writes while a node is running.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::join_all;
+use greenroom_cluster::Cluster;
+use greenroom_protocols::event_sourcing::{Journaled, PostgresEventStore};
+use greenroom_protocols::journal::{JournalError, RecordKey};
+use greenroom_protocols::postgres::Postgres;
+use greenroom_protocols::saga::{Orchestrator, Sagas};
+use greenroom_support::postgres::Server;
+use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, NoTls};
+
+use crate::orders::Services;
+use crate::shop::{
+    Count, CounterCalls as _, Counters, assert_contains, counters, eventually, start,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+const TABLES: [&str; 4] = [
+    "greenroom_owners",
+    "greenroom_journal",
+    "greenroom_events",
+    "greenroom_shard_epochs",
+];
+
+/// The first user of the database after the loss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scenario {
+    Partition,
+    /// A partition whose journal had failed, so that it claims the journal again before it writes.
+    ReopenedPartition,
+    NodeJournal,
+    ActiveEntity,
+    /// An entity that is activated for each request, and so loads its shortened stream.
+    PassivatedEntity,
+}
+
+enum Component {
+    Sagas(Sagas<u64>),
+    Orchestrator(Orchestrator<u64>),
+    Entity(Counters),
+    Store(Arc<PostgresEventStore>),
+}
+
+struct Shop {
+    scenario: Scenario,
+    cluster: Cluster,
+    component: Component,
+    services: Services,
+    _dir: TempDir,
+}
+
+impl Shop {
+    async fn start(server: &Server, scenario: Scenario) -> Self {
+        let (dir, services) = (TempDir::new().unwrap(), Services::default());
+        let builder = Cluster::builder().data_dir(dir.path());
+        let builder = builder.cluster_name(format!("{scenario:?}"));
+        let cluster = start(builder.postgres(server.connection_string())).await;
+        let component = match scenario {
+            Scenario::Partition | Scenario::ReopenedPartition => {
+                Component::Sagas(services.orders(&cluster, 1).await)
+            }
+            Scenario::NodeJournal => {
+                let (order, journal) = (services.definition("n1", 1), cluster.journal("orders"));
+                let orders = Orchestrator::open(cluster.system(), order, journal).await;
+                Component::Orchestrator(orders.unwrap())
+            }
+            Scenario::ActiveEntity => Component::Entity(counters(&cluster).await),
+            Scenario::PassivatedEntity => {
+                let postgres = Postgres::new(&server.connection_string()).unwrap();
+                let postgres = postgres.schema(&format!("greenroom_{scenario:?}"));
+                let store = PostgresEventStore::open(cluster.system(), "counts", &postgres).await;
+                Component::Store(Arc::new(store.unwrap()))
+            }
+        };
+        Self {
+            scenario,
+            cluster,
+            component,
+            services,
+            _dir: dir,
+        }
+    }
+
+    /// Runs the order number `index` or appends an event, and returns whether that has succeeded.
+    async fn write(&self, index: usize) -> bool {
+        // These IDs hash to the first partition.
+        let is_first = |order: &u64| RecordKey::new(&order.to_string(), 0, 0).journal >> 60 == 0;
+        let order = (0..).filter(is_first).nth(index).unwrap();
+        match &self.component {
+            Component::Sagas(orders) => orders.run(order.to_string(), order).await.is_ok(),
+            Component::Orchestrator(orders) => orders.run(order.to_string(), order).await.is_ok(),
+            Component::Entity(counters) => match counters.get(&"ann".to_owned()) {
+                Ok(ann) => ann.add(1).await.is_ok(),
+                Err(_) => false,
+            },
+            Component::Store(store) => {
+                let mut ann = Journaled::<Count>::local(store, "ann");
+                ann.recover().await.is_ok() && ann.append(1).await.is_ok()
+            }
+        }
+    }
+
+    async fn write_eventually(&self, index: usize) {
+        eventually("a write succeeds", async || self.write(index).await).await;
+    }
+
+    fn has_failed(&self) -> bool {
+        self.cluster.system().failed().now_or_never().is_some()
+    }
+
+    async fn lose_writes(&self, admin: &Client) {
+        let scenario = self.scenario;
+        let execute = async |statements: String| {
+            let schema = format!("SET LOCAL search_path = \"greenroom_{scenario:?}\"");
+            let sql = format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {schema}; {statements}");
+            admin
+                .batch_execute(&format!("{sql}; COMMIT"))
+                .await
+                .unwrap();
+        };
+        let copy = TABLES.map(|table| format!("CREATE TABLE old_{table} AS TABLE {table}"));
+        execute(copy.join(";")).await;
+        for index in 2..5 {
+            assert!(self.write(index).await, "{scenario:?}");
+        }
+        if scenario == Scenario::ReopenedPartition {
+            let refuse = "ADD CONSTRAINT broken CHECK (false) NOT VALID";
+            execute(format!("ALTER TABLE greenroom_owners {refuse}")).await;
+            let write = timeout(Duration::from_secs(1), self.write(5)).await;
+            assert!(write.is_err() && !self.has_failed());
+        }
+        let restore = TABLES.map(|it| format!("DELETE FROM {it}; INSERT INTO {it} TABLE old_{it}"));
+        let repair = "ALTER TABLE greenroom_owners DROP CONSTRAINT IF EXISTS broken";
+        execute(format!("{repair}; {}", restore.join(";"))).await;
+    }
+
+    async fn assert_stops(&self) {
+        let scenario = self.scenario;
+        let writes = async {
+            while !self.write(6).await {
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        let failure = tokio::select! {
+            biased;
+            failure = timeout(TIMEOUT, self.cluster.system().failed()) => failure.unwrap(),
+            () = writes => panic!("{scenario:?} has continued after the loss"),
+        };
+        let expected = ["PostgreSQL has lost", "higher cluster ID"];
+        assert_contains(&failure.to_string(), &expected);
+        let error = failure.downcast_ref();
+        assert!(matches!(error, Some(JournalError::Storage(it)) if it.is_data_loss()));
+        let terminated = timeout(TIMEOUT, self.cluster.system().terminated()).await;
+        assert!(terminated.is_ok(), "{scenario:?} is still running");
+        self.services.check();
+    }
+}
+
+async fn connect(server: &Server) -> Client {
+    let connected = tokio_postgres::connect(&server.connection_string(), NoTls).await;
+    let (client, connection) = connected.unwrap();
+    tokio::spawn(connection);
+    client.batch_execute("SET lock_timeout = 0").await.unwrap();
+    client
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn lost_writes_are_fatal_and_an_outage_is_not() {
+    let server = Server::start_with_options("-c fsync=off").expect("PostgreSQL is installed");
+    let scenarios = [
+        Scenario::Partition,
+        Scenario::ReopenedPartition,
+        Scenario::NodeJournal,
+        Scenario::ActiveEntity,
+        Scenario::PassivatedEntity,
+    ];
+    let shops = join_all(scenarios.map(|scenario| Shop::start(&server, scenario))).await;
+    join_all(shops.iter().map(|shop| shop.write_eventually(0))).await;
+    server.kill();
+    server.start_process();
+    let checks = shops.iter().map(async |shop| {
+        shop.write_eventually(1).await;
+        assert!(!shop.has_failed(), "{:?}", shop.scenario);
+        shop.lose_writes(&connect(&server).await).await;
+        shop.assert_stops().await;
+    });
+    join_all(checks).await;
+}
