@@ -11,6 +11,7 @@ use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
+use crate::orders::Services;
 use crate::shop::{
     Counter, CounterCalls as _, CounterMsg, Deployment, VOTERS, add, assert_contains, counters,
     eventually, refusal, start, stop, wait_until_ready,
@@ -130,6 +131,32 @@ async fn changing_the_storage_is_refused() {
         assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
     }
     stop(&start(shop().postgres(&url)).await).await;
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn archived_sagas_are_found_and_expire() {
+    let server = server();
+    let dir = TempDir::new().unwrap();
+    let mut services = Services::default();
+    // The last process expires everything as soon as it starts.
+    for retention in [None, None, Some(Duration::ZERO)] {
+        let builder = node(dir.path(), "shop");
+        let cluster = start(builder.postgres(server.connection_string())).await;
+        services.retention = retention;
+        let orders = services.orders(&cluster, 1).await;
+        if retention.is_none() {
+            let runs = (0..40).map(|order| orders.run(order.to_string(), order));
+            assert!(join_all(runs).await.iter().all(Result::is_ok));
+        }
+        let is_empty = async |keyspace| orders.records(keyspace).await.unwrap().is_empty();
+        eventually("the sagas are archived or have expired", async || {
+            is_empty(0).await && is_empty(4).await == retention.is_some()
+        })
+        .await;
+        stop(&cluster).await;
+    }
+    services.check();
 }
 
 #[tokio::test]

@@ -32,6 +32,8 @@ pub(crate) struct Services {
     pub(crate) failing: Arc<Mutex<BTreeSet<&'static str>>>,
     /// How long each attempt takes.
     pub(crate) latency: Duration,
+    /// Replaces the default retention period.
+    pub(crate) retention: Option<Duration>,
 }
 
 /// Returns the outcome of an order that is not cancelled.
@@ -82,11 +84,13 @@ impl Services {
     /// Returns the saga. The second release has one more step.
     pub(crate) fn definition(&self, node: &str, release: u32) -> SagaDefinition<u64> {
         let step = |action| self.step(node, action);
+        let defaults = SagaConfig::default();
         let config = SagaConfig {
+            retention: self.retention.unwrap_or(defaults.retention),
             max_attempts: u32::MAX,
             max_compensation_attempts: 2,
             initial_backoff: Duration::from_millis(2),
-            ..SagaConfig::default()
+            ..defaults
         };
         let order = SagaDefinition::builder("order")
             .config(config)

@@ -300,7 +300,7 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_are_batched_and_old_sagas_are_deleted() {
+async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
     let (node, services) = (
         start_alone(&mut Deployment::default()).await,
         Services::default(),
@@ -315,17 +315,49 @@ async fn writes_are_batched_and_old_sagas_are_deleted() {
     }
     let entries = node.inspect().await.replicas["greenroom.sagas"].commit_index;
     assert!(entries < 600, "{entries} entries for about 4,800 writes");
-    // The first two keyspaces hold the sagas and their writes.
-    assert_eq!(orders.records(0).await.unwrap().len(), 1_000);
-    assert!(orders.records(1).await.unwrap().len() <= 4_000);
-    assert_eq!(orders.status(numbers[0].to_string()).await.unwrap(), None);
-    assert!(
-        orders
-            .status(numbers[200].to_string())
-            .await
-            .unwrap()
-            .is_some()
-    );
+    // A takeover reads the first two keyspaces, which hold the sagas and their writes.
+    sleep(2 * SECOND).await;
+    assert_eq!(orders.records(0).await.unwrap(), []);
+    assert_eq!(orders.records(1).await.unwrap(), []);
+    for &order in &numbers[..10] {
+        let outcome = orders.run(order.to_string(), order).await;
+        assert_eq!(outcome.unwrap(), expected_outcome(order));
+    }
+    services.check();
+}
+
+#[test]
+fn finished_sagas_are_retained_and_expire_after_a_takeover() {
+    run_cluster(1, async |simulation| {
+        let services = Services {
+            retention: Some(40 * SECOND),
+            ..Services::default()
+        };
+        let nodes = Nodes::start(simulation, &services, &VOTERS).await;
+        start_all(&nodes.orders("n1"), 0..64).await;
+        sleep(3 * SECOND).await;
+        simulation.kill("n1");
+        sleep(30 * SECOND).await;
+        let orders = nodes.orders("n2");
+        for order in 0..64 {
+            let (id, outcome) = (order.to_string(), expected_outcome(order));
+            assert_eq!(orders.run(&id, order).await.unwrap(), outcome);
+            assert_eq!(orders.outcome(&id).await.unwrap(), Some(outcome));
+            let state = orders.status(&id).await.unwrap();
+            assert_eq!(state, Some(SagaState::Finished(outcome)));
+            assert!(orders.history(&id).await.unwrap().is_some());
+            let error = orders.start(&id, order + 1).await.unwrap_err();
+            assert!(matches!(error, SagaError::DuplicateId), "{error}");
+        }
+        services.check();
+
+        sleep(35 * SECOND).await;
+        // These keyspaces hold the IDs, the histories and the index by time.
+        for keyspace in 4..=6 {
+            assert_eq!(orders.records(keyspace).await.unwrap(), []);
+        }
+        assert_eq!(orders.status("0").await.unwrap(), None);
+    });
 }
 
 #[tokio::test(start_paused = true)]

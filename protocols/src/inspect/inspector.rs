@@ -106,6 +106,10 @@ pub struct SagasInfo {
     pub completed: u64,
     /// The number of sagas that have been compensated since the orchestrator was opened.
     pub compensated: u64,
+    /// The number of requests that have waited because the store was slow to
+    /// [archive](crate::saga#retention) finished sagas.
+    #[serde(default)]
+    pub throttled: u64,
     /// The admission control on this node. A standalone [`Orchestrator`] has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admission: Option<AdmissionInfo>,
@@ -121,6 +125,7 @@ impl SagasInfo {
             stuck: stuck.map(|saga| saga.id.clone()).collect(),
             completed: counts.completed.load(Ordering::Relaxed),
             compensated: counts.compensated.load(Ordering::Relaxed),
+            throttled: counts.throttled.load(Ordering::Relaxed),
             admission: None,
         }
     }

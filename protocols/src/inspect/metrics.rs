@@ -271,6 +271,11 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
                 count,
             );
         }
+        labels.counter(
+            "greenroom_sagas_throttled_total",
+            "Requests that waited for finished sagas to be archived.",
+            sagas.throttled,
+        );
         let Some(admission) = sagas.admission else {
             continue;
         };

@@ -44,6 +44,7 @@ pub fn run_conformance_suite<S: Storage>(mut open: impl FnMut() -> S) {
     );
     reads_and_deletes_follow_key_order(&mut storage);
     reads_respect_byte_limit(&mut storage);
+    single_records_are_read_and_deleted(&mut storage);
 }
 
 fn read_all(storage: &mut impl Storage) -> Vec<(RecordKey, Vec<u8>)> {
@@ -154,5 +155,22 @@ fn reads_respect_byte_limit(storage: &mut impl Storage) {
         page.len(),
         3,
         "a read must end with the record that exceeds `max_bytes`"
+    );
+}
+
+fn single_records_are_read_and_deleted(storage: &mut impl Storage) {
+    let key_at = |index| record_key(9, 1, index);
+    let delete = |index| WriteOp::DeleteRange(key_at(index)..=key_at(index));
+    let old = [1, 2, 3, 5].map(|index| put(key_at(index), "old"));
+    write(storage, &old);
+    let (restored, lost) = (put(key_at(2), "new"), put(key_at(4), "lost"));
+    write(storage, &[delete(1), delete(2), restored, lost, delete(4)]);
+    let records = storage.read_each(&[1, 2, 3, 4].map(key_at));
+    let mut records = records.expect("reading the storage must succeed");
+    records.sort_unstable();
+    assert_eq!(
+        records,
+        [(key_at(2), b"new".into()), (key_at(3), b"old".into())],
+        "`read_each` must return exactly the records with the given keys"
     );
 }

@@ -33,6 +33,11 @@ const PUT: &str = "
         SELECT * FROM unnest($1::bigint[], $2::smallint[], $3::bigint[], $4::bytea[])
         ON CONFLICT (journal, keyspace, index) DO UPDATE SET record = excluded.record";
 
+/// The SQL statement that deletes any number of single records, like [`PUT`].
+const DELETE: &str = "
+    DELETE FROM greenroom_journal WHERE (journal, keyspace, index)
+        IN (SELECT * FROM unnest($1::bigint[], $2::smallint[], $3::bigint[]))";
+
 /// Returns the SQL condition that selects `keys`, given the parameters of [`range_parameters`].
 fn condition(keys: &RangeInclusive<RecordKey>) -> &'static str {
     let (start, end) = (keys.start(), keys.end());
@@ -54,6 +59,11 @@ fn read_query(keys: &RangeInclusive<RecordKey>) -> String {
         condition(keys)
     )
 }
+
+/// The query for the records with the given indices in one keyspace.
+const SELECT_EACH: &str = "
+    SELECT journal, keyspace, index, record FROM greenroom_journal
+        WHERE journal = $1 AND keyspace = $2 AND index = ANY ($3)";
 
 /// The query that reads a journal's owner epoch and write sequence number. `FOR SHARE` makes it
 /// wait for a write in flight, such as the last one of a process that has just died.
@@ -227,15 +237,18 @@ impl PostgresStorage {
                 return Ok(self.resolve_conflict(journal, &label, observed));
             }
         }
-        // Consecutive puts are one statement, with the last record for each key.
+        // Consecutive changes of single records share statements, with the last one for each key.
         let mut records = BTreeMap::new();
         for op in ops {
             match op {
                 WriteOp::Put(key, record) => {
-                    records.insert(*key, &record[..]);
+                    records.insert(*key, Some(&record[..]));
+                }
+                WriteOp::DeleteRange(keys) if keys.start() == keys.end() => {
+                    records.insert(*keys.start(), None);
                 }
                 WriteOp::DeleteRange(keys) => {
-                    put(&transaction, std::mem::take(&mut records)).await?;
+                    apply(&transaction, std::mem::take(&mut records)).await?;
                     let (start, end) = (columns(keys.start()), columns(keys.end()));
                     let remove = format!("DELETE FROM greenroom_journal WHERE {}", condition(keys));
                     transaction
@@ -244,7 +257,7 @@ impl PostgresStorage {
                 }
             }
         }
-        put(&transaction, records).await?;
+        apply(&transaction, records).await?;
         transaction.finish("COMMIT").await?;
         Ok(Ok(()))
     }
@@ -285,6 +298,29 @@ impl PostgresStorage {
                 self.epoch
             ))),
         }
+    }
+
+    async fn read_keys(
+        &self,
+        keys: &[RecordKey],
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
+        let Some((journal, keyspace, _)) = keys.first().map(columns) else {
+            return Ok(Vec::new());
+        };
+        let indices: Vec<_> = keys.iter().map(|key| to_signed(key.index)).collect();
+        let transaction = self.pool.begin().await?;
+        let rows = transaction
+            .query_typed(
+                SELECT_EACH,
+                &[
+                    (&journal, Type::INT8),
+                    (&keyspace, Type::INT2),
+                    (&indices, Type::INT8_ARRAY),
+                ],
+            )
+            .await?;
+        transaction.finish("ROLLBACK").await?;
+        Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
     }
 
     async fn read_range(
@@ -338,33 +374,29 @@ fn decode_row(row: &Row) -> Result<(RecordKey, Vec<u8>), tokio_postgres::Error> 
     Ok((key, row.try_get(3)?))
 }
 
-async fn put(
+/// Stores the `records` that are `Some`, and deletes the others.
+async fn apply(
     transaction: &Client,
-    records: BTreeMap<RecordKey, &[u8]>,
+    records: BTreeMap<RecordKey, Option<&[u8]>>,
 ) -> Result<(), tokio_postgres::Error> {
-    if records.is_empty() {
-        return Ok(());
+    let values: Vec<_> = records.values().flatten().collect();
+    for (statement, is_put) in [(DELETE, false), (PUT, true)] {
+        let keys = records.iter().filter(|(_, it)| it.is_some() == is_put);
+        let (journals, keyspaces, indices): (Vec<_>, Vec<_>, Vec<_>) =
+            keys.map(|(key, _)| columns(key)).collect();
+        let mut parameters: Vec<(&(dyn ToSql + Sync), _)> = vec![
+            (&journals, Type::INT8_ARRAY),
+            (&keyspaces, Type::INT2_ARRAY),
+            (&indices, Type::INT8_ARRAY),
+        ];
+        if is_put {
+            parameters.push((&values, Type::BYTEA_ARRAY));
+        }
+        if !journals.is_empty() {
+            transaction.execute_typed(statement, &parameters).await?;
+        }
     }
-    let (mut journals, mut keyspaces, mut indices, mut values) = (vec![], vec![], vec![], vec![]);
-    for (key, record) in records {
-        let (journal, keyspace, index) = columns(&key);
-        journals.push(journal);
-        keyspaces.push(keyspace);
-        indices.push(index);
-        values.push(record);
-    }
-    transaction
-        .execute_typed(
-            PUT,
-            &[
-                (&journals, Type::INT8_ARRAY),
-                (&keyspaces, Type::INT2_ARRAY),
-                (&indices, Type::INT8_ARRAY),
-                (&values, Type::BYTEA_ARRAY),
-            ],
-        )
-        .await
-        .map(drop)
+    Ok(())
 }
 
 /// Maps `u64` to `i64` by flipping the top bit, which preserves order. PostgreSQL has no unsigned
@@ -414,6 +446,11 @@ impl Storage for PostgresStorage {
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
         Ok(block_on(self.read_tracked(&keys, max_bytes))??)
+    }
+
+    fn read_each(&mut self, keys: &[RecordKey]) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        let read = retry(self.reconnect_timeout, || self.read_keys(keys));
+        Ok(block_on(read)??)
     }
 
     fn cluster_id(&self) -> u8 {
@@ -508,6 +545,17 @@ impl SharedStorage for SharedPostgresStorage {
         Box::pin(async move {
             self.check()?;
             let read = || self.storage.read_range(&keys, max_bytes);
+            Ok(retry(self.storage.reconnect_timeout, read).await?)
+        })
+    }
+
+    fn read_each(
+        &self,
+        keys: Vec<RecordKey>,
+    ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
+        Box::pin(async move {
+            self.check()?;
+            let read = || self.storage.read_keys(&keys);
             Ok(retry(self.storage.reconnect_timeout, read).await?)
         })
     }

@@ -16,7 +16,7 @@ use super::epoch::cluster_id_of;
 use super::group_commit::{Records, WriteWaiter, WriterMsg};
 use super::record_format::verify_and_strip_trailer;
 use super::storage::{RecordKey, StorageError, WriteOp};
-use super::store::{Journal, JournalError, READ_PAGE_BYTES};
+use super::store::{Journal, JournalError, KeyReader, READ_PAGE_BYTES};
 use crate::actor_factory::once;
 
 /// A function that returns whether this node still holds the lease on a journal.
@@ -46,6 +46,9 @@ pub(crate) trait SharedStorage: Send + Sync + 'static {
         keys: RangeInclusive<RecordKey>,
         max_bytes: usize,
     ) -> BoxFuture<'_, Result<Records, StorageError>>;
+
+    /// Like [`Storage::read_each`](super::Storage::read_each). Linearizable.
+    fn read_each(&self, keys: Vec<RecordKey>) -> BoxFuture<'_, Result<Records, StorageError>>;
 }
 
 impl dyn SharedStorage {
@@ -61,7 +64,7 @@ impl dyn SharedStorage {
         let claim = claim.inspect_err(|error| fail_on_data_loss(&ctx.system(), error))?;
         let writer = SharedWriter {
             system: ctx.system(),
-            storage: self,
+            storage: Arc::clone(&self),
             claim,
             has_lease,
             pending_ops: Vec::new(),
@@ -70,7 +73,16 @@ impl dyn SharedStorage {
         let writer = ctx.spawn(format!("journal-{}", claim.token), once(writer));
         let writer = writer.restart(RestartType::Temporary).await;
         let writer = writer.map_err(|_| JournalError::Closed)?;
-        Ok(Journal::new(writer, name, cluster_id_of(claim.token)))
+        let reader: KeyReader = Arc::new(move |keys| {
+            let storage = Arc::clone(&self);
+            Box::pin(async move { storage.read_each(keys).await })
+        });
+        Ok(Journal::new(
+            writer,
+            reader,
+            name,
+            cluster_id_of(claim.token),
+        ))
     }
 
     /// Reads all records in `keyspace` of the journal `name`, without taking it over.
@@ -154,7 +166,10 @@ impl Actor for SharedWriter {
                 self.flush().await?;
                 reply.send(self.storage.read(keys, max_bytes).await);
             }
-            WriterMsg::Write(..) | WriterMsg::WriteIfVacant(..) | WriterMsg::Scan(..) => {
+            WriterMsg::Write(..)
+            | WriterMsg::WriteIfVacant(..)
+            | WriterMsg::Scan(..)
+            | WriterMsg::ReadEach(..) => {
                 return Err(StorageError::new("a shared journal does not support this").into());
             }
         }

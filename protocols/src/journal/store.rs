@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
+use super::group_commit::{GroupCommitWriter, Records, WriteCompleted, WriteWaiter, WriterMsg};
 use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::scan::{Page, Scan};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
@@ -59,6 +59,10 @@ pub(crate) type Barrier = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, Failur
 /// The barriers of the replicas that were started in this process, by journal name.
 type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;
 
+/// A function that reads the records with the given keys from a shared storage.
+pub(super) type KeyReader =
+    Arc<dyn Fn(Vec<RecordKey>) -> BoxFuture<'static, Result<Records, StorageError>> + Send + Sync>;
+
 /// A durable, ordered store of records. Each is addressed by a keyspace (a numbered namespace
 /// within the journal) and an index in that keyspace. Cheap to clone.
 ///
@@ -76,6 +80,8 @@ pub struct Journal {
     /// The owner's name, if this handle has claimed the journal. The in-process claim lasts until
     /// all such handles are dropped.
     owner: Option<Arc<str>>,
+    /// The way to read a shared journal without waiting for the write in flight.
+    reader: Option<KeyReader>,
 }
 
 /// A list of changes to a [`Journal`] that are applied atomically and in order.
@@ -167,6 +173,7 @@ impl JournalStore {
             cluster_id: self.cluster_id,
             name,
             owner: None,
+            reader: None,
         }
     }
 
@@ -272,7 +279,12 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
 
 impl Journal {
     /// Creates a handle to the only journal of `writer`.
-    pub(super) fn new(writer: ActorRef<WriterMsg>, name: &str, cluster_id: u8) -> Self {
+    pub(super) fn new(
+        writer: ActorRef<WriterMsg>,
+        reader: KeyReader,
+        name: &str,
+        cluster_id: u8,
+    ) -> Self {
         let store = JournalStore {
             writer,
             claims: Claims::default(),
@@ -280,7 +292,10 @@ impl Journal {
             is_blocking: false,
             cluster_id,
         };
-        store.journal(name)
+        Self {
+            reader: Some(reader),
+            ..store.journal(name)
+        }
     }
 
     /// Kills the writer of a shared journal. Writes in flight may or may not be applied.
@@ -474,6 +489,32 @@ impl Journal {
                 ))
             })
             .collect()
+    }
+
+    /// Reads the records at `indices` in `keyspace` in one round trip, in any order. It sees all
+    /// writes that were acknowledged before, but may miss one that was only submitted.
+    pub(crate) async fn read_each(
+        &self,
+        keyspace: u8,
+        mut indices: Vec<u64>,
+    ) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
+        indices.sort_unstable();
+        indices.dedup();
+        let keys = indices.into_iter().map(|index| self.key(keyspace, index));
+        let keys: Vec<_> = keys.collect();
+        let records = match &self.reader {
+            Some(read) => read(keys).await?,
+            None => {
+                let read = self.writer.ask(|reply| WriterMsg::ReadEach(keys, reply));
+                let records = read.timeout(STORAGE_TIMEOUT).await;
+                records.map_err(|_| JournalError::Closed)??
+            }
+        };
+        let verify = |(key, record): (RecordKey, _)| {
+            let record = verify_and_strip_trailer(&self.name, key, record)?;
+            Ok((key.index, record))
+        };
+        records.into_iter().map(verify).collect()
     }
 
     /// Reads all records in `keyspace`, in ascending index order.

@@ -11,7 +11,10 @@ use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::choreography_service::{ChoreographyService, ProgressMessage, ServiceMsg, recover};
+use super::archive::Archive;
+use super::choreography_service::{
+    ChoreographyService, ProgressMessage, STEP_INDEX_BITS, ServiceMsg, recover,
+};
 use super::definition::SagaDefinition;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
@@ -27,8 +30,9 @@ use crate::journal::Journal;
 /// learns that another step was refused. Services exchange their progress over a topic, which nodes
 /// must [share](Self::share).
 ///
-/// Of the [`SagaConfig`](super::SagaConfig), only `initial_backoff` and `attempt_timeout` apply: a
-/// step is retried indefinitely, until it completes or is refused.
+/// Of the [`SagaConfig`](super::SagaConfig), only `initial_backoff`, `attempt_timeout` and the
+/// [retention periods](super#retention) apply: a step is retried indefinitely, until it completes
+/// or is refused. Give all services the same retention periods.
 ///
 /// ```
 /// use greenroom::testkit;
@@ -115,6 +119,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         let next_number = recovered
             .last_key_value()
             .map_or(0, |(saga_number, _)| saga_number + 1);
+        let (config, seed) = (&definition.config, system.random());
+        let archive = Archive::open(&journal, config, STEP_INDEX_BITS, seed).await?;
+        let next_number = next_number.max(archive.next_number());
         let active = recovered.iter().filter(|(_, header)| !header.is_finished);
         let active = active.map(|(saga_number, _)| *saga_number).collect();
         let executor = Executor::open(system, name, &journal, next_number, active).await?;
@@ -129,6 +136,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
             journal,
             topic.clone(),
             recovered,
+            archive,
         );
         let service = system.spawn(name, once(service));
         let service = service.restart(RestartType::Temporary).await?;
@@ -159,8 +167,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
             .service
             .ask(|reply| ServiceMsg::Run(id, input, record.into(), reply));
         let outcome = run.timeout(Duration::MAX).await;
-        let outcome = outcome.map_err(|_| SagaError::Stopped)?;
-        outcome.ok_or(SagaError::DuplicateId)
+        outcome.map_err(|_| SagaError::Stopped)?
     }
 }
 

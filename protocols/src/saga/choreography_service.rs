@@ -1,6 +1,6 @@
 //! [`ChoreographyService`]: the actor that runs one service's steps of choreographed sagas.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -19,29 +19,35 @@ use serde::{Deserialize, Serialize};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
+use super::archive::{Archive, Details, FinishedSaga, RECORDS_KEYSPACE, Retained, SAGAS_KEYSPACE};
 use super::choreography::SagaStatus;
 use super::definition::SagaDefinition;
 use super::idempotency_keys::Executor;
-use super::input::{SagaInput, warn_unreadable};
+use super::input::SagaInput;
 use super::orchestrator_handle::SagaError;
+use super::retention::{Retention, repeat_outcome};
 use super::step_context::{StepContext, StepError, StepWrites};
 use crate::compact_encoding::Opaque;
 use crate::journal::{Journal, WriteBatch};
 
-/// The journal keyspace (section) that stores saga headers, indexed by saga number.
-pub(super) const SAGAS_KEYSPACE: u8 = 0;
-/// The journal keyspace (section) that stores the statuses of this service's steps, indexed by saga
-/// number and then by step.
-const STEP_STATUS_KEYSPACE: u8 = 1;
-
-const STEP_INDEX_BITS: u32 = 16;
+/// The number of low bits that hold the step in the index of the status of one of this service's
+/// steps. The high bits hold the saga number.
+pub(super) const STEP_INDEX_BITS: u32 = 16;
 
 /// The interval at which other services are asked about sagas with no recent updates.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
+type OutcomeReply = Reply<Result<SagaOutcome, SagaError>>;
+
+/// A request that starts a saga, unless that has finished before.
+enum Request<I> {
+    Run(SagaInput<I>, Bytes, OutcomeReply),
+    Progress(ProgressUpdate),
+}
+
 /// A message to the [`ChoreographyService`].
 pub(super) enum ServiceMsg<I> {
-    Run(String, SagaInput<I>, Bytes, Reply<Option<SagaOutcome>>),
+    Run(String, SagaInput<I>, Bytes, OutcomeReply),
     Progress(ProgressMessage),
     /// The start of the saga with this ID, including its input, is durable in the journal.
     StartPersisted(String),
@@ -61,6 +67,8 @@ pub(super) enum ServiceMsg<I> {
     RetryTimer,
     SyncTimer,
     InFlight(Reply<Vec<SagaStatus>>),
+    /// A lookup of finished sagas has ended, or is due.
+    LookedUp(Result<(), Failure>),
     JournalFailed(Failure),
 }
 
@@ -74,6 +82,12 @@ pub(super) struct SagaHeader {
     pub(super) input: Bytes,
     pub(super) is_finished: bool,
     progress: Progress<Bytes>,
+}
+
+impl SagaHeader {
+    fn durable_outcome(&self) -> Option<SagaOutcome> {
+        self.progress.outcome().filter(|_| self.is_finished)
+    }
 }
 
 /// This service's in-memory state for one saga.
@@ -94,21 +108,20 @@ struct SagaEntry<I> {
     /// Whether no other service has sent an update on this saga since the last periodic progress
     /// sync.
     is_idle: bool,
-    waiters: Vec<Reply<Option<SagaOutcome>>>,
+    waiters: Vec<OutcomeReply>,
 }
 
 pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
-    definition: SagaDefinition<I>,
+    definition: Arc<SagaDefinition<I>>,
     own_steps: BTreeSet<usize>,
     executor: Arc<Executor>,
     journal: Journal,
     topic: Topic<ProgressMessage>,
     recovered: BTreeMap<u64, SagaHeader>,
+    /// The sagas whose outcome some service has not acknowledged.
     sagas: BTreeMap<String, SagaEntry<I>>,
-    finished: VecDeque<String>,
-    /// The caller-supplied IDs of finished sagas whose input no longer decodes. These sagas must
-    /// not run again.
-    unreadable: BTreeSet<String>,
+    /// All other sagas, by their caller-supplied IDs.
+    retention: Retention<Request<I>>,
     /// The number of running step attempts across all sagas.
     steps_in_flight: usize,
     retries: Timers<(String, usize)>,
@@ -126,17 +139,17 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         journal: Journal,
         topic: Topic<ProgressMessage>,
         recovered: BTreeMap<u64, SagaHeader>,
+        archive: Archive,
     ) -> Self {
         Self {
-            definition,
+            definition: Arc::new(definition),
             own_steps,
             executor,
             journal,
             topic,
             recovered,
             sagas: BTreeMap::new(),
-            finished: VecDeque::new(),
-            unreadable: BTreeSet::new(),
+            retention: Retention::new(archive, Arc::default()),
             steps_in_flight: 0,
             retries: Timers::new(),
             started_at: Instant::now(),
@@ -194,25 +207,112 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         )
     }
 
-    /// Returns the internal ID for the caller-supplied saga ID `name`, or `None` if `name` was used
-    /// with a different input. The internal ID includes the input's `digest`, so that concurrent
-    /// starts with different inputs stay separate.
-    fn internal_id(&self, name: &str, digest: u64) -> Option<String> {
-        if self.unreadable.contains(name) {
-            return None;
-        }
+    /// Returns the sagas in memory with the caller-supplied ID `name`, by internal ID. That
+    /// includes the input's digest, so that concurrent starts with different inputs stay separate.
+    fn sagas_named(&self, name: &str) -> impl Iterator<Item = (&String, &SagaEntry<I>)> {
         let prefix = format!("{name}#");
-        let sagas = self
-            .sagas
-            .range(prefix.clone()..)
-            .take_while(|(id, _)| id.starts_with(&prefix));
-        let mut same_name = sagas.filter(|(id, _)| name_of(id) == name).peekable();
-        if same_name.peek().is_none() {
-            return Some(format!("{prefix}{digest:016x}"));
+        let sagas = self.sagas.range(prefix.clone()..);
+        let sagas = sagas.take_while(move |(id, _)| id.starts_with(&prefix));
+        sagas.filter(move |(id, _)| name_of(id) == name)
+    }
+
+    /// Handles `request`, or queues it for a lookup. `finished` is the result of that lookup.
+    async fn serve(
+        &mut self,
+        name: String,
+        request: Request<I>,
+        finished: Option<Vec<Retained>>,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        let could_start = match &request {
+            Request::Run(..) => self.sagas_named(&name).next().is_none(),
+            Request::Progress(update) => {
+                !update.is_finished && !self.sagas.contains_key(&update.id)
+            }
+        };
+        match (request, finished) {
+            (request, None) if could_start => self.retention.enqueue(name, request),
+            (Request::Run(input, _, reply), Some(sagas)) if !sagas.is_empty() => {
+                let reply = |outcome| reply.send(outcome);
+                repeat_outcome(sagas, name, input.digest, &self.definition, ctx, reply)?;
+            }
+            (Request::Run(input, encoded_input, reply), _) => {
+                self.run(&name, input, encoded_input, reply, ctx)?;
+            }
+            // All services have acknowledged the outcome. Either the update was delayed, or its
+            // sender has forgotten the saga, and the new one must wait until this service has too.
+            (Request::Progress(update), Some(sagas))
+                if could_start && sagas.iter().any(|it| it.digest == digest_of(&update.id)) =>
+            {
+                if update.wants_reply {
+                    tracing::warn!(
+                        saga = name,
+                        "another service repeats a saga that this one still retains; ignoring it"
+                    );
+                }
+            }
+            (Request::Progress(update), _) => self.handle_progress(update, ctx).await?,
         }
-        same_name
-            .find(|(_, saga)| saga.digest == digest)
-            .map(|(id, _)| id.clone())
+        Ok(())
+    }
+
+    async fn serve_resolved(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        for (name, request, finished) in self.retention.take_resolved().await? {
+            self.serve(name, request, finished, ctx).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts the saga `name` unless it is in memory, and replies once it has finished.
+    fn run(
+        &mut self,
+        name: &str,
+        input: SagaInput<I>,
+        encoded_input: Bytes,
+        reply: OutcomeReply,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        let digest = input.digest;
+        if self.sagas_named(name).next().is_none() {
+            self.start_saga(&format!("{name}#{digest:016x}"), encoded_input, input, ctx)?;
+        }
+        let same_input = self.sagas_named(name).find(|(_, it)| it.digest == digest);
+        let id = same_input.map(|(id, _)| id.clone());
+        match id.and_then(|id| self.sagas.get_mut(&id)) {
+            Some(entry) => match entry.header.durable_outcome() {
+                Some(outcome) => reply.send(Ok(outcome)),
+                None => entry.waiters.push(reply),
+            },
+            None => reply.send(Err(SagaError::DuplicateId)),
+        }
+        Ok(())
+    }
+
+    /// Moves the saga `id` out of memory if all services have persisted its outcome. Until then,
+    /// one of them may need its progress.
+    fn retain_if_acked(&mut self, id: &str) {
+        let step_count = self.definition.graph.steps().count();
+        let entry = self.sagas.get(id);
+        if entry.is_some_and(|it| it.header.is_finished && it.acked_steps.len() == step_count)
+            && let Some(entry) = self.sagas.remove(id)
+        {
+            self.retain(entry.number, entry.header);
+        }
+    }
+
+    fn retain(&self, number: u64, header: SagaHeader) {
+        if let Some(outcome) = header.durable_outcome() {
+            self.retention.retain(FinishedSaga {
+                number,
+                id: name_of(&header.id).to_owned(),
+                digest: digest_of(&header.id),
+                outcome,
+                details: Details {
+                    input: header.input,
+                    history: None,
+                },
+            });
+        }
     }
 
     fn statuses(&self) -> Vec<SagaStatus> {
@@ -266,55 +366,29 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
             let input = match self.definition.decode_input(name_of(&id), &header.input) {
                 Ok(input) if !is_outdated => input,
                 Err(error) if !is_finished => return Err(error.into()),
-                Err(error) if !is_outdated => {
-                    warn_unreadable(&error);
-                    self.unreadable.insert(name_of(&id).to_owned());
-                    continue;
-                }
-                // The saga finished under a previous definition and is no longer needed. The latest
-                // saga is retained, because recovery derives the next number from it.
-                _ if self.executor.is_latest(number) => continue,
+                // The saga has finished, and this release cannot exchange its progress.
                 _ => {
-                    delete_saga(&self.journal, number).await?;
+                    self.retain(number, header);
                     continue;
                 }
             };
             self.insert_saga(number, header, input, true);
-            match is_finished {
-                true => self.finished.push_back(id),
-                false => {
-                    self.publish_progress(&id, true).await;
-                    self.advance(&id, ctx)?;
-                }
+            if !is_finished {
+                self.publish_progress(&id, true).await;
+                self.advance(&id, ctx)?;
             }
         }
         ctx.set_interval("sync", SYNC_INTERVAL, || ServiceMsg::SyncTimer)?;
-        Ok(())
+        self.retention.start(ctx, ServiceMsg::JournalFailed)
     }
 
     async fn handle(&mut self, message: ServiceMsg<I>, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             ServiceMsg::Run(name, input, encoded_input, reply) => {
-                let Some(id) = self.internal_id(&name, input.digest) else {
-                    reply.send(None);
-                    return Ok(());
-                };
-                if !self.sagas.contains_key(&id) {
-                    self.start_saga(&id, encoded_input, input, ctx)?;
-                }
-                if let Some(entry) = self.sagas.get_mut(&id) {
-                    match entry
-                        .header
-                        .progress
-                        .outcome()
-                        .filter(|_| entry.header.is_finished)
-                    {
-                        Some(outcome) => reply.send(Some(outcome)),
-                        None => entry.waiters.push(reply),
-                    }
-                }
-                Ok(())
+                let request = Request::Run(input, encoded_input, reply);
+                self.serve(name, request, None, ctx).await
             }
+            ServiceMsg::LookedUp(Ok(())) => self.serve_resolved(ctx).await,
             ServiceMsg::StartPersisted(id) => {
                 if let Some(entry) = self.sagas.get_mut(&id) {
                     entry.is_persisted = true;
@@ -323,8 +397,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
                 self.advance(&id, ctx)
             }
             ServiceMsg::Progress(update) => {
-                self.handle_progress(Arc::unwrap_or_clone(update.0.0), ctx)
-                    .await
+                let update = Arc::unwrap_or_clone(update.0.0);
+                let name = name_of(&update.id).to_owned();
+                self.serve(name, Request::Progress(update), None, ctx).await
             }
             ServiceMsg::StepFinished(id, step, action, result, writes) => {
                 self.on_step_finished(id, step, action, result, &writes, ctx)
@@ -338,7 +413,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
                 self.publish_progress(&id, false).await;
                 self.advance(&id, ctx)
             }
-            ServiceMsg::OutcomePersisted(id) => self.on_outcome_persisted(id).await,
+            ServiceMsg::OutcomePersisted(id) => {
+                self.on_outcome_persisted(&id).await;
+                Ok(())
+            }
             ServiceMsg::RetryTimer => {
                 let now = self.started_at.elapsed();
                 while let Some((id, step)) = self.retries.pop_expired(now) {
@@ -357,22 +435,13 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
                 reply.send(self.statuses());
                 Ok(())
             }
-            ServiceMsg::JournalFailed(failure) => Err(failure),
+            ServiceMsg::LookedUp(Err(failure)) | ServiceMsg::JournalFailed(failure) => Err(failure),
+        }?;
+        if self.retention.is_full() {
+            self.serve_resolved(ctx).await?;
         }
+        self.retention.look_up(ctx, ServiceMsg::LookedUp)
     }
-}
-
-/// Deletes a saga from the journal without waiting for durability. If the deletion is lost, the
-/// saga is only retained for longer.
-async fn delete_saga(journal: &Journal, saga: u64) -> ActorResult {
-    let mut batch = WriteBatch::default();
-    batch.delete_range(SAGAS_KEYSPACE, saga..=saga);
-    batch.delete_range(
-        STEP_STATUS_KEYSPACE,
-        saga << STEP_INDEX_BITS..(saga + 1) << STEP_INDEX_BITS,
-    );
-    drop(journal.submit(batch).await?);
-    Ok(())
 }
 
 /// Returns the caller-supplied part of an internal saga ID.
@@ -380,7 +449,12 @@ fn name_of(id: &str) -> &str {
     id.rsplit_once('#').map_or(id, |(name, _)| name)
 }
 
-/// Reads all sagas in `journal` by number, including the statuses of this service's steps.
+/// Returns the digest of the input that is part of an internal saga ID.
+fn digest_of(id: &str) -> Option<u64> {
+    u64::from_str_radix(id.rsplit_once('#')?.1, 16).ok()
+}
+
+/// Reads the sagas in `journal` that are not archived, with the statuses of this service's steps.
 pub(super) async fn recover(
     journal: &Journal,
     graph: &StepGraph,
@@ -396,7 +470,7 @@ pub(super) async fn recover(
         }
         sagas.insert(number, header);
     }
-    for (index, status) in journal.read_all(STEP_STATUS_KEYSPACE).await? {
+    for (index, status) in journal.read_all(RECORDS_KEYSPACE).await? {
         let step = index & ((1 << STEP_INDEX_BITS) - 1);
         if let Some(header) = sagas.get_mut(&(index >> STEP_INDEX_BITS)) {
             header
@@ -506,7 +580,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         };
         let mut batch = std::mem::take(&mut *writes.lock());
         let index = (entry.number << STEP_INDEX_BITS) + step as u64;
-        batch.put(STEP_STATUS_KEYSPACE, index, postcard::to_allocvec(&status)?);
+        batch.put(RECORDS_KEYSPACE, index, postcard::to_allocvec(&status)?);
         persist(
             &self.journal,
             batch,
@@ -568,10 +642,6 @@ fn spawn_step<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     Ok(())
 }
 
-/// The number of finished sagas to retain. More are retained while another service has not
-/// acknowledged an outcome.
-const MAX_FINISHED_SAGAS: usize = 10_000;
-
 /// The maximum number of sagas whose progress is requested from the other services per sync round.
 const MAX_SYNC_BATCH: usize = 100;
 
@@ -630,7 +700,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         let is_own = update.sender_steps == self.own_steps;
         let is_unknown = !self.sagas.contains_key(&update.id);
         if is_unknown && update.is_finished {
-            // The saga was pruned here after all services had acknowledged its outcome.
+            // The saga was archived here after all services had acknowledged its outcome.
             if update.wants_reply && !is_own {
                 let (sender_steps, wants_reply) = (self.own_steps.clone(), false);
                 let reply = ProgressUpdate {
@@ -668,15 +738,16 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         if update.wants_reply && !is_own && (is_sender_behind || entry.header.is_finished) {
             self.publish_progress(&update.id, false).await;
         }
+        self.retain_if_acked(&update.id);
         match is_new || is_unknown {
             true => self.advance(&update.id, ctx),
             false => Ok(()),
         }
     }
 
-    /// Replies to the waiting callers, publishes the outcome and prunes the oldest finished saga.
-    async fn on_outcome_persisted(&mut self, id: String) -> ActorResult {
-        if let Some(entry) = self.sagas.get_mut(&id)
+    /// Replies to the waiting callers, and publishes the outcome.
+    async fn on_outcome_persisted(&mut self, id: &str) {
+        if let Some(entry) = self.sagas.get_mut(id)
             && let Some(outcome) = entry.header.progress.outcome()
         {
             entry.header.is_finished = true;
@@ -684,40 +755,20 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
             entry
                 .waiters
                 .drain(..)
-                .for_each(|reply| reply.send(Some(outcome)));
+                .for_each(|reply| reply.send(Ok(outcome)));
             self.executor.finish_saga(entry.number);
         }
-        self.publish_progress(&id, false).await;
-        self.finished.push_back(id);
-        let step_count = self.definition.graph.steps().count();
-        let is_acked_by_all = |id: &String| {
-            self.sagas
-                .get(id)
-                .is_none_or(|entry| entry.acked_steps.len() == step_count)
-        };
-        if self.finished.len() > MAX_FINISHED_SAGAS
-            && self.finished.front().is_some_and(is_acked_by_all)
-            && let Some(oldest) = self.finished.pop_front()
-            && let Some(SagaEntry { number, .. }) = self.sagas.remove(&oldest)
-            && !self.executor.is_latest(number)
-        {
-            delete_saga(&self.journal, number).await?;
-        }
-        Ok(())
+        self.publish_progress(id, false).await;
+        self.retain_if_acked(id);
     }
 
     /// Requests the other services' progress on sagas that have had no recent update and are
     /// unfinished, or whose outcome some service has not acknowledged.
     async fn sync_idle_sagas(&mut self) {
-        let step_count = self.definition.graph.steps().count();
-        let is_acked_by_all = |entry: &SagaEntry<I>| {
-            entry.header.is_finished && entry.acked_steps.len() == step_count
-        };
         let last = Bound::Excluded(&self.sync_cursor);
         let next = self.sagas.range::<String, _>((last, Bound::Unbounded));
         let sagas = next.chain(self.sagas.range::<String, _>(..=&self.sync_cursor));
-        let idle = sagas
-            .filter(|(_, entry)| entry.is_persisted && entry.is_idle && !is_acked_by_all(entry));
+        let idle = sagas.filter(|(_, entry)| entry.is_persisted && entry.is_idle);
         let idle: Vec<_> = idle
             .map(|(id, _)| id.clone())
             .take(MAX_SYNC_BATCH)

@@ -155,7 +155,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         self
     }
 
-    /// Sets the retry limits, backoff, timeout and deadline. See [`SagaConfig`] for the defaults.
+    /// Sets the retry limits, timeouts and retention periods. See [`SagaConfig`] for the defaults.
     pub fn config(mut self, config: SagaConfig) -> Self {
         self.config = config;
         self

@@ -55,6 +55,7 @@ impl RecordBatch {
 }
 
 /// An entry in the history of a saga.
+// Stored with postcard, so fields and variants must not be reordered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEvent {
     /// The time of the event, by the wall clock of the node that was running the saga.

@@ -73,12 +73,6 @@ impl Executor {
         number
     }
 
-    /// Returns whether `saga` is the number of the most recently started saga. That saga must stay
-    /// in the journal, because recovery derives the next number from it.
-    pub(super) fn is_latest(&self, saga: u64) -> bool {
-        self.numbers.lock().next == saga + 1
-    }
-
     /// Marks `saga` as finished. Its outcome must already be durable.
     pub(super) fn finish_saga(&self, saga: u64) {
         self.numbers.lock().active.remove(&saga);

@@ -46,15 +46,6 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
     }
 }
 
-/// Logs that the input of a finished saga no longer decodes.
-pub(super) fn warn_unreadable(error: &CodecError) {
-    tracing::warn!(
-        %error,
-        "cannot decode the input of a finished saga, so requests for its ID are rejected; \
-         add a migration with `SagaDefinitionBuilder::version`"
-    );
-}
-
 fn with_saga_context(error: CodecError, saga: &str) -> CodecError {
     error.in_record(format_args!("input of saga {saga:?}"))
 }

@@ -3,6 +3,7 @@
 #![doc = include_str!("../../docs/saga.md")]
 
 mod admission;
+mod archive;
 mod choreography;
 mod choreography_service;
 mod definition;
@@ -12,6 +13,7 @@ mod input;
 mod orchestrator_actor;
 mod orchestrator_handle;
 mod partition;
+mod retention;
 mod saga_io;
 mod sharded;
 mod step_context;

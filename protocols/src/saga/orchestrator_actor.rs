@@ -1,51 +1,55 @@
-//! [`OrchestratorActor`]: starts sagas, deduplicates them by ID and retains their outcomes.
+//! [`OrchestratorActor`]: starts sagas and deduplicates them by ID.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
-use greenroom_protocols_core::saga::{Saga, SagaLogRecord, SagaOutcome};
+use greenroom_protocols_core::saga::{Saga, SagaOutcome};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::archive::{Archive, Details, FinishedSaga, RECORDS_KEYSPACE, Retained, SAGAS_KEYSPACE};
 use super::definition::SagaDefinition;
 use super::history::{self, HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
-use super::input::{SagaInput, warn_unreadable};
+use super::input::SagaInput;
 use super::orchestrator_handle::SagaError;
-use super::saga_io::{
-    RECORDS_KEYSPACE, SAGAS_KEYSPACE, SagaHeader, SagaHost, record_range, saga_of_record,
-};
+use super::retention::{Retention, repeat_outcome};
+use super::saga_io::{SagaHeader, SagaHost, record_range, saga_of_record};
 use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg};
-use crate::journal::{Journal, LeaseCheck, WriteBatch};
+use crate::journal::{Journal, LeaseCheck};
 
-/// The number of finished sagas that an orchestrator with its own journal retains.
-const MAX_FINISHED_SAGAS: usize = 10_000;
+/// A request about one saga.
+pub(super) enum Request<I: Send + Sync + 'static> {
+    /// Runs the saga and replies with its outcome. Carries the input both decoded and encoded.
+    Run(SagaInput<I>, Vec<u8>, OutcomeReply),
+    /// Like `Run`, but replies with the saga's actor instead of waiting for its outcome.
+    Start(SagaInput<I>, Vec<u8>, HostReply<I>),
+    /// Requests the actor of a running saga. Callers send to it themselves: it waits for capacity
+    /// in this actor's mailbox, so this actor must not wait for capacity in the saga's.
+    Host(HostReply<I>),
+    /// Replies once the saga has finished.
+    Outcome(OutcomeReply),
+    Status(Reply<Option<SagaState>>),
+    History(HistoryReply),
+}
 
 /// A message to the [`OrchestratorActor`]. The first `String` is the ID of a saga.
 pub(super) enum OrchestratorMsg<I: Send + Sync + 'static> {
-    /// Runs a saga and replies with its outcome. Carries the input both decoded and encoded.
-    Run(String, SagaInput<I>, Vec<u8>, OutcomeReply),
-    /// Like `Run`, but replies with the saga's actor instead of waiting for its outcome.
-    Start(String, SagaInput<I>, Vec<u8>, HostReply<I>),
-    /// Requests the actor of a running saga. Callers send to it themselves: it waits for capacity
-    /// in this actor's mailbox, so this actor must not wait for capacity in the saga's.
-    Host(String, HostReply<I>),
-    /// Replies once the saga has finished.
-    Outcome(String, OutcomeReply),
-    Status(String, Reply<Option<SagaState>>),
+    Request(String, Request<I>),
     /// Lists the unfinished sagas.
     InFlight(Reply<Vec<ActiveSaga>>),
-    /// Reads the history of a saga.
-    History(String, Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>),
-    Finished(String, SagaOutcome),
+    /// The saga's outcome is durable.
+    Finished(String, SagaOutcome, Details),
+    /// A lookup of finished sagas has ended, or is due.
+    LookedUp(Result<(), Failure>),
+    ArchiveFailed(Failure),
     /// A compensation exhausted its retries. Carries the saga ID and the step name.
     CompensationStuck(String, String),
     /// The saga is retrying its stuck compensations.
@@ -56,6 +60,9 @@ pub(super) enum OrchestratorMsg<I: Send + Sync + 'static> {
 
 /// The reply channel for a saga's outcome. It receives `None` if there is no such saga.
 pub(super) type OutcomeReply = Reply<Result<Option<SagaOutcome>, SagaError>>;
+
+/// The reply channel for a saga's history. It receives `None` if that is unknown.
+type HistoryReply = Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>;
 
 /// The actor that runs one saga.
 pub(super) type HostRef<I> = ActorRef<DriverMsg<SagaHost<I>>>;
@@ -90,30 +97,20 @@ pub enum SagaState {
 pub(crate) struct OutcomeCounts {
     pub(crate) completed: AtomicU64,
     pub(crate) compensated: AtomicU64,
+    /// The number of requests that have waited for finished sagas to be archived.
+    pub(crate) throttled: Arc<AtomicU64>,
 }
 
 /// The settings in which a partition of sharded sagas differs from a standalone orchestrator.
+#[derive(Default)]
 pub(super) struct Hosting {
     /// The check of the partition's lease.
     pub(super) has_lease: Option<LeaseCheck>,
-    /// The number of finished sagas to retain. While a saga is retained, repeating its ID returns
-    /// its outcome instead of starting a new saga.
-    pub(super) max_finished: usize,
     pub(super) counts: Arc<OutcomeCounts>,
 }
 
-impl Default for Hosting {
-    fn default() -> Self {
-        Self {
-            has_lease: None,
-            max_finished: MAX_FINISHED_SAGAS,
-            counts: Arc::default(),
-        }
-    }
-}
-
-/// A saga read from the journal: its number, its header and, if it is unfinished, its log records.
-pub(super) type RecoveredSaga = (u64, SagaHeader, Vec<SagaLogRecord<Bytes>>);
+/// A saga read from the journal: its number, its header and its log.
+pub(super) type RecoveredSaga = (u64, SagaHeader, Vec<RecordBatch>);
 
 /// Spawns one child actor per saga ID and tracks the outcomes.
 pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
@@ -123,19 +120,18 @@ pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
     journal: Journal,
     /// The sagas read from the journal, held until the actor's `started` hook restores them.
     recovered: Vec<RecoveredSaga>,
+    /// The unfinished sagas.
     sagas: BTreeMap<String, SagaEntry<I>>,
-    /// The IDs of the finished sagas, oldest first.
-    finished: VecDeque<String>,
+    retention: Retention<Request<I>>,
     hosting: Hosting,
 }
 
 struct SagaEntry<I: Send + Sync + 'static> {
     number: u64,
-    /// The definition that the saga was started with. `None` if the saga has finished and that
-    /// definition is no longer registered.
+    /// The definition that the saga was started with, unless that is not registered.
     definition: Option<Arc<SagaDefinition<I>>>,
     /// A hash of the saga's input, to detect reuse of the saga ID with a different input. `None` if
-    /// the saga has finished and its input no longer decodes.
+    /// the saga is suspended.
     input_digest: Option<u64>,
     state: State<I>,
     waiters: Vec<OutcomeReply>,
@@ -146,21 +142,18 @@ enum State<I: Send + Sync + 'static> {
     Running(HostRef<I>),
     /// This process cannot resume the saga, for the given reason. Its records stay unchanged.
     Suspended(String),
-    Finished(SagaOutcome),
 }
 
 impl<I: Send + Sync + 'static> SagaEntry<I> {
-    fn status(&self, id: &str) -> SagaState {
-        let suspended = match &self.state {
-            State::Running(_) => None,
-            State::Suspended(reason) => Some(reason.clone()),
-            State::Finished(outcome) => return SagaState::Finished(*outcome),
-        };
-        SagaState::Active(ActiveSaga {
+    fn status(&self, id: &str) -> ActiveSaga {
+        ActiveSaga {
             id: id.to_owned(),
             failed_compensations: self.failed_compensations.iter().cloned().collect(),
-            suspended,
-        })
+            suspended: match &self.state {
+                State::Running(_) => None,
+                State::Suspended(reason) => Some(reason.clone()),
+            },
+        }
     }
 }
 
@@ -172,11 +165,12 @@ fn suspended(id: &str, reason: &str) -> SagaError {
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<I> {
-    pub(super) const fn new(
+    pub(super) fn new(
         definitions: Vec<Arc<SagaDefinition<I>>>,
         executor: Arc<Executor>,
         journal: Journal,
         recovered: Vec<RecoveredSaga>,
+        archive: Archive,
         hosting: Hosting,
     ) -> Self {
         Self {
@@ -185,7 +179,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             journal,
             recovered,
             sagas: BTreeMap::new(),
-            finished: VecDeque::new(),
+            retention: Retention::new(archive, Arc::clone(&hosting.counts.throttled)),
             hosting,
         }
     }
@@ -202,7 +196,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
     /// Starts a new saga, or resumes one from its log records.
     async fn start(
         &mut self,
-        (number, header, saved_records): RecoveredSaga,
+        (number, header, log): RecoveredSaga,
         input: SagaInput<I>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
@@ -214,6 +208,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             .definition_for(&header)
             .expect("only sagas with a definition are started");
         let id = header.id.clone();
+        let saved_records = log.iter().flat_map(|batch| batch.records.clone());
+        let saved_records: Vec<_> = saved_records.collect();
         let mut host = SagaHost {
             definition: Arc::clone(&definition),
             executor: Arc::clone(&self.executor),
@@ -225,6 +221,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             // Every write holds at least one record, so this write number is unused.
             next_record: saved_records.len() as u64,
             outputs: Arc::default(),
+            history: events(log, &definition),
             step_writes: BTreeMap::new(),
             has_lease: self.hosting.has_lease.clone(),
             is_writing: false,
@@ -256,7 +253,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         Ok(())
     }
 
-    /// Starts the saga `id` unless it exists. Returns `false` if it has a different input.
+    /// Starts the saga `id`, which must not have finished, unless it is running or suspended.
+    /// Returns `false` if it has a different input.
     async fn ensure_started(
         &mut self,
         id: &str,
@@ -264,8 +262,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         ctx: &mut Context<Self>,
     ) -> Result<bool, Failure> {
         if let Some(entry) = self.sagas.get(id) {
-            let is_suspended = matches!(entry.state, State::Suspended(_));
-            return Ok(is_suspended || entry.input_digest == Some(input.digest));
+            return Ok(entry.input_digest.is_none_or(|it| it == input.digest));
         }
         let header = SagaHeader {
             id: id.to_owned(),
@@ -284,7 +281,6 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             return reply.send(Ok(None));
         };
         match &entry.state {
-            State::Finished(outcome) => reply.send(Ok(Some(*outcome))),
             State::Suspended(reason) => reply.send(Err(suspended(id, reason))),
             State::Running(_) => {
                 // Callers that time out and ask again must not accumulate.
@@ -300,47 +296,34 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         match self.sagas.get(id).map(|entry| &entry.state) {
             Some(State::Running(host)) => Ok(Some(host.clone())),
             Some(State::Suspended(reason)) => Err(suspended(id, reason)),
-            Some(State::Finished(_)) | None => Ok(None),
+            None => Ok(None),
         }
     }
 
-    async fn finish(&mut self, id: String, outcome: SagaOutcome) -> ActorResult {
-        if let Some(entry) = self.sagas.get_mut(&id) {
-            entry.state = State::Finished(outcome);
-            entry
-                .waiters
-                .drain(..)
-                .for_each(|reply| reply.send(Ok(Some(outcome))));
-            self.executor.finish_saga(entry.number);
-            self.finished.push_back(id);
-            let count = match outcome {
-                SagaOutcome::Completed => &self.hosting.counts.completed,
-                SagaOutcome::Compensated => &self.hosting.counts.compensated,
-            };
-            count.fetch_add(1, Ordering::Relaxed);
+    fn finish(&mut self, id: String, outcome: SagaOutcome, details: Details) {
+        let Some(entry) = self.sagas.remove(&id) else {
+            return;
+        };
+        self.retention.retain(FinishedSaga {
+            number: entry.number,
+            id,
+            digest: entry.input_digest,
+            outcome,
+            details,
+        });
+        self.executor.finish_saga(entry.number);
+        let count = match outcome {
+            SagaOutcome::Completed => &self.hosting.counts.completed,
+            SagaOutcome::Compensated => &self.hosting.counts.compensated,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        for reply in entry.waiters {
+            reply.send(Ok(Some(outcome)));
         }
-        while self.finished.len() > self.hosting.max_finished
-            && let Some(oldest) = self.finished.pop_front()
-            && let Some(SagaEntry { number, .. }) = self.sagas.remove(&oldest)
-            // Keep the latest saga in the journal: recovery derives the next number from it.
-            && !self.executor.is_latest(number)
-        {
-            let mut batch = WriteBatch::default();
-            batch.delete_range(SAGAS_KEYSPACE, number..=number);
-            batch.delete_range(RECORDS_KEYSPACE, record_range(number));
-            // No need to wait: if the deletion is lost, the saga is only retained for longer.
-            drop(self.journal.submit(batch).await?);
-        }
-        Ok(())
     }
 
-    /// Reads the history of a saga in a background task and sends it to `reply`.
-    fn history(
-        &self,
-        id: &str,
-        reply: Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>,
-        ctx: &mut Context<Self>,
-    ) -> ActorResult {
+    /// Reads the history of an unfinished saga in a background task and sends it to `reply`.
+    fn history(&self, id: &str, reply: HistoryReply, ctx: &mut Context<Self>) -> ActorResult {
         let entry = self.sagas.get(id);
         let Some((number, definition)) =
             entry.and_then(|entry| Some((entry.number, entry.definition.clone()?)))
@@ -350,10 +333,88 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         };
         let journal = self.journal.clone();
         ctx.spawn_task(async move {
-            let events = |batch: RecordBatch| batch.into_events(&definition.graph);
-            let batches = read_records(&journal, number).await;
-            reply.send(batches.map(|batches| Some(batches.into_iter().flat_map(events).collect())));
+            let log = read_records(&journal, number).await;
+            reply.send(log.map(|log| Some(events(log, &definition))));
         })?;
+        Ok(())
+    }
+
+    /// Answers `request`, or queues it for a lookup. `finished` is the result of that lookup.
+    async fn serve(
+        &mut self,
+        id: String,
+        request: Request<I>,
+        finished: Option<Vec<Retained>>,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        match finished {
+            _ if self.sagas.contains_key(&id) => {}
+            Some(finished) if finished.is_empty() => {}
+            Some(finished) => return self.serve_finished(id, request, finished, ctx),
+            None => {
+                self.retention.enqueue(id, request);
+                return Ok(());
+            }
+        }
+        match request {
+            Request::Run(input, record, reply) => {
+                match self.ensure_started(&id, (input, record), ctx).await? {
+                    true => self.wait_for_outcome(&id, reply),
+                    false => reply.send(Err(SagaError::DuplicateId)),
+                }
+            }
+            Request::Start(input, record, reply) => {
+                match self.ensure_started(&id, (input, record), ctx).await? {
+                    true => reply.send(self.host(&id)),
+                    false => reply.send(Err(SagaError::DuplicateId)),
+                }
+            }
+            Request::Host(reply) => reply.send(self.host(&id)),
+            Request::Outcome(reply) => self.wait_for_outcome(&id, reply),
+            Request::Status(reply) => {
+                let status = self.sagas.get(&id).map(|entry| entry.status(&id));
+                reply.send(status.map(SagaState::Active));
+            }
+            Request::History(reply) => self.history(&id, reply, ctx)?,
+        }
+        Ok(())
+    }
+
+    fn serve_finished(
+        &self,
+        id: String,
+        request: Request<I>,
+        mut sagas: Vec<Retained>,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        let (outcome, definition) = (sagas.last().map(|it| it.outcome), &self.definitions[0]);
+        match request {
+            Request::Run(input, _, reply) => {
+                let reply = |outcome: Result<_, _>| reply.send(outcome.map(Some));
+                repeat_outcome(sagas, id, input.digest, definition, ctx, reply)?;
+            }
+            Request::Start(input, _, reply) => {
+                let reply = |outcome: Result<_, _>| reply.send(outcome.map(|_| None));
+                repeat_outcome(sagas, id, input.digest, definition, ctx, reply)?;
+            }
+            Request::Host(reply) => reply.send(Ok(None)),
+            Request::Outcome(reply) => reply.send(Ok(outcome)),
+            Request::Status(reply) => reply.send(outcome.map(SagaState::Finished)),
+            Request::History(reply) => {
+                let saga = sagas.pop().expect("the lookup has found a saga");
+                ctx.spawn_task(async move {
+                    let details = saga.details().await;
+                    reply.send(details.map(|details| details?.history));
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn serve_resolved(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        for (id, request, finished) in self.retention.take_resolved().await? {
+            self.serve(id, request, finished, ctx).await?;
+        }
         Ok(())
     }
 }
@@ -362,19 +423,22 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
     type Msg = OrchestratorMsg<I>;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        for recovered in std::mem::take(&mut self.recovered) {
-            let (number, header, _) = &recovered;
+        for (number, header, log) in std::mem::take(&mut self.recovered) {
             let input = self.definitions[0].decode_input(&header.id, &header.input);
-            let definition = self.definition_for(header);
-            let (state, input_digest) = match (header.outcome, input) {
-                (Some(outcome), input) => {
-                    self.finished.push_back(header.id.clone());
-                    let input = input.inspect_err(warn_unreadable).ok();
-                    (State::Finished(outcome), input.map(|input| input.digest))
-                }
+            let definition = self.definition_for(&header);
+            match (header.outcome, input) {
+                (Some(outcome), input) => self.retention.retain(FinishedSaga {
+                    number,
+                    id: header.id,
+                    digest: input.ok().map(|input| input.digest),
+                    outcome,
+                    details: Details {
+                        input: header.input.into(),
+                        history: definition.map(|definition| events(log, &definition)),
+                    },
+                }),
                 (None, Ok(input)) if definition.is_some() => {
-                    self.start(recovered, input, ctx).await?;
-                    continue;
+                    self.start((number, header, log), input, ctx).await?;
                 }
                 (None, input) => {
                     let reason = match input {
@@ -382,20 +446,19 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
                         Err(error) => error.to_string(),
                     };
                     tracing::error!("{}", suspended(&header.id, &reason));
-                    (State::Suspended(reason), None)
+                    let entry = SagaEntry {
+                        number,
+                        definition,
+                        input_digest: None,
+                        state: State::Suspended(reason),
+                        waiters: Vec::new(),
+                        failed_compensations: BTreeSet::new(),
+                    };
+                    self.sagas.insert(header.id, entry);
                 }
-            };
-            let entry = SagaEntry {
-                number: *number,
-                definition,
-                input_digest,
-                state,
-                waiters: Vec::new(),
-                failed_compensations: BTreeSet::new(),
-            };
-            self.sagas.insert(header.id.clone(), entry);
+            }
         }
-        Ok(())
+        self.retention.start(ctx, OrchestratorMsg::ArchiveFailed)
     }
 
     async fn handle(
@@ -404,30 +467,14 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         match message {
-            OrchestratorMsg::Run(id, input, record, reply) => {
-                match self.ensure_started(&id, (input, record), ctx).await? {
-                    true => self.wait_for_outcome(&id, reply),
-                    false => reply.send(Err(SagaError::DuplicateId)),
-                }
-            }
-            OrchestratorMsg::Start(id, input, record, reply) => {
-                match self.ensure_started(&id, (input, record), ctx).await? {
-                    true => reply.send(self.host(&id)),
-                    false => reply.send(Err(SagaError::DuplicateId)),
-                }
-            }
-            OrchestratorMsg::Host(id, reply) => reply.send(self.host(&id)),
-            OrchestratorMsg::Outcome(id, reply) => self.wait_for_outcome(&id, reply),
-            OrchestratorMsg::Status(id, reply) => {
-                reply.send(self.sagas.get(&id).map(|entry| entry.status(&id)));
+            OrchestratorMsg::Request(id, request) => self.serve(id, request, None, ctx).await?,
+            OrchestratorMsg::LookedUp(Ok(())) => self.serve_resolved(ctx).await?,
+            OrchestratorMsg::LookedUp(Err(failure)) | OrchestratorMsg::ArchiveFailed(failure) => {
+                return Err(failure);
             }
             OrchestratorMsg::InFlight(reply) => {
                 let sagas = self.sagas.iter();
-                let active = sagas.filter_map(|(id, entry)| match entry.status(id) {
-                    SagaState::Active(saga) => Some(saga),
-                    SagaState::Finished(_) => None,
-                });
-                reply.send(active.collect());
+                reply.send(sagas.map(|(id, entry)| entry.status(id)).collect());
             }
             OrchestratorMsg::CompensationStuck(id, step) => {
                 if let Some(entry) = self.sagas.get_mut(&id) {
@@ -439,8 +486,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
                     entry.failed_compensations.clear();
                 }
             }
-            OrchestratorMsg::History(id, reply) => self.history(&id, reply, ctx)?,
-            OrchestratorMsg::Finished(id, outcome) => self.finish(id, outcome).await?,
+            OrchestratorMsg::Finished(id, outcome, details) => self.finish(id, outcome, details),
             OrchestratorMsg::HostTerminated(id) => {
                 // The saga's persisted state is unknown. Fail, so that all sagas are recovered from
                 // the journal when the orchestrator is reopened.
@@ -449,8 +495,16 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
                 }
             }
         }
-        Ok(())
+        if self.retention.is_full() {
+            self.serve_resolved(ctx).await?;
+        }
+        self.retention.look_up(ctx, OrchestratorMsg::LookedUp)
     }
+}
+
+fn events<I>(log: Vec<RecordBatch>, definition: &SagaDefinition<I>) -> Vec<HistoryEvent> {
+    let events = |batch: RecordBatch| batch.into_events(&definition.graph);
+    log.into_iter().flat_map(events).collect()
 }
 
 /// Reads all log records of `saga`.
@@ -469,26 +523,16 @@ async fn read_records(journal: &Journal, saga: u64) -> Result<Vec<RecordBatch>, 
     }
 }
 
-/// Reads all sagas in `journal`: the unfinished ones by number, then the others by finish time.
+/// Reads the sagas in `journal` that are not archived, by number.
 pub(super) async fn recover(journal: &Journal) -> Result<Vec<RecoveredSaga>, SagaError> {
-    let mut sagas: BTreeMap<u64, (SagaHeader, Vec<SagaLogRecord<Bytes>>)> = BTreeMap::new();
+    let mut sagas = BTreeMap::<u64, RecoveredSaga>::new();
     for (number, header) in journal.read_all(SAGAS_KEYSPACE).await? {
-        sagas.insert(number, (postcard::from_bytes(&header)?, Vec::new()));
+        sagas.insert(number, (number, postcard::from_bytes(&header)?, Vec::new()));
     }
-    let mut finish_times = BTreeMap::new();
     for (index, batch) in journal.read_all(RECORDS_KEYSPACE).await? {
-        let batch: RecordBatch = postcard::from_bytes(&batch)?;
-        if let Some((SagaHeader { outcome: None, .. }, saga_records)) =
-            sagas.get_mut(&saga_of_record(index))
-        {
-            saga_records.extend(batch.records);
-        } else {
-            finish_times.insert(saga_of_record(index), batch.timestamp_millis);
+        if let Some((_, _, log)) = sagas.get_mut(&saga_of_record(index)) {
+            log.push(postcard::from_bytes(&batch)?);
         }
     }
-    let sagas = sagas.into_iter();
-    let sagas = sagas.map(|(number, (header, saved_records))| (number, header, saved_records));
-    let mut sagas: Vec<_> = sagas.collect();
-    sagas.sort_by_key(|(number, ..)| finish_times.get(number));
-    Ok(sagas)
+    Ok(sagas.into_values().collect())
 }

@@ -8,21 +8,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use greenroom::codec::CodecError;
 use greenroom::supervision::RestartType;
-use greenroom::{ActorRef, AskError, SpawnError, StopReason, System, TopicError};
+use greenroom::{ActorRef, AskError, Reply, SpawnError, StopReason, System, TopicError};
 use greenroom_protocols_core::saga::{Input, SagaOutcome};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::archive::Archive;
 use super::definition::SagaDefinition;
 use super::history::HistoryEvent;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
 use super::orchestrator_actor::{
-    ActiveSaga, HostReply, Hosting, OrchestratorActor, OrchestratorMsg, OutcomeCounts, SagaState,
-    recover,
+    ActiveSaga, HostReply, Hosting, OrchestratorActor, OrchestratorMsg, OutcomeCounts, Request,
+    SagaState, recover,
 };
-use super::saga_io::SagaHostMsg;
+use super::saga_io::{RECORD_INDEX_BITS, SagaHostMsg};
 use crate::actor_factory::once;
 use crate::driver::DriverMsg;
 use crate::journal::{Journal, JournalError};
@@ -90,7 +91,7 @@ pub enum SagaError {
     #[error(transparent)]
     Input(#[from] CodecError),
     /// A saga with this ID already exists. Either it has a different input, or it has finished and
-    /// its input no longer decodes.
+    /// its input can no longer be [compared](super#retention).
     #[error("a saga with this ID already exists with a different input")]
     DuplicateId,
     /// The definition has no step with the given name.
@@ -178,7 +179,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
             definitions[0].decode_input(&header.id, &header.input)?;
         }
         let next_number = recovered.iter().map(|(number, ..)| number + 1).max();
-        let next_number = next_number.unwrap_or(0);
+        let (config, seed) = (&definitions[0].config, system.random());
+        let archive = Archive::open(&journal, config, RECORD_INDEX_BITS, seed).await?;
+        let next_number = next_number.unwrap_or(0).max(archive.next_number());
         let active = active().map(|(number, ..)| *number).collect();
         let executor =
             Executor::open(system, &definition_name, &journal, next_number, active).await?;
@@ -187,6 +190,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
             executor,
             journal,
             recovered,
+            archive,
             hosting,
         ))
     }
@@ -194,8 +198,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
     /// Runs the saga `id` with `input` and waits for its outcome.
     ///
     /// The call is idempotent: repeating it waits for the same saga or returns its recorded
-    /// outcome. This holds for all unfinished sagas and the 10,000 most recently finished ones. An
-    /// older ID would start a new saga, so do not reuse it.
+    /// outcome. This holds until the saga has been finished for the
+    /// [retention period](super#retention), 24 hours by default. The ID then starts a new saga.
     ///
     /// # Errors
     ///
@@ -209,12 +213,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
     pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
         let id = id.into();
         let (record, input) = SagaInput::encode(&id, self.version, &input)?;
-        let run = self
-            .actor
-            .ask(|reply| OrchestratorMsg::Run(id, input, record, reply));
-        let outcome = run.timeout(Duration::MAX).await;
-        let outcome = outcome.map_err(|_| SagaError::Stopped)??;
-        outcome.ok_or(SagaError::Stopped)
+        let run = |reply| Request::Run(input, record, reply);
+        self.request(id, run).await??.ok_or(SagaError::Stopped)
     }
 
     /// Starts the saga `id` unless it exists, and waits until it is durable.
@@ -224,13 +224,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         input: SagaInput<I>,
         record: Vec<u8>,
     ) -> Result<(), SagaError> {
-        let start = |reply| OrchestratorMsg::Start(id, input, record, reply);
-        self.control(start, None).await.map(drop)
+        let start = |reply| Request::Start(input, record, reply);
+        self.control(id, start, None).await.map(drop)
     }
 
     pub(super) async fn status(&self, id: String) -> Result<Option<SagaState>, SagaError> {
-        let status = self.actor.ask(|reply| OrchestratorMsg::Status(id, reply));
-        status.await.map_err(|_| SagaError::Stopped)
+        self.request(id, Request::Status).await
     }
 
     /// Returns the sagas that have not finished.
@@ -260,9 +259,8 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
     ///
     /// If the future is dropped, the saga may or may not be cancelled.
     pub async fn cancel(&self, id: impl Into<String>) -> Result<bool, SagaError> {
-        let id = id.into();
-        let find = |reply| OrchestratorMsg::Host(id, reply);
-        self.control(find, Some(Input::Cancel)).await
+        self.control(id.into(), Request::Host, Some(Input::Cancel))
+            .await
     }
 
     /// Retries the compensations of the saga `id` that are stuck (have exhausted their retries).
@@ -276,9 +274,8 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
     ///
     /// If the future is dropped, the compensations may or may not be retried.
     pub async fn resume(&self, id: impl Into<String>) -> Result<bool, SagaError> {
-        let id = id.into();
-        let find = |reply| OrchestratorMsg::Host(id, reply);
-        self.control(find, Some(Input::Resume)).await
+        self.control(id.into(), Request::Host, Some(Input::Resume))
+            .await
     }
 
     /// Finishes the saga `id` with `outcome`, without running any more steps or compensations.
@@ -299,20 +296,29 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
         id: impl Into<String>,
         outcome: SagaOutcome,
     ) -> Result<bool, SagaError> {
-        let id = id.into();
-        let find = |reply| OrchestratorMsg::Host(id, reply);
-        self.control(find, Some(Input::ForceFinish(outcome))).await
+        self.control(id.into(), Request::Host, Some(Input::ForceFinish(outcome)))
+            .await
+    }
+
+    async fn request<T: Send + 'static>(
+        &self,
+        id: String,
+        request: impl FnOnce(Reply<T>) -> Request<I>,
+    ) -> Result<T, SagaError> {
+        let message = |reply| OrchestratorMsg::Request(id, request(reply));
+        let response = self.actor.ask(message).timeout(Duration::MAX).await;
+        response.map_err(|_| SagaError::Stopped)
     }
 
     /// Passes `input` to the saga that `find` returns, and waits until its state is durable.
     /// Returns `false` if the saga is not running.
     async fn control(
         &self,
-        find: impl FnOnce(HostReply<I>) -> OrchestratorMsg<I>,
+        id: String,
+        find: impl FnOnce(HostReply<I>) -> Request<I>,
         input: Option<Input<Bytes>>,
     ) -> Result<bool, SagaError> {
-        let host = self.actor.ask(find).timeout(Duration::MAX).await;
-        let Some(host) = host.map_err(|_| SagaError::Stopped)?? else {
+        let Some(host) = self.request(id, find).await?? else {
             return Ok(false);
         };
         let control = |reply| DriverMsg::Host(SagaHostMsg::Control(input, reply));
@@ -326,8 +332,8 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
         }
     }
 
-    /// Returns the history of the saga `id`, or `None` if it is unknown. History is available for
-    /// unfinished sagas and the 10,000 most recently finished ones.
+    /// Returns the history of the saga `id`, or `None` if it is unknown. The history of a finished
+    /// saga is [retained](super#retention) for an hour by default.
     ///
     /// # Errors
     ///
@@ -342,10 +348,8 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
         id: impl Into<String>,
     ) -> Result<Option<Vec<HistoryEvent>>, SagaError> {
         let id = id.into();
-        let events = self
-            .actor
-            .ask(|reply| OrchestratorMsg::History(id, reply))
-            .await;
+        let history = |reply| OrchestratorMsg::Request(id, Request::History(reply));
+        let events = self.actor.ask(history).await;
         events.map_err(|_| SagaError::Stopped)?
     }
 }

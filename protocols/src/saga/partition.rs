@@ -16,17 +16,13 @@ use tokio::time::Instant;
 use super::definition::SagaDefinition;
 use super::history::HistoryEvent;
 use super::orchestrator_actor::{
-    ActiveSaga, Hosting, OrchestratorMsg, OutcomeCounts, OutcomeReply, SagaState,
+    ActiveSaga, Hosting, OrchestratorMsg, OutcomeCounts, OutcomeReply, Request, SagaState,
 };
 use super::orchestrator_handle::{Orchestrator, SagaError};
 use super::store::SagaStore;
 use crate::actor_factory::once;
 use crate::journal::{Journal, LeaseCheck};
 use crate::sharding::ShardLease;
-
-/// The number of finished sagas that each partition retains. Of the 10,000 most recent sagas of all
-/// 16 partitions, one has 625 on average, with a standard deviation of 24.
-const MAX_FINISHED_SAGAS: usize = 1_000;
 
 /// The delay before another attempt to open a partition.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
@@ -154,7 +150,6 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
         self.journal = Some(journal.clone());
         let hosting = Hosting {
             has_lease: Some(Arc::clone(&self.has_lease)),
-            max_finished: MAX_FINISHED_SAGAS,
             counts: Arc::clone(&self.counts),
         };
         let (system, definitions) = (ctx.system(), self.definitions.clone());
@@ -170,13 +165,15 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
     /// Lets the orchestrator answer a request for an outcome, for which a handoff does not wait.
     async fn forward(
         &mut self,
+        id: String,
         reply: Response<Option<SagaOutcome>>,
-        request: impl FnOnce(OutcomeReply) -> OrchestratorMsg<I>,
+        request: impl FnOnce(OutcomeReply) -> Request<I>,
     ) {
         if let Ok(orchestrator) = &self.orchestrator {
             let reply = reply.adapt(|it: Result<_, SagaError>| it.map_err(Refusal::from));
+            let request = OrchestratorMsg::Request(id, request(reply));
             // If this fails, the reply is dropped and the caller retries.
-            drop(orchestrator.actor.tell(request(reply)).await);
+            drop(orchestrator.actor.tell(request).await);
         }
     }
 
@@ -223,16 +220,13 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Partitio
             PartitionMsg::Run(id, record, reply) => {
                 match self.definitions[0].decode_input(&id, &record) {
                     Ok(input) => {
-                        let run = |reply| OrchestratorMsg::Run(id, input, record.into(), reply);
-                        self.forward(reply, run).await;
+                        let run = |reply| Request::Run(input, record.into(), reply);
+                        self.forward(id, reply, run).await;
                     }
                     Err(error) => reply.send(Err(Refusal::Input(error))),
                 }
             }
-            PartitionMsg::Outcome(id, reply) => {
-                let wait = |reply| OrchestratorMsg::Outcome(id, reply);
-                self.forward(reply, wait).await;
-            }
+            PartitionMsg::Outcome(id, reply) => self.forward(id, reply, Request::Outcome).await,
             PartitionMsg::Status(id, reply) => {
                 self.serve(ctx, reply, |it| async move { it.status(id).await });
             }

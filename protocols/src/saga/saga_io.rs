@@ -13,23 +13,18 @@ use greenroom_protocols_core::saga::{
 use serde::{Deserialize, Serialize};
 use tokio::time::{Timeout, timeout};
 
+use super::archive::{Details, RECORDS_KEYSPACE, SAGAS_KEYSPACE};
 use super::definition::SagaDefinition;
-use super::history::RecordBatch;
+use super::history::{HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
 use super::orchestrator_actor::OrchestratorMsg;
 use super::step_context::{StepContext, StepError, StepWrites};
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, LeaseCheck, WriteBatch};
 
-/// The journal keyspace (section) that stores saga headers, indexed by saga number.
-pub(super) const SAGAS_KEYSPACE: u8 = 0;
-/// The journal keyspace (section) that stores saga log records, indexed by saga number and then by
-/// write number.
-pub(super) const RECORDS_KEYSPACE: u8 = 1;
-
 /// The number of low bits of a journal record index that hold the saga's write counter. The high
 /// bits hold the saga number.
-const RECORD_INDEX_BITS: u32 = 24;
+pub(super) const RECORD_INDEX_BITS: u32 = 24;
 
 /// Returns the range of record indices that belong to `saga`.
 pub(super) const fn record_range(saga: u64) -> std::ops::Range<u64> {
@@ -67,6 +62,8 @@ pub(super) struct SagaHost<I: Send + Sync + 'static> {
     /// The sequence number of this saga's next write to its log.
     pub(super) next_record: u64,
     pub(super) outputs: Arc<BTreeMap<String, Bytes>>,
+    /// The history so far, which replaces the saga's log in the archive.
+    pub(super) history: Vec<HistoryEvent>,
     /// The journal writes that step handlers have requested, to be committed with each step's
     /// outcome. Keyed by step index and by whether they come from the step's compensation.
     pub(super) step_writes: BTreeMap<(usize, bool), StepWrites>,
@@ -120,8 +117,10 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
             }
         }
         let index = record_range(self.number).start + self.next_record;
-        let record = postcard::to_allocvec(&RecordBatch::now(records))?;
-        batch.put(RECORDS_KEYSPACE, index, record);
+        let records = RecordBatch::now(records);
+        batch.put(RECORDS_KEYSPACE, index, postcard::to_allocvec(&records)?);
+        let events = records.into_events(&self.definition.graph);
+        self.history.extend(events);
         if outcome.is_some() || self.next_record == 0 {
             self.header.outcome = outcome;
             batch.put(
@@ -294,9 +293,12 @@ impl<I: Send + Sync + 'static> Host for SagaHost<I> {
                 let _ = send.timeout(Duration::MAX).await;
             }
             Output::Finished(outcome) => {
-                let send = self
-                    .orchestrator
-                    .tell(OrchestratorMsg::Finished(self.header.id.clone(), outcome));
+                let details = Details {
+                    input: std::mem::take(&mut self.header.input).into(),
+                    history: Some(std::mem::take(&mut self.history)),
+                };
+                let finished = OrchestratorMsg::Finished(self.header.id.clone(), outcome, details);
+                let send = self.orchestrator.tell(finished);
                 // If the orchestrator has stopped, no caller is waiting for the outcome.
                 let _ = send.timeout(Duration::MAX).await;
                 ctx.stop();

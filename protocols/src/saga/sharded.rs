@@ -189,7 +189,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     }
 
     /// [Starts](Self::start) the saga `id` and waits for its [outcome](Self::outcome). Repeating
-    /// the call on any node waits for the same saga, for as long as that is retained.
+    /// the call on any node waits for the same saga, for as long as that is
+    /// [retained](super#retention).
     ///
     /// The saga counts toward this node's [limit](super#overload) while it runs. For one that
     /// mostly waits, for example for a person, call `start` and then `outcome`.
@@ -278,8 +279,8 @@ impl<I> Sagas<I> {
         self.call_saga(&id.into(), PartitionMsg::Status).await
     }
 
-    /// Returns the history of the saga `id`, or `None` if there is no such saga or its node lacks
-    /// its definition.
+    /// Returns the history of the saga `id`, or `None` if there is no such saga, its node lacks
+    /// its definition, or the history is no longer [retained](super#retention).
     ///
     /// # Errors
     ///

@@ -322,6 +322,21 @@ impl SharedStorage for ReplicatedLog<SagaStoreState> {
         let query = move |state: &SagaStoreState| state.read(keys, max_bytes);
         Box::pin(async move { retry(|| Self::read(self, query)).await? })
     }
+
+    fn read_each(
+        &self,
+        keys: Vec<RecordKey>,
+    ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
+        let keys: Arc<[RecordKey]> = keys.into();
+        let query = move |state: &SagaStoreState| -> Result<_, StorageError> {
+            let mut records = Vec::new();
+            for key in keys.iter() {
+                records.extend(state.read((*key, *key), 0)?);
+            }
+            Ok(records)
+        };
+        Box::pin(async move { retry(|| Self::read(self, query.clone())).await? })
+    }
 }
 
 #[cfg(test)]

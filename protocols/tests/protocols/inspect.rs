@@ -113,7 +113,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         let owners = &info.shards["shop"];
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
         let trips = serde_json::json!({
-            "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0
+            "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0, "throttled": 0
         });
         assert_eq!(json["sagas"]["trips"], trips);
         assert_eq!(json["breakers"], serde_json::json!({ "bank": "closed" }));

@@ -15,6 +15,7 @@ mod operations;
 mod postgres;
 mod replicated_log;
 mod saga;
+mod saga_retention;
 mod sharding;
 mod storage_wrapper;
 mod stored_values;

@@ -253,16 +253,23 @@ async fn hang(_: StepContext<u8>) -> Result<(), StepError> {
 #[test]
 fn history_reports_a_corrupt_record() {
     testkit::run(1, async |system| {
-        let definition =
-            SagaDefinition::builder("trip").compensatable("hotel", [], succeed, succeed);
+        let book = async |step: StepContext<u8>| match step.input() {
+            0 => hang(step).await,
+            _ => Ok(()),
+        };
+        let definition = SagaDefinition::builder("trip").compensatable("hotel", [], book, succeed);
         let disk = MemoryDisk::default();
         let orchestrator = open(&system, &disk, definition.build().unwrap())
             .await
             .unwrap();
-        orchestrator.run("trip-1", 1).await.unwrap();
-        assert!(disk.flip_bit(RecordKey::new("1", 1, 0)));
-        let history = orchestrator.history("trip-1").await;
-        assert!(matches!(history, Err(SagaError::Journal(_))), "{history:?}");
+        orchestrator.run("finished", 1).await.unwrap();
+        let run = timeout(Duration::from_secs(5), orchestrator.run("running", 0));
+        run.await.unwrap_err();
+        for (id, keyspace) in [("running", 1), ("finished", 5)] {
+            assert!(disk.flip_bit(RecordKey::new("1", keyspace, 0)));
+            let history = orchestrator.history(id).await;
+            assert!(matches!(history, Err(SagaError::Journal(_))), "{history:?}");
+        }
     });
 }
 

@@ -1,10 +1,10 @@
-//! Retry and timeout configuration for sagas.
+//! Retry, timeout and retention configuration for sagas.
 
 use std::time::Duration;
 
 use crate::exponential_backoff;
 
-/// Retry limits and timeouts of a saga.
+/// Retry limits, timeouts and retention periods of a saga.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SagaConfig {
     /// The delay before the first retry. It doubles with each attempt, up to 1,024 times this
@@ -24,6 +24,13 @@ pub struct SagaConfig {
     /// The time, measured from the start of the saga, at which it is compensated unless it has
     /// passed its pivot. Default: `None`.
     pub deadline: Option<Duration>,
+    /// How long the ID and the outcome of a finished saga are kept, at least. Until then, repeating
+    /// the ID returns the outcome; afterwards, it starts a new saga. It must exceed the time for
+    /// which any client retries. Default: 24 hours, like the idempotency keys of payment APIs.
+    pub retention: Duration,
+    /// How long the history and the input of a finished saga are kept. They are much larger than
+    /// its ID, and are never kept longer than that. Default: 1 hour.
+    pub history_retention: Duration,
 }
 
 impl Default for SagaConfig {
@@ -34,6 +41,8 @@ impl Default for SagaConfig {
             max_compensation_attempts: 45,
             attempt_timeout: Duration::from_secs(60),
             deadline: None,
+            retention: Duration::from_secs(24 * 60 * 60),
+            history_retention: Duration::from_secs(60 * 60),
         }
     }
 }

@@ -61,6 +61,8 @@ fn restored_orchestrator_does_not_reuse_idempotency_keys() {
             let orders = Orchestrator::open(&system, order.build().unwrap(), journals.journal("o"));
             let outcome = orders.await.unwrap().run(id, 1).await;
             assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
+            // The backup finds the saga in the archive.
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
             take_backup(&journals).await
         })
     };
