@@ -503,12 +503,8 @@ impl Journal {
         let keys = indices.into_iter().map(|index| self.key(keyspace, index));
         let keys: Vec<_> = keys.collect();
         let records = match &self.reader {
-            Some(read) => read(keys).await?,
-            None => {
-                let read = self.writer.ask(|reply| WriterMsg::ReadEach(keys, reply));
-                let records = read.timeout(STORAGE_TIMEOUT).await;
-                records.map_err(|_| JournalError::Closed)??
-            }
+            Some(read) => deadline::none(read(keys)).await?,
+            None => ask(&self.writer, |reply| WriterMsg::ReadEach(keys, reply)).await?,
         };
         let verify = |(key, record): (RecordKey, _)| {
             let record = verify_and_strip_trailer(&self.name, key, record)?;
