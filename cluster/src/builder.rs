@@ -288,12 +288,7 @@ impl ClusterBuilder {
         #[cfg(feature = "postgres")]
         let database = Database::open(system, &config).await?;
 
-        let mut membership = Membership::builder(&node).seeds(topology.voters.values());
-        if let Some(address) = &topology.advertise {
-            membership = membership.advertise_address(address);
-        }
-        let membership = membership.start(system).await;
-        let membership = membership.map_err(|error| ClusterError::start("membership", error))?;
+        let membership = start_membership(system, &node, &topology).await?;
         let discovery = two_phase::enable_discovery(&node).await;
         discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
         let mut replicas = Replicas {
@@ -327,6 +322,19 @@ impl ClusterBuilder {
         crate::admin::start(&cluster, admin).await?;
         Ok(cluster)
     }
+}
+
+async fn start_membership(
+    system: &System,
+    node: &Node,
+    topology: &Topology,
+) -> Result<Membership, ClusterError> {
+    let mut membership = Membership::builder(node).seeds(topology.voters.values());
+    if let Some(address) = &topology.advertise {
+        membership = membership.advertise_address(address);
+    }
+    let membership = membership.start(system).await;
+    membership.map_err(|error| ClusterError::start("membership", error))
 }
 
 fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>) -> NodeBuilder {

@@ -229,12 +229,11 @@ pub async fn with_lock<R>(
     task: impl AsyncFnOnce(LockLease) -> R,
 ) -> Result<R, LockError> {
     let ttl = ttl.clamp(MIN_TTL, MAX_TTL);
-    let ticket = propose(log, &LockCommand::TakeTicket).await?;
     // Declared first, so that a cancellation drops the task before it releases the lock.
     let mut claim = Claim {
         log,
         name,
-        ticket: ticket.expect("a ticket is always issued"),
+        ticket: take_ticket(log).await?,
         expires_at: Arc::new(Mutex::new(Instant::now())),
         is_released: false,
     };
@@ -253,6 +252,11 @@ pub async fn with_lock<R>(
     Ok(result)
 }
 
+async fn take_ticket(log: &ReplicatedLog<Locks>) -> Result<u64, LockError> {
+    let ticket = propose(log, &LockCommand::TakeTicket).await?;
+    Ok(ticket.expect("a ticket is always issued"))
+}
+
 /// Proposes `command`, unless the caller's deadline has passed.
 async fn propose(
     log: &ReplicatedLog<Locks>,
@@ -265,7 +269,7 @@ async fn propose(
     check_deadline()?;
     match log.propose_with_retry(command).await {
         Ok(retried) => Ok(retried.response),
-        Err(error) => check_deadline().and(Err(error.into())),
+        Err(error) => check_deadline().and_then(|()| Err(error.into())),
     }
 }
 

@@ -58,7 +58,7 @@ struct Shop {
 
 impl Shop {
     async fn start(server: &Server, scenario: Scenario) -> Self {
-        let (dir, services) = (TempDir::new().unwrap(), Services::default());
+        let (dir, services) = (TempDir::new().expect("a directory"), Services::default());
         let builder = Cluster::builder().data_dir(dir.path());
         let builder = builder.cluster_name(format!("{scenario:?}"));
         let cluster = start(builder.postgres(server.connection_string())).await;
@@ -69,14 +69,14 @@ impl Shop {
             Scenario::NodeJournal => {
                 let (order, journal) = (services.definition("n1", 1), cluster.journal("orders"));
                 let orders = Orchestrator::open(cluster.system(), order, journal).await;
-                Component::Orchestrator(orders.unwrap())
+                Component::Orchestrator(orders.expect("the orchestrator opens"))
             }
             Scenario::ActiveEntity => Component::Entity(counters(&cluster).await),
             Scenario::PassivatedEntity => {
-                let postgres = Postgres::new(&server.connection_string()).unwrap();
+                let postgres = Postgres::new(&server.connection_string()).expect("a valid URL");
                 let postgres = postgres.schema(&format!("greenroom_{scenario:?}"));
                 let store = PostgresEventStore::open(cluster.system(), "counts", &postgres).await;
-                Component::Store(Arc::new(store.unwrap()))
+                Component::Store(Arc::new(store.expect("the store opens")))
             }
         };
         Self {
@@ -92,7 +92,7 @@ impl Shop {
     async fn write(&self, index: usize) -> bool {
         // These IDs hash to the first partition.
         let is_first = |order: &u64| RecordKey::new(&order.to_string(), 0, 0).journal >> 60 == 0;
-        let order = (0..).filter(is_first).nth(index).unwrap();
+        let order = (0..).filter(is_first).nth(index).expect("a matching ID");
         match &self.component {
             Component::Sagas(orders) => orders.run(order.to_string(), order).await.is_ok(),
             Component::Orchestrator(orders) => orders.run(order.to_string(), order).await.is_ok(),
@@ -123,7 +123,7 @@ impl Shop {
             admin
                 .batch_execute(&format!("{sql}; COMMIT"))
                 .await
-                .unwrap();
+                .expect("the statement runs");
         };
         let copy = TABLES.map(|table| format!("CREATE TABLE old_{table} AS TABLE {table}"));
         execute(copy.join(";")).await;
@@ -150,7 +150,7 @@ impl Shop {
         };
         let failure = tokio::select! {
             biased;
-            failure = timeout(TIMEOUT, self.cluster.system().failed()) => failure.unwrap(),
+            failure = timeout(TIMEOUT, self.cluster.system().failed()) => failure.expect("the node fails"),
             () = writes => panic!("{scenario:?} has continued after the loss"),
         };
         let expected = ["PostgreSQL has lost", "higher cluster ID"];
@@ -165,9 +165,12 @@ impl Shop {
 
 async fn connect(server: &Server) -> Client {
     let connected = tokio_postgres::connect(&server.connection_string(), NoTls).await;
-    let (client, connection) = connected.unwrap();
+    let (client, connection) = connected.expect("a connection");
     tokio::spawn(connection);
-    client.batch_execute("SET lock_timeout = 0").await.unwrap();
+    client
+        .batch_execute("SET lock_timeout = 0")
+        .await
+        .expect("the setting applies");
     client
 }
 

@@ -79,23 +79,26 @@ impl Shop {
         };
         let order = SagaDefinition::builder("order").config(self.config.clone());
         let order = order.retriable("take", [], async |_| Ok(()));
-        order.retriable("pay", ["take"], pay).build().unwrap()
+        order
+            .retriable("pay", ["take"], pay)
+            .build()
+            .expect("a valid definition")
     }
 
     /// Returns the sagas, and the journal of the component that pays.
     async fn open<I: Input>(&self, system: &System, style: Style) -> (Orders<I>, Journal) {
         let storage = MemoryStorage::with_disk(&self.disk);
         let store = JournalStore::open(system, "journals", storage).await;
-        let store = store.unwrap();
+        let store = store.expect("the store opens");
         let service = async |step| {
             let service =
                 Choreography::open(system, self.definition(), [step], store.journal(step));
-            service.await.unwrap()
+            service.await.expect("the service opens")
         };
         let orders = match style {
             Style::Orchestration => {
                 let orders = Orchestrator::open(system, self.definition(), store.journal("pay"));
-                Orders::Orchestrator(orders.await.unwrap())
+                Orders::Orchestrator(orders.await.expect("the orchestrator opens"))
             }
             Style::Choreography => Orders::Services([service("take").await, service("pay").await]),
         };
@@ -120,14 +123,20 @@ impl Orders<u64> {
     async fn complete(&self, orders: impl IntoIterator<Item = u64>) {
         let runs = orders.into_iter().map(|order| self.run(order, order));
         for outcome in join_all(runs).await {
-            assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
+            assert_eq!(outcome.expect("the saga runs"), SagaOutcome::Completed);
         }
     }
 }
 
 /// Counts the records that a start reads, and those of the IDs, the histories and the time index.
 async fn record_counts(journal: &Journal) -> [usize; 4] {
-    let count = async |keyspace| journal.read_all(keyspace).await.unwrap().len();
+    let count = async |keyspace| {
+        journal
+            .read_all(keyspace)
+            .await
+            .expect("a readable journal")
+            .len()
+    };
     let live = count(0).await + count(1).await;
     [live, count(4).await, count(5).await, count(6).await]
 }
