@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::autoscale::Autoscaler;
 use super::handle::Shared;
-use super::routing::Worker;
+use super::routing::{RoutingKind, Worker};
 use super::spawn::{PoolError, PoolSpec};
 use crate::behavior::{Actor, Context};
 use crate::failure::{ActorResult, Failure};
@@ -74,7 +74,9 @@ impl<A: Actor> PoolSupervisor<A> {
             started.push(Worker { id, actor });
             // Publish the first worker immediately, then only when the list would more than double.
             // Each update copies the list, so one update per worker would take quadratic time.
-            if started.len() > self.shared.workers.lock().len() {
+            // With a partial list, keys would go to workers that do not keep them.
+            let is_keyed = matches!(self.shared.routing.0, RoutingKind::ByKey(_));
+            if !is_keyed && started.len() > self.shared.workers.lock().len() {
                 self.update_workers(|workers| workers.append(started));
             }
         }

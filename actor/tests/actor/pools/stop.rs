@@ -1,4 +1,4 @@
-//! The workers of a pool stop concurrently.
+//! Stopping and restarting the workers of a pool.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, Strategy};
@@ -71,4 +71,44 @@ async fn pool_serves_a_steady_load_again_after_it_has_restarted() {
     assert!(poisoned.is_stopped(), "the pool should have restarted");
     assert!(failed <= 1, "only an ask at the failed worker may fail");
     assert_eq!(pool.size(), 8);
+}
+
+struct SlowStarter;
+
+#[actor]
+impl SlowStarter {
+    #[started]
+    async fn start(&mut self) {
+        sleep(ms(100)).await;
+    }
+
+    #[message]
+    fn name(&mut self, key: u32, ctx: &mut Context<Self>) -> (u32, String) {
+        (key, ctx.path().name().to_owned())
+    }
+
+    #[message]
+    fn fail(&mut self) -> ActorResult {
+        Err("broken".into())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_keep_their_workers_while_the_pool_restarts() {
+    let system = System::new("pools");
+    let by_key = Routing::by_key(|message: &SlowStarterMsg| match message {
+        SlowStarterMsg::Name(key, _) => *key,
+        SlowStarterMsg::Fail => 0,
+    });
+    let pool = system.pool("pool", 8, || SlowStarter).routing(by_key);
+    let strategy = one_for_one().on_failure(|_| OnFailure::Escalate);
+    let pool = pool.supervision(strategy).await.expect("pool starts");
+    let homes = async || {
+        let names = (0..40).map(|key| pool.name(key).into_future());
+        futures::future::try_join_all(names).await
+    };
+    let before = homes().await.expect("the workers reply");
+    pool.fail().await.expect("tell succeeds");
+    sleep(ms(250)).await;
+    assert_eq!(homes().await.expect("the workers reply"), before);
 }
