@@ -167,7 +167,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
             .service
             .ask(|reply| ServiceMsg::Run(id, input, record.into(), reply));
         let outcome = run.timeout(Duration::MAX).await;
-        outcome.map_err(|_| SagaError::Stopped)?
+        outcome.map_err(|error| SagaError::unanswered(&error))?
     }
 }
 
@@ -194,7 +194,7 @@ impl<I: Send + 'static> Choreography<I> {
     /// This method is cancel safe: it has no side effects.
     pub async fn in_flight(&self) -> Result<Vec<SagaStatus>, SagaError> {
         let active = self.service.ask(ServiceMsg::InFlight).await;
-        active.map_err(|_| SagaError::Stopped)
+        active.map_err(|error| SagaError::unanswered(&error))
     }
 }
 

@@ -114,6 +114,18 @@ pub enum SagaError {
     Stopped,
 }
 
+impl SagaError {
+    /// Converts the error of a request to an orchestrator or a choreography service.
+    pub(super) fn unanswered(error: &AskError) -> Self {
+        match error {
+            AskError::Expired | AskError::Timeout | AskError::Full => Self::Unavailable(
+                "the request timed out, or the caller's deadline passed".to_owned(),
+            ),
+            _ => Self::Stopped,
+        }
+    }
+}
+
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
     /// Starts an orchestrator for `definition` and resumes the unfinished sagas in `journal`. The
     /// orchestrator needs exclusive use of the journal.
@@ -243,7 +255,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
     /// This method is cancel safe: it has no side effects.
     pub async fn in_flight(&self) -> Result<Vec<ActiveSaga>, SagaError> {
         let sagas = self.actor.ask(OrchestratorMsg::InFlight).await;
-        sagas.map_err(|_| SagaError::Stopped)
+        sagas.map_err(|error| SagaError::unanswered(&error))
     }
 }
 
@@ -307,7 +319,7 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
     ) -> Result<T, SagaError> {
         let message = |reply| OrchestratorMsg::Request(id, request(reply));
         let response = self.actor.ask(message).timeout(Duration::MAX).await;
-        response.map_err(|_| SagaError::Stopped)
+        response.map_err(|error| SagaError::unanswered(&error))
     }
 
     /// Passes `input` to the saga that `find` returns, and waits until its state is durable.
@@ -328,7 +340,7 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
             Err(AskError::Stopped) if matches!(host.terminated().await, StopReason::Finished) => {
                 Ok(false)
             }
-            Err(_) => Err(SagaError::Stopped),
+            Err(error) => Err(SagaError::unanswered(&error)),
         }
     }
 
@@ -350,7 +362,7 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
         let id = id.into();
         let history = |reply| OrchestratorMsg::Request(id, Request::History(reply));
         let events = self.actor.ask(history).await;
-        events.map_err(|_| SagaError::Stopped)?
+        events.map_err(|error| SagaError::unanswered(&error))?
     }
 }
 
