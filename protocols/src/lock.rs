@@ -36,6 +36,9 @@ const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The shortest interval at which the next waiter in line polls, unless its TTL is very short.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The TTL above which waiters do not poll less often, so that a short wait stays short.
+const MAX_POLLING_TTL: Duration = Duration::from_secs(10);
+
 /// The time by which a waiter's poll can be late before it loses its reservation.
 const CLAIM_MARGIN: Duration = Duration::from_millis(100);
 
@@ -234,10 +237,11 @@ pub async fn with_lock<R>(
         log,
         name,
         ticket: take_ticket(log).await?,
+        ttl,
         expires_at: Arc::new(Mutex::new(Instant::now())),
         is_released: false,
     };
-    let lease = claim.acquire(ttl).await?;
+    let lease = claim.acquire().await?;
     let result = {
         let renewal = pin!(deadline::none(keep_alive(log, &lease, ttl)));
         match select(renewal, pin!(task(lease.clone()))).await {
@@ -245,10 +249,10 @@ pub async fn with_lock<R>(
             Either::Right((result, _)) => result,
         }
     };
-    if let Err(error) = deadline::none(propose(log, &claim.end())).await {
-        tracing::warn!(lock = name, %error, "failed to release lock; held until its TTL expires");
+    match deadline::none(propose(log, &claim.end())).await {
+        Ok(_) => claim.is_released = true,
+        Err(error) => tracing::warn!(lock = name, %error, "failed to release lock; retrying"),
     }
-    claim.is_released = true;
     Ok(result)
 }
 
@@ -279,27 +283,72 @@ fn lease_expiry(sent_at: Instant, ttl: Duration) -> Instant {
     sent_at + ttl.mul_f64(0.9)
 }
 
+/// The leases that the waiters on this node have seen. A lease has expired once it has stayed
+/// unchanged for its TTL, measured on the local clock only. This outlives each waiter, which may
+/// give up sooner.
+#[derive(Default)]
+struct SeenLeases(Mutex<SeenTable>);
+
+#[derive(Default)]
+struct SeenTable {
+    by_name: BTreeMap<String, SeenLease>,
+    /// The size at which the leases that nobody waits for are next removed.
+    sweep_at: usize,
+}
+
+struct SeenLease {
+    holder: Holder,
+    first_seen: Instant,
+    last_seen: Instant,
+}
+
+impl SeenLeases {
+    fn observe(&self, name: &str, holder: Holder) {
+        let (mut table, now) = (self.0.lock(), Instant::now());
+        if table.by_name.len() >= table.sweep_at.max(1_024) {
+            // Forgetting a lease only delays its takeover.
+            let is_recent = |it: &SeenLease| now - it.last_seen < it.holder.ttl * 2;
+            table.by_name.retain(|_, it| is_recent(it));
+            table.sweep_at = table.by_name.len() * 2;
+        }
+        let earlier = table.by_name.get(name);
+        let earlier = earlier.filter(|it| it.holder.is_same_lease(&holder));
+        let seen = SeenLease {
+            holder,
+            first_seen: earlier.map_or(now, |it| it.first_seen),
+            last_seen: now,
+        };
+        table.by_name.insert(name.to_owned(), seen);
+    }
+
+    /// Returns the holder of the lock `name` if its lease, as last seen, has expired.
+    fn expired(&self, name: &str) -> Option<Holder> {
+        let table = self.0.lock();
+        let seen = table.by_name.get(name)?;
+        (seen.first_seen.elapsed() >= seen.holder.ttl).then_some(seen.holder)
+    }
+}
+
 /// A caller's place in line for a lock, and then its lease. Dropping it gives up both.
 struct Claim<'a> {
     log: &'a ReplicatedLog<Locks>,
     name: &'a str,
     ticket: u64,
+    ttl: Duration,
     expires_at: Arc<Mutex<Instant>>,
     is_released: bool,
 }
 
 impl Claim<'_> {
-    async fn acquire(&self, ttl: Duration) -> Result<LockLease, LockError> {
-        // The current holder, and when this node first saw its lease. The lease counts as expired
-        // if it stays unchanged for its TTL, measured on the local clock only.
-        let mut observed: Option<(Holder, Instant)> = None;
+    async fn acquire(&self) -> Result<LockLease, LockError> {
+        let (ttl, leases) = (self.ttl, self.log.observations::<SeenLeases>());
         let (mut next_since, mut round_trip) = (Instant::now(), Duration::ZERO);
         let mut was_late = false;
         // The spread keeps waiters that arrived together from polling together.
-        let poll_interval = ttl / 40 + ttl / 680 * (self.ticket % 17) as u32;
+        let base = ttl.min(MAX_POLLING_TTL);
+        let poll_interval = base / 40 + base / 680 * (self.ticket % 17) as u32;
         loop {
             let sent_at = Instant::now();
-            let expired = observed.filter(|(holder, seen_at)| seen_at.elapsed() >= holder.ttl);
             // The lock is idle until the next in line polls, so that one polls more often at first.
             let delay_if_next = (next_since.elapsed() / 4).max(MIN_POLL_INTERVAL);
             let delay_if_next = delay_if_next.min(poll_interval);
@@ -309,18 +358,19 @@ impl Claim<'_> {
                 // block the lock for longer than a dead holder does.
                 claim_within: (delay_if_next + round_trip * 2 + CLAIM_MARGIN).min(ttl),
             };
-            let expired = expired.map(|(holder, _)| holder);
+            let expired = leases.expired(self.name);
             let acquire = LockCommand::Acquire(self.name.to_owned(), ttl, expired, waiter);
             let holder = match propose(self.log, &acquire).await? {
                 // After an election, too little of the lease may be left to renew it in time.
                 Ok(_) if sent_at.elapsed() > ttl / 3 && !replace(&mut was_late, true) => continue,
-                Ok(epoch) => return self.lease(epoch, lease_expiry(sent_at, ttl)),
+                Ok(epoch) => {
+                    leases.0.lock().by_name.remove(self.name);
+                    return self.lease(epoch, lease_expiry(sent_at, ttl));
+                }
                 Err(holder) => holder.expect("a free lock is granted"),
             };
             round_trip = sent_at.elapsed();
-            if observed.is_none_or(|(observed, _)| !observed.is_same_lease(&holder)) {
-                observed = Some((holder, Instant::now()));
-            }
+            leases.observe(self.name, holder);
             let is_next = holder.next == Some(waiter);
             let delay = if is_next {
                 delay_if_next
@@ -356,7 +406,7 @@ impl Claim<'_> {
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         if !self.is_released {
-            self.log.propose_in_background(&self.end());
+            self.log.propose_in_background(&self.end(), self.ttl);
         }
     }
 }

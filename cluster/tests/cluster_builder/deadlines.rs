@@ -12,6 +12,8 @@ use greenroom_protocols::event_sourcing::{
 };
 use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::lock::LockError;
+use greenroom_protocols::replicated_log::ProposeError;
+use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaError, StepError};
 use greenroom_resilience::Deadline;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -56,8 +58,17 @@ async fn storage_and_components_work_after_the_deadline() {
         set.await.unwrap();
         assert_eq!(timers.cancel(&key, "reminder").await, Ok(true));
 
-        let read = log.read(|_| ()).await;
-        assert!(read.is_err(), "the caller's own read should expire");
+        // The caller's own requests do expire, and say so.
+        assert_eq!(log.read(|_| ()).await, Err(ProposeError::DeadlineExceeded));
+        let order = SagaDefinition::<u32>::builder("order");
+        let order = order.retriable("pay", [], async |_| Ok::<_, StepError>(()));
+        let orders = journals.journal("orders");
+        let orders = Orchestrator::open(node.system(), order.build().unwrap(), orders);
+        let outcome = orders.await.unwrap().run("order-1", 1).await;
+        assert!(
+            matches!(outcome, Err(SagaError::Unavailable(_))),
+            "{outcome:?}"
+        );
     };
     Deadline::after(Duration::ZERO).scope(work).await;
 }

@@ -68,6 +68,10 @@ pub enum ProposeError {
     /// the leader. The read had no effect.
     #[error("the backend of this log does not support local reads; use a linearizable read")]
     LocalReadUnsupported,
+    /// The caller's [deadline](greenroom_resilience::Deadline) passed before the replica took the
+    /// request. It had no effect.
+    #[error("the caller's deadline passed before the replicated log took the request")]
+    DeadlineExceeded,
     /// The log has its [maximum number](super::SessionRequest::SetLimit) of client sessions, and
     /// none is known to be idle. The request had no effect; retry later.
     #[error(

@@ -4,22 +4,22 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use greenroom::codec;
 use greenroom::remote::Node;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::MemberKind;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
 use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
-use super::idle_tracker::IdleTracker;
 use super::leader_lease::Leadership;
 use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
@@ -31,6 +31,9 @@ const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// The delay between attempts of a proposal in the background.
+const BACKGROUND_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// The maximum number of attempts with an unknown outcome, after which the log is presumed to have
 /// no quorum.
 const MAX_ATTEMPTS: u32 = 5;
@@ -39,7 +42,7 @@ const MAX_ATTEMPTS: u32 = 5;
 #[doc(alias = "Raft", alias = "consensus")]
 pub struct ReplicatedLog<A: StateMachine>(
     pub(super) Arc<dyn ConsensusBackend<A>>,
-    pub(super) Arc<IdleTracker>,
+    Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
 );
 
 /// The response to a command that was proposed until its outcome was known.
@@ -130,13 +133,30 @@ impl<A: StateMachine> ReplicatedLog<A> {
         }
     }
 
-    /// Proposes an idempotent `command` from a destructor. What it frees must also expire by
-    /// itself, because the proposal can fail, and needs a runtime.
-    pub(crate) fn propose_in_background(&self, command: &A::Command) {
-        if let Ok(runtime) = Handle::try_current() {
-            let proposal = self.propose_with_retry(command);
-            runtime.spawn(async { drop(proposal.await) });
-        }
+    /// Proposes an idempotent `command` from a destructor, and repeats it during an outage for up
+    /// to `limit`. What it frees must also expire by itself, because this process can crash.
+    pub(crate) fn propose_in_background(&self, command: &A::Command, limit: Duration) {
+        let (Ok(runtime), Ok(command)) = (Handle::try_current(), encode::<A>(command)) else {
+            return;
+        };
+        let log = self.clone();
+        let propose = async move {
+            while let Some(
+                ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded,
+            ) = log.propose_encoded(&command).map(Result::err).await
+            {
+                sleep(BACKGROUND_RETRY_DELAY).await;
+            }
+        };
+        runtime.spawn(async move { timeout(limit, propose).await });
+    }
+
+    /// Returns what this node has observed about the log over time, which a state machine cannot
+    /// do. All clones of the handle share it. Each state machine must use only one type `T`.
+    pub(crate) fn observations<T: Default + Send + Sync + 'static>(&self) -> &T {
+        let observations = self.1.get_or_init(|| Box::<T>::default());
+        let observations = observations.downcast_ref();
+        observations.expect("a log has one type of observations")
     }
 
     /// Runs `query` on the local state machine and returns its result. The read is linearizable: it

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// The time for which a session is kept after its last use, however full the table is. It exceeds
 /// the time for which a client retries a command.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The oldest and the newest command count that this node has seen and not yet reported.
 #[derive(Debug, Default)]

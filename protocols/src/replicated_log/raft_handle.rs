@@ -15,6 +15,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     Configuration, Event, GroupId, Input, MemberKind, Raft, ReplicaId,
 };
+use greenroom_resilience::Deadline;
 use tokio::time::sleep;
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
@@ -153,6 +154,9 @@ impl<A: StateMachine> RaftHandle<A> {
 fn map_ask_error(error: &AskError) -> ProposeError {
     match error.outcome() {
         _ if matches!(error, AskError::Stopped) => ProposeError::Stopped,
+        Outcome::Refused if Deadline::current().is_some_and(Deadline::is_expired) => {
+            ProposeError::DeadlineExceeded
+        }
         Outcome::Refused => ProposeError::Overloaded,
         _ => ProposeError::Unknown,
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ProposeError;
 use super::handle::ReplicatedLog;
+use super::idle_tracker::{IDLE_TIMEOUT, IdleTracker};
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
 use crate::inspect::Sample;
@@ -21,7 +22,8 @@ const DEFAULT_LIMIT: u64 = 10_000;
 /// gets the cached response, and the command is not applied again. [`Session`] is the client side.
 ///
 /// The number of sessions is [limited](SessionRequest::SetLimit). At the limit, a new session
-/// replaces one that has been idle for at least a minute, and is refused if there is none.
+/// replaces an idle one, and is refused if there is none. A session counts as idle once it was not
+/// used between two attempts of one node to open a session that are at least a minute apart.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "A: StateMachine<Response: Clone>")]
 pub struct Sessions<A: StateMachine> {
@@ -377,7 +379,8 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
 
     /// Opens a session, and returns its client ID.
     pub(super) async fn open_session(&self) -> Result<u64, ProposeError> {
-        if let Some(count) = self.1.take_idle() {
+        let tracker = self.observations::<IdleTracker>();
+        if let Some(count) = tracker.take_idle() {
             let marked = self.propose_with_retry(&SessionRequest::MarkIdle(count));
             marked.await?;
         }
@@ -390,7 +393,7 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
             } => (command_count, Err(ProposeError::TooManySessions { limit })),
             _ => unreachable!("`Open` returns `Opened` or `Full`"),
         };
-        self.1.observe(command_count);
+        tracker.observe(command_count);
         result
     }
 }
@@ -435,7 +438,7 @@ impl<A: StateMachine<Response: Clone>> Session<A> {
 impl<A: StateMachine<Response: Clone>> Drop for Session<A> {
     fn drop(&mut self) {
         let close = SessionRequest::Close(self.client);
-        self.log.propose_in_background(&close);
+        self.log.propose_in_background(&close, IDLE_TIMEOUT);
     }
 }
 

@@ -153,6 +153,44 @@ fn cancelled_holder_releases_its_lock() {
 }
 
 #[test]
+fn impatient_callers_take_over_from_a_crashed_holder() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
+        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let crash = lock::with_lock(&ann, "report", secs(10), async |_| {
+            cluster.kill("ann");
+            sleep(secs(1) / 2).await;
+        });
+        crash.await.expect("the task has run");
+        let (start_time, attempt) = (Instant::now(), || {
+            let run = lock::with_lock(&bea, "report", secs(10), async |_| ());
+            timeout(secs(3), run)
+        });
+        while attempt().await != Ok(Ok(())) {
+            assert!(start_time.elapsed() < secs(20), "no takeover");
+        }
+        assert!(start_time.elapsed() >= secs(9));
+    });
+}
+
+#[test]
+fn lock_is_released_after_an_outage_and_passed_on_promptly() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
+        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let cut_off = async |_| cluster.isolate(&["ann"]);
+        let held = lock::with_lock(&ann, "report", secs(600), cut_off);
+        held.await.expect("the task has run");
+        sleep(secs(40)).await;
+        cluster.heal_all();
+        sleep(secs(30)).await;
+        let job = |_| lock::with_lock(&bea, "report", secs(600), async |_| sleep(secs(1)).await);
+        let jobs = timeout(secs(5), join_all((0..3).map(job))).await;
+        assert_eq!(jobs, Ok(vec![Ok(()); 3]));
+    });
+}
+
+#[test]
 fn lock_is_renewed_while_its_holder_is_alive() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
