@@ -357,13 +357,14 @@ async fn snapshot_from_the_leader_waits_for_the_followers_own() {
         start_with_follower::<Gated<3>>(&network, Threaded::new(MemoryStorage::default()), 1).await;
     GATES[3].0.acquire().await.unwrap().forget();
     // The follower ignores the entries after about 68 of these, so only a snapshot can advance it.
+    // It installs just one, which the leader can take 8 MiB later, so `ignored` must precede it.
     let large = "x".repeat(1_000_000);
-    for _ in 0..80 {
+    for _ in 0..72 {
         count(&leader, &large).await;
     }
     let (ignored, mut total) = (status(&leader).await.last_index, 0);
     // The leader keeps up to 32 MiB of entries for a follower that answers heartbeats.
-    for _ in 0..40 {
+    for _ in 0..48 {
         count(&leader, &large).await;
     }
     let receive_snapshot = async {
