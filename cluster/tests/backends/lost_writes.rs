@@ -150,7 +150,9 @@ impl Shop {
         };
         let failure = tokio::select! {
             biased;
-            failure = timeout(TIMEOUT, self.cluster.system().failed()) => failure.expect("the node fails"),
+            failure = timeout(TIMEOUT, self.cluster.system().failed()) => {
+                failure.expect("the node fails")
+            }
             () = writes => panic!("{scenario:?} has continued after the loss"),
         };
         let expected = ["PostgreSQL has lost", "higher cluster ID"];

@@ -38,8 +38,8 @@ pub trait EventStore: fmt::Debug + Send + Sync + 'static {
     /// Returns a page of the unconsumed outbox messages addressed to this entity type, in a stable
     /// order.
     ///
-    /// The page starts after the message `after`, or at the first message if `after` is `None`. It has
-    /// at least 1,000 messages, unless there are no more.
+    /// The page starts after the message `after`, or at the first message if `after` is `None`.
+    /// It has at least 1,000 messages, unless there are no more.
     fn pending_messages(
         &self,
         after: Option<OutboxMessageId>,
