@@ -13,6 +13,26 @@ fn window_of(millis: impl IntoIterator<Item = u64>) -> LatencyWindow {
     latencies
 }
 
+/// Returns the number that a user writes for a percentile. `1.0 - 0.99` is greater than `0.01`.
+fn percentile(percent: usize) -> f64 {
+    percent as f64 / 100.0
+}
+
+/// Rounding matters only if a quantile falls exactly on a sample, which random inputs rarely hit.
+#[test]
+fn every_percentile_is_exact_for_every_number_of_samples() {
+    let mut latencies = window_of(1..20);
+    for samples in 20..=WINDOW_SIZE {
+        latencies.record(ms(samples as u64));
+        for percent in 1..100 {
+            let rank = (samples * percent).div_ceil(100);
+            let expected = (rank < samples).then(|| ms(rank as u64));
+            let found = latencies.quantile(percentile(percent));
+            assert_eq!(found, expected, "percentile {percent} of {samples} samples");
+        }
+    }
+}
+
 #[test]
 fn quantile_needs_minimum_samples() {
     assert_eq!(window_of(0..19).quantile(0.5), None);
@@ -48,7 +68,7 @@ proptest! {
         calls in prop::collection::vec(0_u64..200, 0..3 * WINDOW_SIZE),
         slower in 1_usize..100,
     ) {
-        let quantile = 1.0 - slower as f64 / 100.0;
+        let quantile = percentile(100 - slower);
         let mut last: Vec<u64> = calls.iter().rev().take(WINDOW_SIZE).copied().collect();
         last.sort_unstable();
         let slower_count = last.len() * slower / 100;
