@@ -1,6 +1,8 @@
 //! Typed actors with supervision, bounded mailboxes and location-transparent references.
 //!
-#![doc = include_str!("../docs/crate.md")]
+//! Depend on the `greenroom` crate instead of this one. It re-exports these items at its root, and
+//! the code that [`actor`](macro@actor) generates refers to it.
+
 #![forbid(unsafe_code)]
 
 mod behavior;
@@ -67,18 +69,3 @@ pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder};
 pub use tree::ActorState;
-
-/// The most commonly used items. Import them with `use greenroom::prelude::*;`.
-pub mod prelude {
-    pub use crate::{
-        Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
-        SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
-    };
-    pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
-}
-
-/// Runs the README's examples as doctests. Gated on `doctest` because the packaged crate does not
-/// include the README.
-#[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-struct ReadmeDoctests;

@@ -7,6 +7,9 @@
 #![doc = include_str!("../docs/etcd.md")]
 #![forbid(unsafe_code)]
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 #[cfg(feature = "axum")]
 pub mod admin;
 mod admin_config;

@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use greenroom::remote::TestCa;
 use greenroom::remote::{Node, ReconnectingRef};
-use greenroom::testkit::TestCa;
 use greenroom::{ActorRef, System};
 use greenroom_protocols::saga::IdempotencyTable;
 use greenroom_support::processes::{Net, ProcessCluster};

@@ -26,6 +26,9 @@
 
 #![forbid(unsafe_code)]
 
+// The code that `#[actor]` generates refers to `::greenroom`.
+extern crate greenroom_actor as greenroom;
+
 mod actor_factory;
 pub mod backup;
 #[cfg(feature = "cache")]

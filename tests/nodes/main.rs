@@ -9,8 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom::remote::TestCa;
 use greenroom::remote::{Node, Peer, PeerState};
-use greenroom::testkit::TestCa;
 use recorder::{RecorderCalls, RecorderMsg, SlowCalls, SlowMsg};
 use tempfile::TempDir;
 

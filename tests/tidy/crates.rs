@@ -21,23 +21,25 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "greenroom-protocols",
-        // The last two are used only by tests.
+        // The last three are used only by tests.
         &[
-            "greenroom",
+            "greenroom-actor",
             "greenroom-machine",
             "greenroom-protocols-core",
             "greenroom-resilience",
+            "greenroom",
             "greenroom-sim",
             "greenroom-support",
         ],
     ),
     (
         "greenroom-cluster",
-        // The last one is used only by tests.
+        // The last two are used only by tests.
         &[
-            "greenroom",
+            "greenroom-actor",
             "greenroom-protocols",
             "greenroom-resilience",
+            "greenroom",
             "greenroom-support",
         ],
     ),
@@ -49,6 +51,21 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "greenroom",
         &[
+            "greenroom-actor",
+            "greenroom-cluster",
+            "greenroom-machine",
+            "greenroom-macros",
+            "greenroom-protocols",
+            "greenroom-protocols-core",
+            "greenroom-resilience",
+            "greenroom-sim",
+        ],
+    ),
+    (
+        "greenroom-actor",
+        &[
+            // Used only by tests.
+            "greenroom",
             "greenroom-machine",
             "greenroom-resilience",
             "greenroom-macros",
@@ -190,7 +207,9 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
             let is_inherited = name.ends_with(".workspace") && value == "true"
                 || value.contains("workspace = true");
             let pinned = package == BENCH_CRATE && value.contains("\"=");
-            if !is_inherited && !pinned && name != package {
+            // Only a development dependency without a version may form a cycle.
+            let is_cycle = name == package || name == "greenroom" && value.contains("path = ");
+            if !is_inherited && !pinned && !is_cycle {
                 violations.push(format!(
                     "`{package}`: `{name}` must inherit its version from `[workspace.dependencies]`"
                 ));

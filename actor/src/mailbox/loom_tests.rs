@@ -1,6 +1,6 @@
 //! Loom tests of the mailbox: lost wakeups, lost messages, ordering, capacity and closing.
 //!
-//! Run with `RUSTFLAGS="--cfg greenroom_loom" cargo test -p greenroom --release --lib loom`.
+//! Run with `.ci/loom`.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -29,15 +29,14 @@ pub use node::{
 };
 pub use stream::{RemoteStream, StreamError};
 pub use transport::{IdentityError, TlsIdentity};
+#[cfg(feature = "test-ca")]
+pub use transport::{IssuedCertificate, TestCa};
 
 // Hidden: for use by the macros, or documented under `testkit`.
 #[doc(hidden)]
 pub use serde;
 #[cfg(feature = "testkit")]
 pub(crate) use transport::memory::LinkModel;
-#[cfg(feature = "testkit-tls")]
-#[doc(hidden)]
-pub use transport::{IssuedCertificate, TestCa};
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use {messages::golden::Golden, transport::memory::MemoryNetwork};

@@ -31,8 +31,6 @@ mod run;
 
 #[cfg(feature = "remote")]
 pub use crate::remote::{Golden, MemoryNetwork};
-#[cfg(feature = "testkit-tls")]
-pub use crate::remote::{IssuedCertificate, TestCa};
 #[cfg(feature = "remote")]
 pub use cluster::{TestCluster, run_cluster};
 pub use dead_letter_probe::DeadLetterProbe;

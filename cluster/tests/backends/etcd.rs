@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::prelude::*;
-use greenroom::testkit::{MemoryNetwork, TestCa};
+use greenroom::remote::TestCa;
+use greenroom::testkit::MemoryNetwork;
 use greenroom_cluster::backup::Store;
 use greenroom_cluster::{Cluster, ClusterBuilder};
 use greenroom_protocols::crdt::{Consistency, GCounter, Replicator, ReplicatorConfig};

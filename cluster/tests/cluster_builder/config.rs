@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use greenroom::testkit::TestCa;
+use greenroom::remote::TestCa;
 use greenroom_cluster::{Cluster, ClusterBuilder};
 use greenroom_protocols::journal::MemoryStorage;
 use tempfile::TempDir;

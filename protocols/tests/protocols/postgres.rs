@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::testkit::TestCa;
+use greenroom::remote::TestCa;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::event_sourcing::{self, PostgresEventStore};
 use greenroom_protocols::journal::{

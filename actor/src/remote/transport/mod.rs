@@ -4,7 +4,7 @@ mod certificate_name;
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
 pub(super) mod tcp;
-#[cfg(any(test, feature = "testkit-tls"))]
+#[cfg(any(test, feature = "test-ca"))]
 mod test_ca;
 mod tls;
 mod tls_files;
@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-#[cfg(any(test, feature = "testkit-tls"))]
+#[cfg(any(test, feature = "test-ca"))]
 pub use test_ca::{IssuedCertificate, TestCa};
 pub use tls::{IdentityError, TlsIdentity};
 

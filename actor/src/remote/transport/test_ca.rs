@@ -14,7 +14,7 @@ use super::TlsIdentity;
 /// ```
 /// use greenroom::System;
 /// use greenroom::remote::Node;
-/// use greenroom::testkit::TestCa;
+/// use greenroom::remote::TestCa;
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {

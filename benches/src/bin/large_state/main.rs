@@ -7,7 +7,7 @@ mod replica;
 use std::fs;
 
 use clap::Parser;
-use greenroom::testkit::TestCa;
+use greenroom::remote::TestCa;
 use greenroom_benches::{BoxError, clock};
 
 use crate::process::ReplicaProcess;

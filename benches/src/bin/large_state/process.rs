@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use greenroom::testkit::TestCa;
+use greenroom::remote::TestCa;
 use greenroom_benches::BoxError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom::remote::Node;
-use greenroom::testkit::{TestCa, run_cluster};
+use greenroom::remote::TestCa;
+use greenroom::testkit::run_cluster;
 use greenroom_protocols::Membership;
 use greenroom_protocols::inspect::Inspector;
 use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{env, process, thread};
 
 use ::greenroom::remote::TlsIdentity;
-use ::greenroom::testkit::{IssuedCertificate, TestCa};
+use ::greenroom::remote::{IssuedCertificate, TestCa};
 use futures::future::try_join_all;
 use greenroom_benches::{check_eq, clock};
 use hdrhistogram::Histogram;

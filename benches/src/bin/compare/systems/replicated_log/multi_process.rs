@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ::greenroom::testkit::TestCa;
+use ::greenroom::remote::TestCa;
 use greenroom_protocols::journal::MemoryStorage;
 
 use super::NODE_NAMES;

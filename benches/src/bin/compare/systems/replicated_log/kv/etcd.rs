@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use ::greenroom::testkit::{IssuedCertificate, TestCa};
+use ::greenroom::remote::{IssuedCertificate, TestCa};
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 use tokio::time::{sleep, timeout};
 

@@ -3,7 +3,7 @@
 use std::future::pending;
 
 use ::greenroom::ActorRef;
-use ::greenroom::testkit::TestCa;
+use ::greenroom::remote::TestCa;
 use greenroom_protocols::journal::FileStorage;
 use greenroom_protocols::replicated_log::{
     KvActor, KvActorCalls as _, KvActorMsg, KvCommand, SessionRequest, SessionResponse,

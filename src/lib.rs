@@ -1,0 +1,89 @@
+//! Typed actors with supervision, resilience policies for any call, and clusters.
+//!
+#![doc = include_str!("../docs/crate.md")]
+#![forbid(unsafe_code)]
+
+#[doc(inline)]
+pub use greenroom_actor::*;
+#[cfg(feature = "cluster")]
+#[doc(inline)]
+pub use greenroom_cluster as cluster;
+#[cfg(feature = "cache")]
+#[doc(inline)]
+pub use greenroom_protocols::cache;
+#[cfg(feature = "consistency")]
+#[doc(inline)]
+pub use greenroom_protocols::consistency;
+#[cfg(feature = "crdt")]
+#[doc(inline)]
+pub use greenroom_protocols::crdt;
+#[cfg(feature = "paxos")]
+#[doc(inline)]
+pub use greenroom_protocols::paxos;
+#[cfg(feature = "pbft")]
+#[doc(inline)]
+pub use greenroom_protocols::pbft;
+#[cfg(feature = "postgres")]
+#[doc(inline)]
+pub use greenroom_protocols::postgres;
+#[cfg(feature = "rate-limit")]
+#[doc(inline)]
+pub use greenroom_protocols::rate_limit;
+#[cfg(feature = "protocols")]
+#[doc(inline)]
+pub use greenroom_protocols::{
+    Epoch, FenceError, FenceGuard, Fenced, backup, event_sourcing, inspect, journal, lock,
+    membership, replicated_log, saga, sharding, two_phase,
+};
+#[doc(inline)]
+pub use greenroom_resilience as resilience;
+#[cfg(feature = "testkit")]
+#[doc(inline)]
+pub use greenroom_sim as sim;
+
+/// The building blocks of a protocol of your own: write it as a sans-I/O [`Machine`], and run it as
+/// an actor with a [`Driver`].
+///
+/// [`Machine`]: machine::Machine
+/// [`Driver`]: machine::Driver
+#[cfg(feature = "protocols")]
+pub mod machine {
+    #[doc(inline)]
+    pub use greenroom_machine::*;
+    #[doc(inline)]
+    pub use greenroom_protocols::{Driver, DriverMsg, Host, QueryFn};
+    #[doc(inline)]
+    pub use greenroom_protocols_core::{
+        Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock,
+    };
+}
+
+/// The most commonly used items of the enabled features. Import them with
+/// `use greenroom::prelude::*;`.
+pub mod prelude {
+    #[doc(no_inline)]
+    pub use crate::{
+        Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
+        SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
+    };
+    // `crate::supervision` also names a module.
+    #[doc(no_inline)]
+    pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+
+    #[cfg(feature = "cluster")]
+    #[doc(no_inline)]
+    pub use crate::cluster::Cluster;
+    #[cfg(feature = "protocols")]
+    #[doc(no_inline)]
+    pub use crate::event_sourcing::{EventSourced, Journaled};
+    #[cfg(feature = "protocols")]
+    #[doc(no_inline)]
+    pub use crate::replicated_log::StateMachine;
+    #[doc(no_inline)]
+    pub use crate::resilience::Pipeline;
+}
+
+/// Runs the README's examples as doctests.
+#[cfg(all(doctest, feature = "cluster"))]
+#[doc = include_str!("../README.md")]
+struct ReadmeDoctests;
