@@ -62,13 +62,7 @@ pub mod machine {
 /// `use greenroom::prelude::*;`.
 pub mod prelude {
     #[doc(no_inline)]
-    pub use crate::{
-        Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
-        SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
-    };
-    // `crate::supervision` also names a module.
-    #[doc(no_inline)]
-    pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+    pub use greenroom_actor::prelude::*;
 
     #[cfg(feature = "cluster")]
     #[doc(no_inline)]

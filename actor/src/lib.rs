@@ -69,3 +69,12 @@ pub use shutdown_hooks::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder};
 pub use tree::ActorState;
+
+/// The most commonly used items of this crate, which `greenroom::prelude` extends.
+pub mod prelude {
+    pub use crate::{
+        Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
+        SendError, Signal, SpawnError, StopReason, System, Target, Terminated, TrySendError,
+    };
+    pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
+}

@@ -54,7 +54,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-actor",
             "greenroom-cluster",
             "greenroom-machine",
-            "greenroom-macros",
             "greenroom-protocols",
             "greenroom-protocols-core",
             "greenroom-resilience",

@@ -23,12 +23,9 @@ use greenroom_resilience::deadline::Deadline;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Node, Peer, PeerState, RemoteMessage};
+use crate::prelude::*;
 use crate::remote::session::SessionConfig;
 use crate::remote::transport::memory::MemoryNetwork;
-use crate::{
-    Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Reply, SendError, Signal,
-    SpawnError, StopReason, System, Target, Terminated, TrySendError,
-};
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
