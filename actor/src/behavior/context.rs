@@ -303,7 +303,7 @@ impl<A: Actor> Context<A> {
     }
 
     /// Creates a message adapter: a reference that accepts messages of type `N`, converts them with
-    /// `convert` and delivers them to this actor.
+    /// `convert` and delivers them to this actor. From outside the actor, use [`ActorRef::adapt`].
     ///
     /// `convert` runs in the sender's task, after a mailbox slot has been reserved. An adapter
     /// survives restarts, stops when this actor terminates, and is freed when its last reference is

@@ -3,11 +3,69 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use super::actor_ref::ActorRef;
 use super::delivery_traits::{AnyActor, Deliver, Forwarder, Undelivered};
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic};
 use crate::id::ActorId;
 use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation, must_yield};
+
+impl<M: Send + 'static> ActorRef<M> {
+    /// Returns a reference to the same actor that accepts messages of type `N`, and converts each
+    /// with `convert`.
+    ///
+    /// Use it to give an actor to code that should not depend on its message type, or to keep
+    /// actors of different types in one collection. It works on any reference, also a remote or an
+    /// adapted one. Watching or stopping the adapter watches or stops the actor.
+    ///
+    /// `convert` runs in the sender's task, after a mailbox slot has been reserved, so a refused
+    /// message is returned unconverted. If `convert` panics, the send fails with
+    /// [`SendError::Lost`](crate::SendError::Lost).
+    ///
+    /// Each call returns a distinct reference that does not compare equal to earlier ones. Clone an
+    /// adapter instead of creating one per message.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// #[derive(Default)]
+    /// struct Till(u64);
+    ///
+    /// #[actor]
+    /// impl Till {
+    ///     #[message]
+    ///     fn add(&mut self, cents: u64) {
+    ///         self.0 += cents;
+    ///     }
+    ///
+    ///     #[message]
+    ///     fn total(&mut self) -> u64 {
+    ///         self.0
+    ///     }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let system = System::new("demo");
+    /// let till = system.spawn("till", Till::default).await?;
+    /// let payments: ActorRef<u64> = till.adapt(|cents| TillMsg::Add { cents });
+    /// payments.tell(250).await?;
+    /// assert_eq!(till.total().await?, 250);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    #[doc(alias = "narrow", alias = "recipient", alias = "get_derived")]
+    pub fn adapt<N: Send + 'static>(
+        &self,
+        convert: impl Fn(N) -> M + Send + Sync + 'static,
+    ) -> ActorRef<N> {
+        let target = Arc::clone(self.inner());
+        let id = target.environment().next_id();
+        let convert = move |message| Ok(convert(message));
+        ActorRef::new(Arc::new(Adapter::new(id, target, convert, Arc::default())))
+    }
+}
 
 /// A delivery target that converts messages of type `N` for an actor that accepts `M`.
 pub(crate) struct Adapter<N, M, F> {
@@ -147,6 +205,11 @@ where
     #[cfg(feature = "remote")]
     fn is_remote(&self) -> bool {
         self.target.is_remote()
+    }
+
+    #[cfg(feature = "remote")]
+    fn encode_error(&self) -> Option<&str> {
+        self.target.encode_error()
     }
 }
 

@@ -48,6 +48,15 @@ pub trait Factory<A>: Send + 'static {
     fn create(&mut self) -> Instance<A>;
 }
 
+/// A factory that can create more than one instance, which a restart requires. Not exported.
+#[diagnostic::on_unimplemented(
+    message = "an actor that was spawned from a value cannot be restarted",
+    note = "use `spawn` with a closure that creates each instance"
+)]
+pub trait Reusable<A>: Factory<A> {}
+
+impl<A, F: FnMut() -> A + Send + 'static> Reusable<A> for F {}
+
 impl<A, F: FnMut() -> A + Send + 'static> Factory<A> for F {
     fn create(&mut self) -> Instance<A> {
         Instance::Ready(self())
@@ -71,6 +80,25 @@ where
     }
 }
 
+impl<A, F> Reusable<A> for AsyncFactory<F> where Self: Factory<A> {}
+
+/// The factory type of the [`Spawn`](crate::Spawn) builder that
+/// [`System::spawn_value`](crate::System::spawn_value) returns.
+#[derive(Debug)]
+pub struct ValueFactory<A>(pub(crate) Option<A>);
+
+impl<A: Actor> Factory<A> for ValueFactory<A> {
+    fn create(&mut self) -> Instance<A> {
+        match self.0.take() {
+            Some(instance) => Instance::Ready(instance),
+            None => Instance::pending(std::future::ready(Err(Failure::message(
+                "cannot reactivate an actor that was spawned from a value; do not passivate it, \
+                 or use `spawn` with a closure that creates each instance",
+            )))),
+        }
+    }
+}
+
 /// A factory whose closure returns either kind of [`Instance`], for pools and entities.
 pub(crate) struct InstanceFn<F>(pub(crate) F);
 
@@ -79,3 +107,5 @@ impl<A, F: FnMut() -> Instance<A> + Send + 'static> Factory<A> for InstanceFn<F>
         self.0()
     }
 }
+
+impl<A, F> Reusable<A> for InstanceFn<F> where Self: Factory<A> {}

@@ -15,7 +15,7 @@ use pin_project::pin_project;
 use thiserror::Error;
 
 use super::dedicated_thread::run_on_thread;
-use super::factory::{AsyncFactory, Factory};
+use super::factory::{AsyncFactory, Factory, Reusable, ValueFactory};
 use super::task::{ActorTask, ReadySender};
 use crate::behavior::{Actor, Context};
 use crate::environment::Environment;
@@ -113,6 +113,27 @@ pub(crate) fn spawn_child<'a, A: Actor, F: Factory<A>>(
     }
 }
 
+/// Creates the builder for a temporary child of `parent` whose only instance is `actor`.
+pub(crate) fn spawn_value_child<'a, A: Actor>(
+    parent: Arc<dyn AnyCell>,
+    strategy: fn() -> Strategy,
+    actor: A,
+) -> Spawn<'a, A, ValueFactory<A>> {
+    let name = parent.environment().next_id().to_string().replace('#', "$");
+    let mut spawn = spawn_child(parent, strategy, name, ValueFactory(Some(actor)));
+    spawn.options.spec.restart = RestartType::Temporary;
+    spawn
+}
+
+impl<A: Actor> Spawn<'_, A, ValueFactory<A>> {
+    /// Sets the actor's name, which must be unique among its siblings. Default: `$` and a number
+    /// that the system uses only once, such as `$17`.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.options.name = name.into();
+        self
+    }
+}
+
 impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     /// Configures the mailbox, as in `.mailbox(|m| m.capacity(64))`. Default: a capacity of 1,024
     /// messages, with senders waiting while the mailbox is full.
@@ -128,7 +149,10 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
     }
 
     /// Sets when the supervisor restarts the actor. Default: [`RestartType::Transient`].
-    pub fn restart(mut self, restart: RestartType) -> Self {
+    pub fn restart(mut self, restart: RestartType) -> Self
+    where
+        F: Reusable<A>,
+    {
         self.options.spec.restart = restart;
         self
     }
@@ -420,6 +444,20 @@ impl<A: Actor> Context<A> {
             name.into(),
             factory,
         )
+    }
+
+    /// Spawns `actor` as a child that is never restarted. See
+    /// [`System::spawn_value`](crate::System::spawn_value).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`spawn`](Self::spawn).
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`Spawn`].
+    pub fn spawn_value<B: Actor>(&mut self, actor: B) -> Spawn<'_, B, ValueFactory<B>> {
+        spawn_value_child(self.cell.to_any_cell(), A::supervision, actor)
     }
 
     /// Spawns a child actor whose factory is async and can fail. See

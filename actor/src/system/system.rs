@@ -11,7 +11,9 @@ use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::pool::{SpawnPool, spawn_child_pool};
 use crate::refs::terminated;
-use crate::runtime::{AsyncFactory, Instance, Spawn, create_root, spawn_child};
+use crate::runtime::{
+    AsyncFactory, Instance, Spawn, ValueFactory, create_root, spawn_child, spawn_value_child,
+};
 use crate::signal::StopReason;
 use crate::supervision::Strategy;
 use crate::tree::AnyCell;
@@ -121,6 +123,42 @@ impl System {
             name.into(),
             factory,
         )
+    }
+
+    /// Spawns `actor` itself instead of calling a factory. Use it for an actor that owns something
+    /// that cannot be created again, such as an accepted connection.
+    ///
+    /// There is no second instance, so the actor is
+    /// [temporary](crate::supervision::RestartType::Temporary): a failure is logged and terminates
+    /// it. It must not [passivate](Context::passivate) itself, or it fails on its next message. Its
+    /// name is generated, unless you set one with [`name`](Spawn::name).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`spawn`](Self::spawn), and drops `actor`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future while the actor is starting kills the actor. See [`Spawn`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// # use tokio::net::{TcpListener, TcpStream};
+    /// struct Connection(TcpStream);
+    /// # #[actor] impl Connection {}
+    ///
+    /// # async fn demo(system: System, listener: TcpListener) -> ActorResult {
+    /// let (stream, _) = listener.accept().await?;
+    /// let unnamed = system.spawn_value(Connection(stream)).await?;
+    ///
+    /// let (stream, peer) = listener.accept().await?;
+    /// let named = system.spawn_value(Connection(stream)).name(peer.to_string()).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn spawn_value<A: Actor>(&self, actor: A) -> Spawn<'_, A, ValueFactory<A>> {
+        spawn_value_child(Arc::clone(&self.root), Strategy::default, actor)
     }
 
     /// Like [`spawn`](Self::spawn), but `factory` is async and can fail. Use it for an actor that

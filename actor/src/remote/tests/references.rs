@@ -422,3 +422,19 @@ async fn reading_a_flattened_enum_does_not_export_its_references() {
     request.expect("the request decodes");
     assert_eq!(scope.skipped, []);
 }
+
+#[tokio::test(start_paused = true)]
+async fn adapted_remote_ref_keeps_order_and_flow_control() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "there", 4).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    let records = remote_ref.adapt(Msg::Record);
+    for number in 0..5_000 {
+        records.tell(number).await.expect("the send succeeds");
+    }
+    let query = remote_ref.adapt(Msg::GetRecords);
+    let received = query.ask(|reply| reply).await.expect("the ask succeeds");
+    assert!(received.into_iter().eq(0..5_000));
+    remote.stop();
+    assert!(matches!(records.terminated().await, StopReason::Stopped));
+}

@@ -13,3 +13,4 @@ mod shutdown;
 mod spawn;
 mod stop_vs_restart;
 mod termination;
+mod values;

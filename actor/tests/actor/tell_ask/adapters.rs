@@ -236,3 +236,28 @@ impl Actor for SelfFiller {
         Ok(())
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn reference_adapted_from_outside_sends_asks_and_watches() {
+    let system = System::new("adapters");
+    let spawn = system.spawn("recorder", Recorder::default);
+    let recorder = spawn.mailbox(|m| m.capacity(1)).await.unwrap();
+    let texts = recorder.adapt(Msg::Text);
+    let numbers = texts.adapt(|number: u32| number.to_string());
+    texts.tell("a".to_owned()).await.unwrap();
+    numbers.tell(1).await.unwrap();
+    let count = recorder.adapt(Msg::Count);
+    assert_eq!(count.ask(|reply| reply).await.unwrap(), 2);
+
+    assert!(recorder.tell(Msg::Block).await.is_ok());
+    settle().await;
+    numbers.try_tell(2).unwrap();
+    let refused = numbers.try_tell(3);
+    assert!(matches!(refused, Err(TrySendError::Full(3))), "{refused:?}");
+    assert_eq!(recorder.ask(Msg::GetTexts).await.unwrap(), ["a", "1", "2"]);
+
+    assert_eq!(numbers, numbers.clone());
+    assert_ne!(texts, recorder.adapt(Msg::Text));
+    recorder.stop();
+    assert!(matches!(numbers.terminated().await, StopReason::Stopped));
+}
