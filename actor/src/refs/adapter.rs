@@ -49,7 +49,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let system = System::new("demo");
     /// let till = system.spawn("till", Till::default).await?;
-    /// let payments: ActorRef<u64> = till.adapt(|cents| TillMsg::Add { cents });
+    /// let payments: ActorRef<u64> = till.adapt(TillMsg::Add);
     /// payments.tell(250).await?;
     /// assert_eq!(till.total().await?, 250);
     /// # Ok(()) }
