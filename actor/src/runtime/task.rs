@@ -32,24 +32,13 @@ use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic, suppress_panic};
 use crate::mailbox::HandlerStatus;
 use crate::signal::StopReason;
-use crate::supervision::RestartType;
+use crate::supervision::{InstanceHealth, RestartType};
 use crate::time::instant_after;
 use crate::tree::termination::{self, StopStage, start_grace_period};
 use crate::tree::{
     ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, finalize, flag,
     group_restart_terminates, notify_parent, stop_children, wait_for_command,
 };
-
-/// The condition in which a failure has left an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InstanceHealth {
-    /// The instance can be resumed.
-    Resumable,
-    /// The instance cannot be resumed, but its `stopped` hook can be called.
-    Stoppable,
-    /// None of the instance's hooks may be called again.
-    Poisoned,
-}
 
 /// The action to take after an instance has exited.
 enum AfterExit {
@@ -99,6 +88,8 @@ pub(super) struct TaskCore {
     /// The channel that reports the first start to the spawner. `None` once it has been used, or if
     /// the actor is spawned passivated.
     ready: Option<ReadySender>,
+    /// Whether no instance has started since the last one failed.
+    is_recovering: bool,
 }
 
 /// A type-erased view of an [`ActorTask`], which implements everything but the message loop.
@@ -190,6 +181,7 @@ impl TaskCore {
             current: CurrentMessage::new(header.spec.traced),
             cell,
             sampler: Sampler::default(),
+            is_recovering: false,
             ready,
         }
     }
@@ -273,6 +265,7 @@ impl<'a> Lifecycle<'a> {
             }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
+        self.core.is_recovering = false;
         let is_restart = match self.core.ready.take() {
             Some(ready) => {
                 drop(ready.send(Ok(())));
@@ -336,16 +329,15 @@ impl<'a> Lifecycle<'a> {
                     .await
             }
             Exit::Failed(failure) => {
-                let health = if failure.is_panic() {
-                    InstanceHealth::Poisoned
-                } else {
-                    InstanceHealth::Resumable
-                };
+                let health = InstanceHealth::after(&failure);
                 self.record_and_report_failure(failure, health).await
             }
             Exit::StartFailed(failure) => {
-                self.record_and_report_failure(failure, InstanceHealth::Poisoned)
-                    .await
+                let health = match self.core.is_recovering {
+                    true => InstanceHealth::RestartFailed,
+                    false => InstanceHealth::Poisoned,
+                };
+                self.record_and_report_failure(failure, health).await
             }
             Exit::Escalated(failure) => {
                 self.record_and_report_failure(failure, InstanceHealth::Stoppable)
@@ -443,13 +435,13 @@ impl<'a> Lifecycle<'a> {
         health: InstanceHealth,
     ) -> AfterExit {
         let resumable = health == InstanceHealth::Resumable;
-        let graceful = health != InstanceHealth::Poisoned;
+        let graceful = resumable || health == InstanceHealth::Stoppable;
         let hook_reason = graceful.then(|| stop_reason.clone());
         let header = self.core.cell.header();
         let stopping = self.is_self_stopping() || header.has_flag(flag::STOP);
         let event = ChildEventKind::Failed {
             failure,
-            resumable,
+            health,
             stopping,
         };
         notify_parent(header, event);
@@ -472,6 +464,7 @@ impl<'a> Lifecycle<'a> {
             }
             ControlEvent::Halt => RestartWait::Supervisor,
         };
+        self.core.is_recovering = true;
         let wait = match self.stop_instance(hook_reason).await {
             true => RestartWait::Supervisor,
             false => wait,

@@ -35,14 +35,36 @@ pub fn decide(
     now: Duration,
     jitter: f64,
 ) -> (Directive, RestartHistory) {
-    let resumable = !failure.is_panic();
-    decide_with_resumable(resumable, strategy, history, failure, now, jitter)
+    let health = InstanceHealth::after(failure);
+    decide_for(health, strategy, history, failure, now, jitter)
 }
 
-/// Decides like [`decide`], but lets the caller specify whether the instance can be resumed. An
-/// instance that failed to start, or that failed because a child escalated, cannot.
-pub(crate) fn decide_with_resumable(
-    resumable: bool,
+/// The state in which a failure has left an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InstanceHealth {
+    /// A handler returned an error, so the instance can continue.
+    Resumable,
+    /// The instance cannot continue, but its `stopped` hook can run.
+    Stoppable,
+    /// The instance panicked or did not start, so no hook may run.
+    Poisoned,
+    /// Like `Poisoned`, for an instance that was to replace a failed one and did not start.
+    RestartFailed,
+}
+
+impl InstanceHealth {
+    /// Returns the health of an instance whose handler ended with `failure`.
+    pub(crate) fn after(failure: &Failure) -> Self {
+        match failure.is_panic() {
+            true => Self::Poisoned,
+            false => Self::Resumable,
+        }
+    }
+}
+
+/// Decides like [`decide`], for an instance that may have failed outside a handler.
+pub(crate) fn decide_for(
+    health: InstanceHealth,
     strategy: &Strategy,
     history: RestartHistory,
     failure: &Failure,
@@ -50,14 +72,17 @@ pub(crate) fn decide_with_resumable(
     jitter: f64,
 ) -> (Directive, RestartHistory) {
     match strategy.action_for(failure) {
-        OnFailure::Resume if resumable => (Directive::Resume, history),
+        OnFailure::Resume if health == InstanceHealth::Resumable => (Directive::Resume, history),
         OnFailure::Stop => (Directive::Stop, history),
         OnFailure::Escalate => (Directive::Escalate, history),
-        OnFailure::Resume | OnFailure::Restart => decide_restart(strategy, history, now, jitter),
+        OnFailure::Resume | OnFailure::Restart => {
+            decide_restart(health, strategy, history, now, jitter)
+        }
     }
 }
 
 fn decide_restart(
+    health: InstanceHealth,
     strategy: &Strategy,
     mut history: RestartHistory,
     now: Duration,
@@ -70,7 +95,10 @@ fn decide_restart(
         history.attempt = 0;
         history.previous_delay = None;
     }
-    let is_outside_window = |at: &Duration| now.saturating_sub(*at) >= strategy.window;
+    // Otherwise a child whose start fails slowly would neither run nor escalate.
+    let has_started = health != InstanceHealth::RestartFailed;
+    let is_outside_window =
+        |at: &Duration| has_started && now.saturating_sub(*at) >= strategy.window;
     // Without a limit, only the most recent restart needs to be kept.
     let unlimited = strategy.max_restarts == u32::MAX;
     while history

@@ -7,8 +7,8 @@ mod decide;
 mod history;
 mod strategy;
 
-pub(crate) use decide::decide_with_resumable;
 pub use decide::{Directive, decide};
+pub(crate) use decide::{InstanceHealth, decide_for};
 pub use greenroom_resilience::backoff::{Backoff, Jitter};
 pub use history::RestartHistory;
 pub use strategy::{OnFailure, RestartType, Scope, Strategy};

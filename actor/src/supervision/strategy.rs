@@ -145,7 +145,8 @@ impl Strategy {
 
     /// Sets the restart intensity: at most `max_restarts` restarts are allowed within `window`, and
     /// the next failure escalates. A one-for-one strategy counts restarts per child. `u32::MAX`
-    /// disables the limit.
+    /// disables the limit. Restarts that fail in a row all count, even if they span more than
+    /// `window`.
     ///
     /// Default: 5 restarts in 30 s. With the default backoff, a child that always fails immediately
     /// reaches this limit within a second, while one that fails occasionally never does.

@@ -20,12 +20,12 @@ use super::termination::{self, StopStage};
 use crate::failure::{Failure, suppress_panic};
 use crate::id::ActorId;
 use crate::signal::Signal;
-use crate::supervision::{Directive, RestartType, Scope, decide_with_resumable};
+use crate::supervision::{Directive, InstanceHealth, RestartType, Scope, decide_for};
 
 /// A child failure that the supervisor has not decided on yet.
 struct PendingFailure {
     failure: Failure,
-    resumable: bool,
+    health: InstanceHealth,
     /// Whether the child is already stopping.
     stopping: bool,
 }
@@ -41,12 +41,12 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
         match kind {
             ChildEventKind::Failed {
                 failure,
-                resumable,
+                health,
                 stopping,
             } => {
                 let pending = PendingFailure {
                     failure,
-                    resumable,
+                    health,
                     stopping,
                 };
                 on_child_failed(parent, child, &name, pending);
@@ -135,8 +135,8 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         return;
     };
     let environment = &header.environment;
-    let (directive, history) = decide_with_resumable(
-        pending.resumable,
+    let (directive, history) = decide_for(
+        pending.health,
         &strategy,
         history,
         failure,

@@ -14,6 +14,7 @@ use super::termination::cancel_grace_timer;
 use crate::failure::Failure;
 use crate::id::ActorId;
 use crate::signal::StopReason;
+use crate::supervision::InstanceHealth;
 
 /// A supervisor's command to a child that is waiting for its decision.
 #[derive(Debug)]
@@ -41,8 +42,7 @@ pub(crate) enum ChildEventKind {
     /// The child failed, or is permanent and stopped itself, and is waiting for a command.
     Failed {
         failure: Failure,
-        /// Whether the instance can be resumed.
-        resumable: bool,
+        health: InstanceHealth,
         /// Whether the child was already stopping, in which case it is not restarted.
         stopping: bool,
     },

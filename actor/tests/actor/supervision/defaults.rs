@@ -1,5 +1,7 @@
 //! The default values of `Strategy`.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use greenroom::prelude::*;
@@ -67,4 +69,71 @@ async fn default_backoff_resets_after_30s() {
     assert_eq!(restart_delay(&harness).await.as_secs(), 2);
     sleep(secs(31)).await;
     assert_eq!(restart_delay(&harness).await.as_secs(), 1);
+}
+
+/// An actor whose start takes `delay`, and fails while `is_broken` is set.
+struct Uplink {
+    delay: Duration,
+    is_broken: Arc<AtomicBool>,
+}
+
+#[actor]
+impl Uplink {
+    #[started]
+    async fn connect(&mut self) -> ActorResult {
+        sleep(self.delay).await;
+        match self.is_broken.load(Ordering::Relaxed) {
+            true => Err("cannot connect".into()),
+            false => Ok(()),
+        }
+    }
+
+    #[message]
+    fn fail(&mut self) -> ActorResult {
+        Err("disconnected".into())
+    }
+
+    #[message]
+    fn unload(&mut self, ctx: &mut Context<Self>) {
+        ctx.passivate();
+    }
+}
+
+async fn spawn_uplink(system: &System, delay: Duration) -> (ActorRef<UplinkMsg>, Arc<AtomicBool>) {
+    let is_broken = Arc::<AtomicBool>::default();
+    let shared = Arc::clone(&is_broken);
+    let spawn = system.spawn("uplink", move || Uplink {
+        delay,
+        is_broken: Arc::clone(&shared),
+    });
+    (spawn.await.expect("actor starts"), is_broken)
+}
+
+#[tokio::test(start_paused = true)]
+async fn child_that_cannot_restart_escalates_however_slowly_it_fails() {
+    for delay in [0, 6, 100].map(secs) {
+        let system = System::new("defaults");
+        let (uplink, is_broken) = spawn_uplink(&system, delay).await;
+        is_broken.store(true, Ordering::Relaxed);
+        uplink.fail().await.unwrap();
+        sleep(delay * 4).await;
+        assert!(!uplink.is_stopped(), "five restarts are allowed");
+        sleep(delay + secs(2)).await;
+        assert!(uplink.is_stopped(), "a start of {delay:?} should escalate");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn occasional_failures_to_reactivate_do_not_add_up() {
+    let system = System::new("defaults");
+    let (uplink, is_broken) = spawn_uplink(&system, secs(1)).await;
+    uplink.unload().await.unwrap();
+    for _ in 0..20 {
+        sleep(secs(60)).await;
+        is_broken.store(true, Ordering::Relaxed);
+        uplink.unload().await.unwrap();
+        sleep(ms(1_500)).await;
+        is_broken.store(false, Ordering::Relaxed);
+    }
+    assert!(!uplink.is_stopped());
 }
