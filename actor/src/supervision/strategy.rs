@@ -199,8 +199,8 @@ impl Strategy {
         self
     }
 
-    /// Makes a stopping supervisor stop all children at once. For children that are
-    /// interchangeable, so that their start order has no meaning.
+    /// Makes the supervisor stop all children at once, also in a group restart. For children that
+    /// are interchangeable, so that their start order has no meaning.
     pub(crate) fn stop_concurrently(mut self) -> Self {
         self.stops_concurrently = true;
         self

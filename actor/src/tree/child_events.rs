@@ -197,7 +197,10 @@ fn restart_group(
     delay: std::time::Duration,
 ) {
     let Some(mut members) = with_children(parent, |children| {
-        children.group_restart.get_or_insert_default();
+        let group = GroupRestart::new(children.strategy.stops_concurrently);
+        children
+            .group_restart
+            .get_or_insert_with(|| Box::new(group));
         children.unordered()
     }) else {
         return;

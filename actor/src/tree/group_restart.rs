@@ -6,7 +6,8 @@
 //! wait for the restart to complete, because a member's `started` hook may need the failed child.
 //!
 //! The supervisor has one request outstanding at a time, and never asks a halted member to halt
-//! again. Each `Halted` event therefore answers the current request.
+//! again. Each `Halted` event therefore answers the current request. The workers of a pool do not
+//! depend on each other, so they are all asked to halt at once, outside that sequence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ pub(crate) struct GroupRestart {
     affected: BTreeMap<ActorId, RestartType>,
     request: Option<Request>,
     delay: Duration,
+    halts_concurrently: bool,
 }
 
 /// A request that a member has not answered yet.
@@ -48,6 +50,8 @@ pub(crate) enum GroupRestartStep {
     Halt(Arc<dyn AnyCell>),
     /// Terminate this child instead of restarting it, and wait for its `Terminated` event.
     Stop(Arc<dyn AnyCell>),
+    /// Halt or terminate each of these children, and wait for all their events.
+    HaltAll(Vec<Arc<dyn AnyCell>>),
     /// Start a new instance of this child after the delay, and wait for its `Restarted` event.
     Start(Arc<dyn AnyCell>, Duration),
     /// Wake this halting child, so that it checks whether it is waiting for a child that failed.
@@ -63,6 +67,13 @@ pub(crate) enum GroupRestartStep {
 pub(crate) type RemovedMember = Option<Arc<dyn AnyCell>>;
 
 impl GroupRestart {
+    pub(crate) fn new(halts_concurrently: bool) -> Self {
+        Self {
+            halts_concurrently,
+            ..Self::default()
+        }
+    }
+
     /// Adds the children that a failure affects. `delay` is the backoff for that failure.
     pub(crate) fn add(
         &mut self,
@@ -70,7 +81,7 @@ impl GroupRestart {
         delay: Duration,
     ) -> GroupRestartStep {
         self.delay = self.delay.max(delay);
-        let mut superseded = None;
+        let (mut superseded, mut added) = (None, Vec::new());
         for member in members {
             let id = member.header().id;
             self.affected.insert(id, member.header().spec.restart);
@@ -78,9 +89,16 @@ impl GroupRestart {
                 self.to_start.remove(&id);
                 superseded = Some(Arc::clone(member));
             }
-            if !self.to_start.contains_key(&id) {
+            if !self.contains(id) {
                 self.to_halt.insert(id, Arc::clone(member));
+                added.push(Arc::clone(member));
             }
+        }
+        if self.halts_concurrently && !added.is_empty() {
+            self.request.take_if(|_| superseded.is_some());
+            // `members` has no order, and a seeded run must be reproducible.
+            added.sort_unstable_by_key(|member| member.header().id);
+            return GroupRestartStep::HaltAll(added);
         }
         match superseded {
             // It is the most recent one to start, so it is the first to stop.
@@ -125,7 +143,7 @@ impl GroupRestart {
 
     /// Records that the child `id` has stopped its instance.
     pub(crate) fn on_halted(&mut self, id: ActorId) -> GroupRestartStep {
-        if self.complete(Request::Halt(id)) {
+        if self.halts_concurrently || self.complete(Request::Halt(id)) {
             self.to_start.extend(self.to_halt.remove_entry(&id));
         }
         self.next_step()
@@ -156,7 +174,7 @@ impl GroupRestart {
     }
 
     fn next_step(&mut self) -> GroupRestartStep {
-        if self.request.is_some() {
+        if self.request.is_some() || self.halts_concurrently && !self.to_halt.is_empty() {
             return GroupRestartStep::Wait;
         }
         if let Some((_, member)) = self.to_halt.last_key_value() {
@@ -172,14 +190,18 @@ impl GroupRestart {
 
     fn halt(&mut self, member: Arc<dyn AnyCell>) -> GroupRestartStep {
         self.request = Some(Request::Halt(member.header().id));
-        match member.header().spec.restart {
-            RestartType::Temporary => GroupRestartStep::Stop(member),
-            RestartType::Permanent | RestartType::Transient => GroupRestartStep::Halt(member),
-        }
+        GroupRestartStep::halt(member)
     }
 }
 
 impl GroupRestartStep {
+    fn halt(member: Arc<dyn AnyCell>) -> Self {
+        match member.header().spec.restart {
+            RestartType::Temporary => Self::Stop(member),
+            RestartType::Permanent | RestartType::Transient => Self::Halt(member),
+        }
+    }
+
     /// Sends this step's halt, stop or start request to the child, if there is one. Returns whether
     /// the group restart is complete.
     pub(crate) fn execute(self) -> bool {
@@ -193,6 +215,12 @@ impl GroupRestartStep {
             Self::Halt(member) => {
                 start_grace_period(&member, StopStage::Halting, flag::HALT);
                 member.wake();
+                false
+            }
+            Self::HaltAll(members) => {
+                for member in members {
+                    Self::halt(member).execute();
+                }
                 false
             }
             Self::Wake(member) => {

@@ -43,6 +43,27 @@ async fn pool_restart_stops_workers_concurrently() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn group_restart_stops_workers_concurrently() {
+    for (strategy, first_restarted) in [(one_for_all(), 0), (rest_for_one(), 8)] {
+        let (system, harness) = (System::new("pools"), Harness::default());
+        let worker = spec("worker").stop_delay(secs(1));
+        let logged = harness.clone();
+        let pool = system.pool("pool", 32, move || logged.factory(&worker)());
+        let workers = pool.supervision(strategy).await.unwrap().workers();
+        harness.take_log();
+        // The second failure arrives while the restart is in progress.
+        for (index, command) in [(8, Command::Fail), (20, Command::Panic)] {
+            workers[index].try_tell(command).expect("tell succeeds");
+        }
+        sleep(ms(1_200)).await;
+        assert_eq!(harness.count("worker is up"), 32 - first_restarted);
+        for worker in &workers {
+            worker.ask(Command::GetInstance).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn shrinking_stops_workers_concurrently() {
     let (_system, pool) = slow_pool(one_for_one(), 32).await;
     let (workers, start) = (pool.workers(), Instant::now());
