@@ -12,10 +12,13 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tracing::Instrument;
 
 use super::config::{CacheConfig, CacheConfigError};
 use crate::coalesce::{SingleFlight, ValidityToken};
@@ -52,6 +55,21 @@ struct CacheEntry<T, E> {
     /// The token that marks this entry as unusable if its load was invalidated, or if a load that
     /// started later has a result.
     token: ValidityToken,
+}
+
+/// The task of [`Cache::get_or_spawn`]. Only a task that makes the call outlives its caller, so
+/// callers that give up on a slow call leave one task, not one each.
+struct LoadTask<R> {
+    handle: JoinHandle<R>,
+    is_loading: Arc<AtomicBool>,
+}
+
+impl<R> Drop for LoadTask<R> {
+    fn drop(&mut self) {
+        if !self.is_loading.load(Ordering::Relaxed) {
+            self.handle.abort();
+        }
+    }
 }
 
 /// Cumulative statistics of a [`Cache`].
@@ -159,18 +177,120 @@ where
         F: FnOnce() -> Fut,
         Fut: Future<Output = Result<T, E>>,
     {
-        if let Some(result) = self.get(key) {
-            self.hits.fetch_add(1, Ordering::Relaxed);
+        match self.hit_or_miss(key) {
+            Some(result) => result,
+            None => self.load(key, |_| make_call()).await,
+        }
+    }
+
+    /// Like [`get_or_call`](Self::get_or_call), but makes the call in a task that outlives this
+    /// caller. The cache therefore fills even if every caller gives up before the call completes.
+    ///
+    /// The task does not inherit the caller's [`Deadline`](crate::Deadline), so `call` needs a
+    /// timeout of its own. It is dropped without being polled on a hit, or if another call for
+    /// `key` provides the result.
+    ///
+    /// # Errors
+    ///
+    /// As for `get_or_call`.
+    ///
+    /// # Panics
+    ///
+    /// As for `get_or_call`. Also panics outside a tokio runtime, or if that runtime shuts down.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe. Dropping the future ends the task, unless `call` has started and its result can
+    /// be cached.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::cache::{Cache, CacheConfig};
+    /// use std::sync::Arc;
+    /// use tokio::time::{Duration, sleep, timeout};
+    ///
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let config = CacheConfig::new(100).ttl(Duration::from_secs(30));
+    /// let stock = Arc::new(Cache::<String, u32, String>::new(&config)?);
+    /// let slow = async {
+    ///     sleep(Duration::from_secs(3)).await;
+    ///     Ok(7)
+    /// };
+    /// let lookup = timeout(Duration::from_secs(1), stock.get_or_spawn("sku-1", slow));
+    /// assert!(lookup.await.is_err());
+    ///
+    /// sleep(Duration::from_secs(3)).await;
+    /// assert_eq!(stock.get("sku-1"), Some(Ok(7)));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn get_or_spawn<Q>(
+        self: &Arc<Self>,
+        key: &Q,
+        call: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Result<T, E>
+    where
+        K: Borrow<Q> + Clone,
+        Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
+    {
+        if let Some(result) = self.hit_or_miss(key) {
             return result;
         }
-        self.misses.fetch_add(1, Ordering::Relaxed);
+        let is_loading = Arc::<AtomicBool>::default();
+        let (cache, key, flag) = (Arc::clone(self), key.to_owned(), Arc::clone(&is_loading));
+        let load = async move {
+            let make_call = move |can_be_cached| {
+                flag.store(can_be_cached, Ordering::Relaxed);
+                call
+            };
+            cache.load::<K, _, _>(&key, make_call).await
+        };
+        let mut task = LoadTask {
+            handle: tokio::spawn(load.in_current_span()),
+            is_loading,
+        };
+        match (&mut task.handle).await {
+            Ok(result) => result,
+            Err(error) => match error.try_into_panic() {
+                Ok(payload) => std::panic::resume_unwind(payload),
+                Err(_) => panic!("the runtime shut down while a cache entry was loading"),
+            },
+        }
+    }
+
+    /// Returns the fresh result for `key`, if any, and counts the lookup.
+    fn hit_or_miss<Q>(&self, key: &Q) -> Option<Result<T, E>>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let result = self.get(key);
+        let counter = match result {
+            Some(_) => &self.hits,
+            None => &self.misses,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+        result
+    }
+
+    /// Joins the call for `key`, or makes it. `make_call` is told whether its result can be cached.
+    async fn load<Q, F, Fut>(&self, key: &Q, make_call: F) -> Result<T, E>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
+        F: FnOnce(bool) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+    {
         let call = self.single_flight.call_with_token(key, async |token| {
             // Check again, because another call may have completed since the first lookup.
             if let Some(result) = self.get(key) {
                 return result;
             }
             let load = self.loads.fetch_add(1, Ordering::Relaxed);
-            self.store_or_stale(key, make_call().await, load, token)
+            let result = make_call(token.is_some()).await;
+            self.store_or_stale(key, result, load, token)
         });
         call.await
     }

@@ -244,3 +244,24 @@ fn invalid_config_is_rejected() {
     let error = Cache::<String, u32, ()>::new(&CacheConfig::new(10)).unwrap_err();
     assert_eq!(error, CacheConfigError::MissingTtl);
 }
+
+#[tokio::test(start_paused = true)]
+async fn spawned_load_fills_the_cache_although_every_caller_gives_up() {
+    let cache = Arc::new(cache(CacheConfig::new(100).ttl(ms(60_000))));
+    let loads = Arc::new(Mutex::new(0));
+    let runtime = tokio::runtime::Handle::current().metrics();
+    for _ in 0..20 {
+        let loads = Arc::clone(&loads);
+        let load = async move {
+            *loads.lock() += 1;
+            sleep(ms(300)).await;
+            Ok(7)
+        };
+        let lookup = timeout(ms(10), cache.get_or_spawn("a", load)).await;
+        assert!(lookup.is_err());
+        sleep(ms(1)).await;
+        assert_eq!(runtime.num_alive_tasks(), 1, "only the load continues");
+    }
+    assert_eq!(cache.get_or_spawn("a", async { Ok(8) }).await, Ok(7));
+    assert_eq!((*loads.lock(), cache.get("a")), (1, Some(Ok(7))));
+}
