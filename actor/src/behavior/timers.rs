@@ -288,8 +288,10 @@ impl<A: Actor> Context<A> {
             .is_some_and(|extras| extras.timers.schedule.firing.is_some())
     }
 
-    /// Returns the message of the next timer that was due when `fire_timers` was called. If none is
-    /// left, registers the earliest remaining timer with the timer driver.
+    /// Returns the message of the next due timer.
+    ///
+    /// Only timers that were due at the call of `fire_timers` count. After the last of them, this
+    /// returns `None` and registers the earliest remaining timer with the timer driver.
     pub(crate) fn next_tick(&mut self) -> Option<A::Msg> {
         let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
         schedule.firing?;

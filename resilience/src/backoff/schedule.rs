@@ -21,7 +21,7 @@ pub(super) enum Schedule {
 }
 
 impl Schedule {
-    /// Returns the longest delay for the zero-based `attempt`. The result is `min` for attempt 0,
+    /// Returns the maximum delay for the zero-based `attempt`. The result is `min` for attempt 0,
     /// never decreases and never exceeds `max`.
     ///
     /// `min` must not exceed `max`; `factor` must be finite and at least 1.

@@ -10,7 +10,7 @@ use crate::backoff::{Backoff, BackoffError, Jitter};
 /// The default window, about as long as a user would wait for a broken service.
 const DEFAULT_WINDOW: Window = Window::Time(Duration::from_secs(10));
 
-/// The least time that a half-open breaker waits for its trial calls by default.
+/// The minimum time that a half-open breaker waits for its trial calls by default.
 const DEFAULT_HALF_OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of a circuit breaker. It is stateless and can be used for any number of
@@ -46,7 +46,7 @@ pub struct CircuitBreakerConfig {
     pub(super) max_retry_after: Duration,
     pub(super) half_open: HalfOpen,
     half_open_timeout: Option<Duration>,
-    /// The longest that the pipeline lets a call take, or zero if there is no known limit.
+    /// The maximum duration of a call in the pipeline, or zero if there is no known limit.
     pub(crate) longest_call: Duration,
     pub(super) on_cancel: OnCancel,
 }
@@ -198,7 +198,7 @@ impl CircuitBreakerConfig {
         self
     }
 
-    /// Sets the longest open duration that a `Retry-After` can impose. Only the `Retry-After` of
+    /// Sets the maximum open duration that a `Retry-After` can impose. Only the `Retry-After` of
     /// the failure that opens the breaker is used. Zero ignores `Retry-After`.
     ///
     /// Default: 5 min, so that a wrong value from the server cannot block calls for a day.

@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::permit::Permit;
 use crate::sync_primitives::AtomicU64;
 
-/// The most successes that can be counted without locking, and the bit mask of that count. Further
-/// successes must take the breaker's lock.
+/// The maximum number of successes that are counted without locking, and the bit mask of that
+/// count. Further successes must take the breaker's lock.
 const MAX_COUNT: u64 = (1 << 20) - 1;
 /// Flag: lock-free counting is enabled.
 const ENABLED: u64 = MAX_COUNT + 1;
@@ -31,7 +31,7 @@ pub(super) struct FastPathCounter {
     packed: AtomicU64,
     /// The end of the window's current bucket, in nanoseconds since the clock's origin.
     valid_until: AtomicU64,
-    /// The longest call duration that is not slow, in nanoseconds.
+    /// The maximum duration of a call that is not slow, in nanoseconds.
     max_elapsed: AtomicU64,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct FastPathBounds {
     /// The end of the window's current bucket. A success is counted without locking only if it
     /// completes before this time.
     pub(super) valid_until: Duration,
-    /// The longest that a successful call may take to be counted without locking.
+    /// The maximum duration of a successful call that is counted without locking.
     pub(super) max_elapsed: Duration,
 }
 

@@ -1,5 +1,5 @@
 //! Circuit breaker: rejects calls to a failing service and periodically tests it for recovery.
-
+//!
 #![doc = include_str!("../../docs/breaker.md")]
 
 mod circuit_breaker;

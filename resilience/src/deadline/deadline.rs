@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The longest duration from which a deadline is created: about 30 years.
+/// The maximum duration from which a deadline is created: about 30 years.
 ///
 /// `Instant` has no maximum to saturate at, and its range depends on the platform. tokio's timers
 /// also use 30 years as a duration that every platform can represent.

@@ -23,8 +23,8 @@ use crate::retry::{Decision, FailedAttempt, Retrier};
 #[derive(Debug)]
 pub(super) struct CallState {
     permits: Permits,
-    /// The number of policies, counted from the outermost, that have admitted the call or are
-    /// making it wait, and have not been released yet.
+    /// The number of policies that the call is inside, counted from the outermost. A call is inside
+    /// a policy while it waits for its permit or holds it.
     depth: usize,
     options: CallOptions,
     /// The number of attempts started so far.

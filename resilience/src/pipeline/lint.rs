@@ -23,7 +23,7 @@ pub enum Lint {
         max_attempts: u32,
         /// The configured attempt timeout, used as the worst-case duration of each attempt.
         attempt_timeout: Duration,
-        /// The longest total time that one call can spend in backoff delays.
+        /// The maximum total time that one call can spend in backoff delays.
         total_backoff: Duration,
         /// The call timeout that the attempts and backoff delays together can exceed.
         timeout: Duration,
@@ -55,7 +55,7 @@ pub enum Lint {
     /// A call holds its bulkhead permit while it is idle between attempts. Add the bulkhead after
     /// the retry.
     PermitHeldDuringBackoff {
-        /// The longest total time that one call can hold its bulkhead permit during backoff delays.
+        /// The maximum total time that one call can hold its bulkhead permit during backoff delays.
         total_backoff: Duration,
     },
     /// Retries do not count against the rate limit. Add the rate limit after the retry.
@@ -75,7 +75,7 @@ pub enum Lint {
     },
     /// Calls time out before the hedge delay elapses, so a slow attempt is never hedged.
     HedgeDelayExceedsTimeout {
-        /// The shortest possible hedge delay, which calls time out before reaching.
+        /// The minimum hedge delay. Calls time out before it has passed.
         delay: Duration,
         /// The name of the timeout that expires before the hedge delay is exceeded: `timeout` or
         /// `attempt_timeout`.
@@ -106,7 +106,7 @@ pub enum Lint {
     MinCallsUnreachable {
         /// The name of the policy that limits the calls: `bulkhead` or `rate_limit`.
         policy: &'static str,
-        /// The most calls that can complete within the window.
+        /// The maximum number of calls that can complete within the window.
         max_calls: u32,
         /// The duration of the breaker's window.
         window: Duration,
@@ -343,8 +343,8 @@ impl LintContext<'_> {
         })
     }
 
-    /// Returns the most attempts that the policy at `index` lets time out within `window`, or
-    /// `None` if it does not limit them.
+    /// Returns the maximum number of attempts that the policy at `index` lets time out within
+    /// `window`, or `None` if it does not limit them.
     fn max_hung_calls(self, index: usize, window: Duration) -> Option<u128> {
         match &self.specs[index] {
             PolicySpec::RateLimit(limit) => {

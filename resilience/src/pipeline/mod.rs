@@ -1,5 +1,5 @@
 //! Pipelines, which compose several resilience policies around any async call.
-
+//!
 #![doc = include_str!("../../docs/pipeline.md")]
 
 mod attempt;

@@ -25,9 +25,9 @@ pub(super) struct Rate {
     pub(super) capacity: u32,
     /// The number of ticks needed to refill an empty bucket.
     pub(super) capacity_ticks: u128,
-    /// The longest time that a call may wait for its permits, in token bucket ticks.
+    /// The maximum time that a call may wait for its permits, in token bucket ticks.
     pub(super) max_wait_ticks: u128,
-    /// The longest time that a call may wait for its permits, in nanoseconds.
+    /// The maximum time that a call may wait for its permits, in nanoseconds.
     pub(super) max_wait_nanos: u128,
 }
 

@@ -127,7 +127,7 @@ impl RateLimiterConfig {
         self.max_wait
     }
 
-    /// Returns the most permits that can be granted within `interval`. The limit must be valid.
+    /// Returns the maximum number of permits granted within `interval`. The limit must be valid.
     pub(crate) fn max_permits_within(&self, interval: Duration) -> u128 {
         let (interval, period) = (interval.as_nanos(), self.period.as_nanos());
         let permits = u128::from(self.permits);

@@ -156,7 +156,7 @@ impl RetryBudgetConfig {
 #[derive(Clone)]
 pub struct RetryBudget {
     config: RetryBudgetConfig,
-    /// The most attempts of one call, including the first, from which the reserve is sized.
+    /// The maximum number of attempts per call, including the first. It sizes the reserve.
     max_attempts: u32,
     /// The index of the newest bucket, counted from the clock's origin. It never decreases.
     current_index: u64,

@@ -155,7 +155,7 @@ impl RetryConfig {
         self.max_attempts
     }
 
-    /// Returns the most attempts that one call can make, including hedged attempts.
+    /// Returns the maximum number of attempts per call, including hedged attempts.
     pub(crate) const fn total_attempts(&self) -> u32 {
         self.max_attempts.saturating_mul(self.hedged_attempts)
     }

@@ -24,8 +24,8 @@ use crate::lock_backoff::lock_with_backoff;
 /// counted in an atomic, without locking, and added to the budget later as a batch.
 const BATCHING_THRESHOLD: u32 = 1_024;
 
-/// The most calls that are counted without locking before they are added to the retry budget as a
-/// batch. They are all recorded at the batch's start time, so they may expire early.
+/// The maximum number of calls that are counted without locking, and then added to the retry budget
+/// as a batch. They are all recorded at the batch's start time, so they may expire early.
 const BATCH_SIZE: u32 = 128;
 
 /// The configuration, budget and random number generator shared by the calls through one retry

@@ -75,7 +75,7 @@ impl CodelConfig {
         Ok(())
     }
 
-    /// Returns the longest queue delay with which a call of this `criticality` is still served
+    /// Returns the maximum queue delay with which a call of this `criticality` is still served
     /// during overload.
     #[must_use]
     pub fn max_delay(&self, criticality: Criticality) -> Duration {

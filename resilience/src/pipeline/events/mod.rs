@@ -1,5 +1,5 @@
 //! Observability for pipelines: events, metrics and logging.
-
+//!
 #![doc = include_str!("../../../docs/events.md")]
 
 mod bus;
