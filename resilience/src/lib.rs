@@ -6,7 +6,10 @@
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
-//! This crate does not depend on actors. All policies share these types:
+//! This crate does not depend on actors. A program that depends on `greenroom` already has it as
+//! `greenroom::resilience`, with the same features, except that `cache` is `local-cache` there.
+//!
+//! All policies share these types:
 //!
 //! - [`Outcome`] states whether a call across a failure boundary took effect: done, refused or
 //!   unknown. It determines whether the call is safe to retry.
