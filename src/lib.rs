@@ -81,3 +81,13 @@ pub mod prelude {
 #[cfg(all(doctest, feature = "cluster"))]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctests;
+
+/// Compiles the examples of the operations guide.
+#[cfg(all(doctest, feature = "cluster", feature = "metrics"))]
+#[doc = include_str!("../docs/operations.md")]
+struct OperationsDoctests;
+
+/// Compiles the example of the security guide.
+#[cfg(all(doctest, feature = "remote"))]
+#[doc = include_str!("../docs/security.md")]
+struct SecurityDoctests;
