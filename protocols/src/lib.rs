@@ -1,5 +1,6 @@
-//! Distributed protocols that run as actors. Each can be used on its own. The `greenroom-cluster`
-//! crate starts them together from one configuration.
+//! Distributed protocols that run as actors. Each can be used on its own, and a `Cluster` starts
+//! them together from one configuration. Depend on the `greenroom` crate instead of this one: it
+//! re-exports these modules at its root.
 //!
 //! - [`membership`]: node discovery and failure detection by SWIM gossip, with split-brain
 //!   resolution.
@@ -20,9 +21,10 @@
 //! - [`backup`]: online backups, and disaster recovery from a backup or from one surviving node.
 //! - [`inspect`]: a node's view of all of the above, for operators and dashboards.
 //!
-//! Each protocol is a sans-I/O [state machine](greenroom_machine::Machine) in
-//! `greenroom-protocols-core`, with no access to the clock or the network. A [`Driver`] runs it as
-//! an actor.
+//! The algorithms, such as gossip, Raft and two-phase commit, are sans-I/O state machines in
+//! `greenroom-protocols-core`, with no access to the clock or the network. A [`Driver`] runs a
+//! [`Machine`](greenroom_machine::Machine) as an actor. The code around them, such as lock clients,
+//! saga choreography and the bootstrap of a log, is ordinary async code.
 
 #![forbid(unsafe_code)]
 
