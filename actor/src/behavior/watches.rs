@@ -70,9 +70,11 @@ impl Watched {
 }
 
 impl Watches {
-    /// Records a watch of `target`, and returns a flag that is set if a later watch of the same
-    /// actor replaces it. Setting the flag suppresses the old watch's notification even if that is
-    /// already queued, because the new watch reports the same termination.
+    /// Records a watch of `target`.
+    ///
+    /// A later watch of the same actor replaces this one, and sets the returned flag. The flag
+    /// suppresses this watch's notification, even if it is already queued, because the later watch
+    /// reports the same termination.
     pub(crate) fn insert(
         &mut self,
         target: &Arc<dyn AnyActor>,
