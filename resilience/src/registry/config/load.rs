@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::changes::{ConfigChange, ConfigChanges};
 use super::diagnostic::DiagnosticCollector;
+use super::document::{self, Instances};
 use super::error::ConfigError;
-use super::parse_document::{self, Instances};
 use super::read_file;
 use super::settings::{SettingsMap, join_path};
 use super::watcher::ConfigWatcher;
@@ -82,7 +82,7 @@ impl Registry {
             return Err(ConfigError::Empty { file });
         }
         let mut diagnostics = DiagnosticCollector::new(text);
-        let instances = parse_document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
+        let instances = document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
         let names: Vec<_> = instances.keys().cloned().collect();
         let changes = self.apply(&file, instances, diagnostics)?;
         for pipeline in names.iter().filter_map(|name| self.get(name)) {

@@ -13,13 +13,14 @@
 
 mod changes;
 mod diagnostic;
+mod document;
 mod error;
 mod field_spec;
 mod json;
 mod json_schema;
 mod key_specs;
 mod load;
-mod parse_document;
+
 mod read_file;
 mod settings;
 mod settings_to_builder;

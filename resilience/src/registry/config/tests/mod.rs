@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::diagnostic::DiagnosticCollector;
-use super::parse_document::{self, Instances};
+use super::document::{self, Instances};
 use super::{ConfigChanges, ConfigError};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 use crate::registry::Registry;
@@ -28,8 +28,7 @@ fn secs(secs: u64) -> Duration {
 fn parse_valid(text: &str) -> Instances {
     let file: Arc<str> = "test.toml".into();
     let mut diagnostics = DiagnosticCollector::new(text);
-    let instances =
-        parse_document::parse(&file, text, None, &mut diagnostics).expect("the text is TOML");
+    let instances = document::parse(&file, text, None, &mut diagnostics).expect("the text is TOML");
     assert!(diagnostics.is_empty(), "{}", diagnostics.finish(file));
     instances
 }

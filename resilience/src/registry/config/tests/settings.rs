@@ -314,7 +314,7 @@ fn every_setting_affects_the_pipeline() {
 /// Returns the builder of the instance `shop`, ignoring diagnostics.
 fn parse_unchecked(text: &str) -> PipelineBuilder {
     let mut diagnostics = DiagnosticCollector::new(text);
-    let instances = parse_document::parse(&"test.toml".into(), text, None, &mut diagnostics);
+    let instances = document::parse(&"test.toml".into(), text, None, &mut diagnostics);
     let mut instances = instances.expect("the text is TOML");
     instances
         .remove("shop")

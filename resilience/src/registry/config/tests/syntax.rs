@@ -39,7 +39,7 @@ const JSON: &str = r#"{
 
 fn builders(file: &str, text: &str) -> Vec<PipelineBuilder> {
     let mut diagnostics = DiagnosticCollector::new(text);
-    let read = parse_document::parse(&file.into(), text, None, &mut diagnostics)
+    let read = document::parse(&file.into(), text, None, &mut diagnostics)
         .expect("the format is supported");
     assert!(
         diagnostics.is_empty(),
