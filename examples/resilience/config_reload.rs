@@ -5,7 +5,7 @@
 //!    three consecutive failures.
 //! 2. The service goes down, and the breaker opens for 30 seconds.
 //! 3. The file is edited. The registry reports the changed settings, and the breaker stays open.
-//! 4. An invalid edit is rejected as a whole. All errors are reported together, with line numbers.
+//! 4. An invalid edit is rejected as a whole. The error names the line and the key.
 //! 5. The service recovers. Calls through the original handle succeed and use the new settings.
 //!
 //! The example uses virtual time, so it does not actually wait for 30 seconds.
@@ -25,12 +25,8 @@
 //!   inventory: timeout: "2s" -> "300ms"
 //! the breaker is still open; retry after 25s
 //! invalid edit rejected, configuration unchanged:
-//!   line 2: instances.inventory.timeout
-//!     expected a duration such as "250ms" or false, found 300
-//!   line 3: instances.inventory.circuit_breaker.consecutive_failures
-//!     circuit breaker `consecutive_failures` must be at least 1, found 0
-//!   line 4: instances.inventory.bulkhead.max_concurent_calls
-//!     unknown key; expected one of: max_concurrent_calls, max_queued, max_wait, order
+//!   line 4: instances.inventory.bulkhead.max_queue
+//!     unknown field `max_queue`, expected one of `max_concurrent_calls`, `max_queued`, ...
 //! 30s after the breaker opened, calls succeed again: 7 in stock
 //! a slow call hits the new timeout: call timed out after 300ms
 //! ```
@@ -58,9 +54,9 @@ bulkhead = { max_concurrent_calls = 2 }
 "#;
 
 const INVALID_CONFIG: &str = r#"[instances.inventory]
-timeout = 300
-circuit_breaker = { consecutive_failures =  0, open_duration = "10s" }
-bulkhead = { max_concurent_calls = 3, max_concurrent_calls = 3 }
+timeout = "100ms"
+circuit_breaker = { consecutive_failures = 3, open_duration = "10s" }
+bulkhead = { max_concurrent_calls = 2, max_queue = 8 }
 "#;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -116,18 +112,14 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     );
 
     write_atomically(&path, INVALID_CONFIG)?;
-    let Err(ConfigError::Invalid(diagnostics)) = watcher.changed().await else {
+    let Err(ConfigError::Invalid(diagnostic)) = watcher.changed().await else {
         return Err("expected the invalid configuration to be rejected".into());
     };
     println!("invalid edit rejected, configuration unchanged:");
-    for diagnostic in &diagnostics.list {
-        println!("  line {}: {}", diagnostic.line, diagnostic.path);
-        match &diagnostic.found {
-            Some(found) => println!("    {}, found {found}", diagnostic.message),
-            None => println!("    {}", diagnostic.message),
-        }
-    }
-    assert_eq!(diagnostics.list.len(), 3);
+    let (line, _column) = diagnostic.location.ok_or("expected a location")?;
+    println!("  line {line}: {}", diagnostic.path);
+    println!("    {}", diagnostic.message);
+    assert_eq!(line, 4);
     // Restoring the last valid configuration changes no setting, so no change is reported.
     write_atomically(&path, EDITED_CONFIG)?;
     assert!(

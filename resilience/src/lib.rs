@@ -120,6 +120,9 @@ pub mod hedge;
 pub mod http;
 mod lock_backoff;
 mod lru;
+#[cfg(feature = "parsing")]
+#[doc(hidden)]
+pub mod parsing;
 pub mod pipeline;
 #[cfg(any(feature = "sqlx", feature = "tokio-postgres"))]
 pub mod postgres;

@@ -14,6 +14,9 @@ use rand_core::Rng;
 /// Default: [`Full`](Self::Full). It needs the fewest calls under contention in the article's
 /// measurements, and it does not depend on the previous delay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[cfg_attr(feature = "config", derive(serde::Deserialize))]
+#[cfg_attr(feature = "config", serde(rename_all = "snake_case"))]
+#[cfg_attr(all(test, feature = "config"), derive(schemars::JsonSchema))]
 pub enum Jitter {
     /// No jitter: the delay is `ceiling`. Suitable for a single client and for tests.
     None,

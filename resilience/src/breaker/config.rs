@@ -76,6 +76,9 @@ pub enum HalfOpen {
 
 /// The way a breaker records a call that is dropped before it completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "config", derive(serde::Deserialize))]
+#[cfg_attr(feature = "config", serde(rename_all = "snake_case"))]
+#[cfg_attr(all(test, feature = "config"), derive(schemars::JsonSchema))]
 pub enum OnCancel {
     /// Ignores a canceled call, because a cancellation does not indicate the health of the service.
     #[default]

@@ -1,9 +1,13 @@
 //! [`ConfigChanges`]: the changes that loading a file made to a registry.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use super::settings::SettingsMap;
+use toml::{Table, Value};
+
+use super::document::flatten;
+use super::settings::HumanDuration;
 
 /// One change made by loading a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,14 +28,11 @@ pub enum ConfigChange {
         /// The name of the pipeline whose setting changed.
         pipeline: Arc<str>,
         /// The path of the changed setting, such as `retry.max_attempts`.
-        path: &'static str,
-        /// The setting's previous value as written in the configuration file, possibly in inherited
-        /// defaults. It is `on` if the value was a table, such as `retry`, and `None` if the
-        /// setting was unset. A long value is truncated.
+        path: String,
+        /// The setting's previous value, possibly from inherited defaults. It is `on` if the value
+        /// was a table, such as `retry`, and `None` if the setting was unset.
         old: Option<String>,
-        /// The setting's new value as written in the configuration file. It is `on` if the value is
-        /// a table, such as `retry`, and `None` if the setting is now unset. A long value is
-        /// truncated.
+        /// The setting's new value, in the same form as `old`.
         new: Option<String>,
     },
 }
@@ -82,35 +83,43 @@ impl ConfigChanges {
     }
 
     /// Records a change for each setting of `pipeline` that differs between `old` and `new`.
-    pub(super) fn record_diff(
-        &mut self,
-        pipeline: &Arc<str>,
-        old: &SettingsMap,
-        new: &SettingsMap,
-    ) {
-        let mut paths: Vec<_> = old.by_path.keys().chain(new.by_path.keys()).collect();
-        paths.sort();
-        paths.dedup();
-        for &path in paths {
-            if old.value(path) == new.value(path) {
-                continue;
+    pub(super) fn record_diff(&mut self, pipeline: &Arc<str>, old: &Table, new: &Table) {
+        let (old, new) = (flatten(old), flatten(new));
+        for path in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+            let (old, new) = (old.get(path).copied(), new.get(path).copied());
+            if !old.zip(new).is_some_and(|(old, new)| is_same(old, new)) {
+                self.list.push(ConfigChange::Modified {
+                    pipeline: Arc::clone(pipeline),
+                    path: path.clone(),
+                    old: old.map(display),
+                    new: new.map(display),
+                });
             }
-            let display_value = |settings: &SettingsMap| {
-                let setting = settings.by_path.get(path)?;
-                let is_table = setting.value == super::settings::Value::Table;
-                Some(if is_table {
-                    "on".to_owned()
-                } else {
-                    setting.source_text.clone()
-                })
-            };
-            self.list.push(ConfigChange::Modified {
-                pipeline: Arc::clone(pipeline),
-                path,
-                old: display_value(old),
-                new: display_value(new),
-            });
         }
+    }
+}
+
+/// Returns whether two values have the same meaning, such as `"2s"` and `"2000ms"`. The keys of
+/// tables are compared separately.
+fn is_same(old: &Value, new: &Value) -> bool {
+    match (old, new) {
+        (Value::String(old), Value::String(new)) if let Some(old) = HumanDuration::parse(old) => {
+            HumanDuration::parse(new) == Some(old)
+        }
+        (Value::Integer(integer), Value::Float(float))
+        | (Value::Float(float), Value::Integer(integer)) => *integer as f64 == *float,
+        (Value::Table(_), Value::Table(_)) => true,
+        _ => old == new,
+    }
+}
+
+fn display(value: &Value) -> String {
+    match value {
+        Value::String(text) => format!("{text:?}"),
+        Value::Integer(integer) => integer.to_string(),
+        Value::Float(float) => format!("{float:?}"),
+        Value::Boolean(flag) => flag.to_string(),
+        _ => "on".to_owned(),
     }
 }
 

@@ -1,189 +1,142 @@
 //! Parsing of a whole configuration file: the sets of defaults and the instances that extend them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::diagnostic::DiagnosticCollector;
+use serde::Deserialize;
+use toml::{Table, Value};
+
+use super::diagnostic::Diagnostic;
 use super::error::ConfigError;
-use super::settings::{SettingsMap, join_path};
-use super::syntax_tree::{Entry, Node, NodeKind};
-use super::{json, settings_to_builder, toml};
+use super::format::Format;
+use super::settings::{InvalidSetting, Settings};
 use crate::pipeline::PipelineBuilder;
 
 /// The name of the `defaults.<name>` table whose settings every pipeline in the file inherits, even
 /// one that `extends` another table.
 const DEFAULT_SET: &str = "default";
 
+/// A configuration file, in which the settings of each set and instance are an `S`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+struct Document<S> {
+    /// The schema for editors.
+    #[serde(rename = "$schema")]
+    _schema: Option<String>,
+    #[serde(default = "BTreeMap::new")]
+    defaults: BTreeMap<String, S>,
+    instances: BTreeMap<String, S>,
+}
+
 /// A pipeline defined in a configuration file.
 #[derive(Debug)]
 pub(super) struct Instance {
     /// The pipeline's effective settings, including those inherited from `defaults.<name>` tables.
-    pub(super) settings: SettingsMap,
+    pub(super) settings: Table,
+    /// A builder that passed validation.
     pub(super) builder: PipelineBuilder,
-    /// The byte offset of the pipeline's name in the configuration file.
-    pub(super) offset: usize,
 }
 
 /// The pipelines defined in a configuration file, by name.
 pub(super) type Instances = BTreeMap<String, Instance>;
 
-/// Parses `text` in the format given by the extension of `file`, and reports errors in the text to
-/// `diagnostics`. Returns `Err` only if the extension is unknown.
-pub(super) fn parse(
+/// Parses and validates `text` in the format given by the extension of `file`.
+pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<Instances, ConfigError> {
+    let unknown_format = || ConfigError::UnknownFormat { file: file.clone() };
+    let format = Format::of(file).ok_or_else(unknown_format)?;
+    // Names and types are checked before merging, which loses locations and drops unused sets.
+    format.deserialize::<Document<Settings>>(file, text)?;
+    // Unlike maps and options, a `toml::Value` rejects duplicate keys and `null` in JSON. Unlike a
+    // `serde_json::Value`, it can hold NaN.
+    let Value::Table(root) = format.deserialize(file, text)? else {
+        return Err(Diagnostic::new(file, "", "expected a table").into());
+    };
+    // Serde also reads a struct from an array of its fields.
+    let values = flatten(&root);
+    if let Some((path, _)) = values.iter().find(|(_, value)| value.is_array()) {
+        return Err(Diagnostic::new(file, path, "expected a table, not an array").into());
+    }
+    let document = Document::<Table>::deserialize(root)
+        .map_err(|error| Diagnostic::new(file, "", error.message()))?;
+    let mut sets = document.defaults.iter();
+    if let Some((name, _)) = sets.find(|(_, set)| set.contains_key("extends")) {
+        let message = "only an instance can extend a set; remove this key";
+        return Err(Diagnostic::new(file, &format!("defaults.{name}.extends"), message).into());
+    }
+    let instances = document.instances.iter().map(|(name, own)| {
+        let instance = resolve(file, name, own, &document.defaults)?;
+        Ok((name.clone(), instance))
+    });
+    instances.collect()
+}
+
+/// Merges the `own` settings of the instance `name` with the `sets` that it inherits, and validates
+/// the result.
+fn resolve(
     file: &Arc<str>,
-    text: &str,
-    seed: Option<u64>,
-    diagnostics: &mut DiagnosticCollector<'_>,
-) -> Result<Instances, ConfigError> {
-    let parsed = match file.rsplit_once('.') {
-        Some((_, "toml")) => toml::parse(text),
-        Some((_, "json")) => json::parse(text),
-        _ => {
-            let file = Arc::clone(file);
-            return Err(ConfigError::UnknownFormat { file });
-        }
-    };
-    match parsed {
-        Ok(root) => Ok(read_root(&root, seed, diagnostics)),
-        Err(errors) => {
-            for error in errors {
-                diagnostics.report_at(error.offset, "", error.message);
+    name: &str,
+    own: &Table,
+    sets: &BTreeMap<String, Table>,
+) -> Result<Instance, Diagnostic> {
+    if name.is_empty() {
+        let message = "pipeline name must not be empty";
+        return Err(Diagnostic::new(file, "instances", message));
+    }
+    let section = format!("instances.{name}");
+    let extends = own.get("extends").and_then(Value::as_str);
+    if let Some(set) = extends.filter(|set| !sets.contains_key(*set)) {
+        let message = format!("unknown set {set:?}, expected one of {:?}", sets.keys());
+        return Err(Diagnostic::new(
+            file,
+            &format!("{section}.extends"),
+            &message,
+        ));
+    }
+    let inherited = [DEFAULT_SET].into_iter().chain(extends);
+    let inherited = inherited.filter_map(|set| Some((format!("defaults.{set}"), sets.get(set)?)));
+    let layers: Vec<_> = inherited.chain([(section.clone(), own)]).collect();
+    let mut settings = Table::new();
+    for (_, layer) in &layers {
+        merge(&mut settings, layer);
+    }
+    settings.remove("extends");
+
+    let typed = Settings::deserialize(settings.clone())
+        .map_err(|error| Diagnostic::new(file, &section, error.message()))?;
+    let builder = typed
+        .builder(name)
+        .map_err(|InvalidSetting(key, message)| {
+            let mut layers = layers.iter().rev();
+            match layers.find(|(_, layer)| flatten(layer).contains_key(&key)) {
+                Some((set, _)) if *set != section => {
+                    let message = format!("{message} (inherited by {section})");
+                    Diagnostic::new(file, &format!("{set}.{key}"), &message)
+                }
+                _ => Diagnostic::new(file, &format!("{section}.{key}"), &message),
             }
-            Ok(Instances::new())
+        })?;
+    Ok(Instance { settings, builder })
+}
+
+/// Applies `overrides` to `base` key by key. Two tables are merged, and any other value replaces
+/// the previous one.
+fn merge(base: &mut Table, overrides: &Table) {
+    for (key, value) in overrides {
+        if let (Some(Value::Table(base)), Value::Table(overrides)) = (base.get_mut(key), value) {
+            merge(base, overrides);
+        } else {
+            base.insert(key.clone(), value.clone());
         }
     }
 }
 
-fn read_root(
-    root: &Node,
-    seed: Option<u64>,
-    diagnostics: &mut DiagnosticCollector<'_>,
-) -> Instances {
-    let Some(entries) = expect_table(root, "", diagnostics) else {
-        return Instances::new();
-    };
-    let (mut sets, mut instances) = (BTreeMap::new(), None);
-    let mut seen = BTreeSet::new();
-    for entry in entries {
-        if !seen.insert(&entry.key) {
-            diagnostics.report_at(entry.key_span.start, &entry.key, "duplicate key");
-        }
-        let mut section = || expect_table(&entry.node, &entry.key, diagnostics);
-        match entry.key.as_str() {
-            "defaults" => {
-                let entries = section().unwrap_or(&[]);
-                sets = read_sets(entries, diagnostics);
-            }
-            "instances" => instances = Some(section().unwrap_or(&[])),
-            // Used only by editors.
-            "$schema" => {}
-            key => {
-                let message = "unknown key; expected one of: defaults, instances";
-                diagnostics.report_at(entry.key_span.start, key, message);
-            }
-        }
+/// Returns all values and nested tables of `table` by path, such as `retry.max_attempts`.
+pub(super) fn flatten(table: &Table) -> BTreeMap<String, &Value> {
+    let mut values = BTreeMap::new();
+    for (key, value) in table {
+        let children = value.as_table().into_iter().flat_map(flatten);
+        values.extend(children.map(|(path, child)| (format!("{key}.{path}"), child)));
+        values.insert(key.clone(), value);
     }
-    let Some(entries) = instances else {
-        let message = "missing required table of pipelines";
-        diagnostics.report_at(root.span.start, "instances", message);
-        return Instances::new();
-    };
-    read_instances(entries, &sets, seed, diagnostics)
-}
-
-type DefaultSets = BTreeMap<String, SettingsMap>;
-
-fn read_sets(entries: &[Entry], diagnostics: &mut DiagnosticCollector<'_>) -> DefaultSets {
-    let mut sets = DefaultSets::new();
-    for entry in entries {
-        let section = join_path("defaults", &entry.key);
-        if let Some(entries) = expect_table(&entry.node, &section, diagnostics) {
-            let settings = SettingsMap::read(&section, entries, diagnostics);
-            if sets.insert(entry.key.clone(), settings).is_some() {
-                diagnostics.report_at(entry.key_span.start, &section, "duplicate key");
-            }
-        }
-    }
-    sets
-}
-
-fn read_instances(
-    entries: &[Entry],
-    sets: &DefaultSets,
-    seed: Option<u64>,
-    diagnostics: &mut DiagnosticCollector<'_>,
-) -> Instances {
-    let mut instances = Instances::new();
-    for entry in entries {
-        let (name, offset) = (entry.key.as_str(), entry.key_span.start);
-        let section = join_path("instances", name);
-        let Some(entries) = expect_table(&entry.node, &section, diagnostics) else {
-            continue;
-        };
-        if name.is_empty() {
-            diagnostics.report_at(offset, "instances", "pipeline name must not be empty");
-        }
-        let mut base = sets.get(DEFAULT_SET).cloned().unwrap_or_default();
-        let (extends, own): (Vec<_>, Vec<_>) = entries
-            .iter()
-            .cloned()
-            .partition(|entry| entry.key == "extends");
-        for entry in &extends {
-            if let Some(set) = resolve_extends(entry, &section, sets, diagnostics) {
-                base = base.merged_with(set);
-            }
-        }
-        let settings = base.merged_with(&SettingsMap::read(&section, &own, diagnostics));
-        let builder = settings_to_builder::builder(name, offset, &settings, seed, diagnostics);
-        let instance = Instance {
-            settings,
-            builder,
-            offset,
-        };
-        if instances.insert(name.to_owned(), instance).is_some() {
-            diagnostics.report_at(offset, &section, "duplicate key");
-        }
-    }
-    instances
-}
-
-/// Returns the settings of the `defaults.<name>` table that an `extends` entry names, or reports an
-/// error if there is no such table.
-fn resolve_extends<'s>(
-    entry: &Entry,
-    section: &str,
-    sets: &'s DefaultSets,
-    diagnostics: &mut DiagnosticCollector<'_>,
-) -> Option<&'s SettingsMap> {
-    let set = match &entry.node.kind {
-        NodeKind::String(name) => sets.get(name),
-        _ => None,
-    };
-    if set.is_none() {
-        let names: Vec<_> = sets.keys().map(|name| format!("{name:?}")).collect();
-        let message = match names.as_slice() {
-            [] => "expected the name of a set in defaults, but none is defined".to_owned(),
-            names => format!(
-                "expected the name of a set in defaults: {}",
-                names.join(" or ")
-            ),
-        };
-        let path = join_path(section, "extends");
-        diagnostics.report_value(entry.node.span.clone(), &path, message);
-    }
-    set
-}
-
-fn expect_table<'n>(
-    node: &'n Node,
-    path: &str,
-    diagnostics: &mut DiagnosticCollector<'_>,
-) -> Option<&'n [Entry]> {
-    match &node.kind {
-        NodeKind::Table(entries) => Some(entries),
-        _ => {
-            diagnostics.report_value(node.span.clone(), path, "expected a table");
-            None
-        }
-    }
+    values
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::diagnostic::Diagnostics;
+use super::diagnostic::Diagnostic;
 use super::read_file::MAX_FILE_SIZE;
 
 /// The error for a configuration file that could not be loaded. The registry is unchanged.
@@ -55,7 +55,7 @@ pub enum ConfigError {
         /// The name of the configuration file whose extension is not `.toml` or `.json`.
         file: Arc<str>,
     },
-    /// The file has syntax errors or invalid settings.
+    /// The file has a syntax error or an invalid setting.
     #[error(transparent)]
-    Invalid(#[from] Diagnostics),
+    Invalid(#[from] Diagnostic),
 }

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::changes::{ConfigChange, ConfigChanges};
-use super::diagnostic::DiagnosticCollector;
+use super::diagnostic::Diagnostic;
 use super::document::{self, Instances};
 use super::error::ConfigError;
 use super::read_file;
-use super::settings::{SettingsMap, join_path};
 use super::watcher::ConfigWatcher;
 use crate::pipeline::Pipeline;
 use crate::registry::Registry;
@@ -17,7 +16,7 @@ use crate::registry::registry::{Entry, Shared};
 /// The file that defines a pipeline, and the settings last loaded from it.
 pub(in crate::registry) struct FileConfig {
     pub(in crate::registry) file: Arc<str>,
-    settings: SettingsMap,
+    settings: toml::Table,
 }
 
 impl Registry {
@@ -69,8 +68,8 @@ impl Registry {
     /// let result = registry.load_str("app.toml", "[instances.billing]\ntimeout = \"2 parsecs\"");
     /// assert_eq!(
     ///     result.unwrap_err().to_string(),
-    ///     "app.toml:2:11: instances.billing.timeout: expected a duration such as \"250ms\" or \
-    ///      false, found \"2 parsecs\"",
+    ///     "app.toml:2:11: instances.billing.timeout: invalid value: string \"2 parsecs\", \
+    ///      expected a duration such as \"250ms\" or false",
     /// );
     /// ```
     pub fn load_str(&self, name: &str, text: &str) -> Result<ConfigChanges, ConfigError> {
@@ -81,10 +80,9 @@ impl Registry {
         if text.trim().is_empty() {
             return Err(ConfigError::Empty { file });
         }
-        let mut diagnostics = DiagnosticCollector::new(text);
-        let instances = document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
+        let instances = document::parse(&file, text)?;
         let names: Vec<_> = instances.keys().cloned().collect();
-        let changes = self.apply(&file, instances, diagnostics)?;
+        let changes = self.apply(&file, instances)?;
         for pipeline in names.iter().filter_map(|name| self.get(name)) {
             pipeline.log_lints();
         }
@@ -97,29 +95,19 @@ impl Registry {
     }
 
     /// Adds, updates and removes the pipelines of `file` to match `instances`. Fails and changes
-    /// nothing if `diagnostics` has errors, or a name is already defined in code or another file.
-    fn apply(
-        &self,
-        file: &Arc<str>,
-        instances: Instances,
-        mut diagnostics: DiagnosticCollector<'_>,
-    ) -> Result<ConfigChanges, ConfigError> {
+    /// nothing if a name is already defined in code or another file.
+    fn apply(&self, file: &Arc<str>, instances: Instances) -> Result<ConfigChanges, ConfigError> {
         let mut entries = self.shared.entries.lock();
         let is_from_this_file = |entry: &Entry| {
             let owner = entry.file_config.as_ref();
             owner.is_some_and(|owner| read_file::is_same_path(&owner.file, file))
         };
-        for (name, instance) in &instances {
-            if entries
-                .get(name.as_str())
-                .is_some_and(|entry| !is_from_this_file(entry))
-            {
-                let message = "pipeline is already defined in code or in another file";
-                diagnostics.report_at(instance.offset, &join_path("instances", name), message);
+        for name in instances.keys() {
+            let entry = entries.get(name.as_str());
+            if entry.is_some_and(|entry| !is_from_this_file(entry)) {
+                let message = "pipeline is already defined in code or in another file; rename it";
+                return Err(Diagnostic::new(file, &format!("instances.{name}"), message).into());
             }
-        }
-        if !diagnostics.is_empty() {
-            return Err(diagnostics.finish(Arc::clone(file)).into());
         }
         let mut changes = ConfigChanges::default();
         let is_removed =
@@ -133,12 +121,14 @@ impl Registry {
                 file: Arc::clone(file),
                 settings: instance.settings,
             };
-            // A validation error would have produced a diagnostic, and an early return above.
+            let builder = match self.shared.seed {
+                Some(seed) => instance.builder.seed(seed),
+                None => instance.builder,
+            };
             let already_validated = "the policies were validated during parsing";
             match entries.get_mut(&name) {
                 None => {
-                    let pipeline =
-                        Pipeline::new_reloadable(instance.builder).expect(already_validated);
+                    let pipeline = Pipeline::new_reloadable(builder).expect(already_validated);
                     let file_config = Some(file_config);
                     entries.insert(
                         Arc::clone(&name),
@@ -152,7 +142,7 @@ impl Registry {
                 Some(entry) => {
                     entry
                         .pipeline
-                        .reconfigure(&instance.builder)
+                        .reconfigure(&builder)
                         .expect(already_validated);
                     if let Some(old) = &entry.file_config {
                         changes.record_diff(&name, &old.settings, &file_config.settings);

@@ -10,12 +10,9 @@ mod settings;
 mod syntax;
 mod watcher;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::diagnostic::DiagnosticCollector;
-use super::document::{self, Instances};
-use super::{ConfigChanges, ConfigError};
+use super::{ConfigChanges, ConfigError, document};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 use crate::registry::Registry;
 use crate::test_support::ms;
@@ -24,18 +21,9 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Parses TOML `text`, and asserts that there are no diagnostics.
-fn parse_valid(text: &str) -> Instances {
-    let file: Arc<str> = "test.toml".into();
-    let mut diagnostics = DiagnosticCollector::new(text);
-    let instances = document::parse(&file, text, None, &mut diagnostics).expect("the text is TOML");
-    assert!(diagnostics.is_empty(), "{}", diagnostics.finish(file));
-    instances
-}
-
 /// Parses valid TOML `text`, and returns the builder of the instance `shop`.
 fn parse_shop(text: &str) -> PipelineBuilder {
-    let mut instances = parse_valid(text);
+    let mut instances = document::parse(&"test.toml".into(), text).expect("the text is valid");
     instances
         .remove("shop")
         .expect("the instance exists")
@@ -47,16 +35,16 @@ fn load(registry: &Registry, text: &str) -> ConfigChanges {
     loaded.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Loads invalid TOML `text`, and returns one line per diagnostic.
-fn diagnostics_for(text: &str) -> Vec<String> {
-    diagnostics_for_file("test.toml", text)
+/// Loads invalid TOML `text`, and returns the error message.
+fn error_for(text: &str) -> String {
+    error_for_file("test.toml", text)
 }
 
-fn diagnostics_for_file(file: &str, text: &str) -> Vec<String> {
+fn error_for_file(file: &str, text: &str) -> String {
     let result = Registry::new().load_str(file, text);
     let error = result.expect_err("the configuration is invalid");
     assert!(matches!(error, ConfigError::Invalid(_)), "{error:?}");
-    error.to_string().lines().map(str::to_owned).collect()
+    error.to_string()
 }
 
 /// Makes a call that would succeed. Returns the reject reason, or `None` if the call is admitted.

@@ -21,6 +21,8 @@ fn first_load_adds_all_pipelines() {
     );
     assert!(load(&registry, BEFORE).is_empty());
     assert!(load(&registry, &BEFORE.replace("\"2s\"", "\"2000ms\"")).is_empty());
+    load(&registry, "instances.shop.throttle.factor = 2");
+    assert!(load(&registry, "instances.shop.throttle.factor = 2.0").is_empty());
 }
 
 #[test]
@@ -103,8 +105,8 @@ fn pipeline_name_is_owned_by_code_or_one_file() {
     let error = registry
         .load_str("test.toml", BEFORE)
         .expect_err("the name is in use");
-    let expected = "test.toml:6:12: instances.billing: pipeline is already defined in code or in \
-                    another file";
+    let expected = "test.toml: instances.billing: pipeline is already defined in code or in \
+                    another file; rename it";
     assert_eq!(error.to_string(), expected);
     assert_eq!(registry.names(), ["billing".into()]);
 

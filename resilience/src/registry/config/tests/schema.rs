@@ -1,32 +1,91 @@
-//! Checks that the committed JSON schema is up to date and agrees with the loader.
+//! Generates the JSON schema, and checks that the committed one is up to date.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use schemars::Schema;
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::registry::config::schema;
+use crate::registry::config::settings::Settings;
 
-const EXAMPLE: &str = include_str!("../../../../schema/pipelines.example.toml");
+/// Removes the `null` that schemars allows for an `Option`, and the descriptions of Rust types.
+fn clean_up(schema: &mut Schema) {
+    for key in ["anyOf", "enum", "type"] {
+        if let Some(Value::Array(options)) = schema.get_mut(key) {
+            options.retain(|it| !it.is_null() && *it != "null" && it["type"] != "null");
+            for form in options.iter_mut().filter_map(Value::as_object_mut) {
+                form.remove("description");
+            }
+        }
+    }
+    if let Some(Value::Array(types)) = schema.get("type") {
+        schema.insert("type".to_owned(), types[0].clone());
+    }
+    let forms = schema.get("anyOf").and_then(Value::as_array).cloned();
+    if let Some([Value::Object(only)]) = forms.as_deref() {
+        schema.remove("anyOf");
+        schema.ensure_object().extend(only.clone());
+        return clean_up(schema);
+    }
+    if let Some(Value::String(description)) = schema.get_mut("description") {
+        *description = description.replace('\n', " ");
+    }
+}
 
-fn validator() -> jsonschema::Validator {
-    let schema: Value = serde_json::from_str(&schema()).expect("the schema is valid JSON");
-    jsonschema::validator_for(&schema).expect("the schema compiles")
+fn settings_schema() -> Value {
+    let generator = SchemaSettings::draft07()
+        .with(|settings| (settings.inline_subschemas, settings.meta_schema) = (true, None))
+        .with_transform(RecursiveTransform(clean_up))
+        .into_generator();
+    generator.into_root_schema_for::<Settings>().to_value()
+}
+
+/// Returns the description of each key in the schema, by path.
+pub(super) fn descriptions() -> BTreeMap<String, String> {
+    let mut descriptions = BTreeMap::new();
+    let settings = settings_schema();
+    let mut pending = vec![(String::new(), &settings)];
+    while let Some((prefix, schema)) = pending.pop() {
+        let forms = schema["anyOf"].as_array().into_iter().flatten();
+        pending.extend(forms.map(|form| (prefix.clone(), form)));
+        for (key, child) in schema["properties"].as_object().into_iter().flatten() {
+            let description = child["description"].as_str().expect("each key has docs");
+            descriptions.insert(format!("{prefix}{key}"), description.to_owned());
+            pending.push((format!("{prefix}{key}."), child));
+        }
+    }
+    descriptions
 }
 
 /// Set `WRITE_SCHEMA=1` to regenerate the committed schema.
 #[test]
 fn committed_schema_matches_generated_schema() {
+    let instance = json!({ "$ref": "#/definitions/settings" });
+    let set = json!({ "allOf": [instance], "properties": { "extends": false } });
+    let generated = json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "greenroom-resilience pipeline configuration",
+        "type": "object",
+        "properties": {
+            "$schema": { "type": "string" },
+            "defaults": { "type": "object", "additionalProperties": set },
+            "instances": { "type": "object", "additionalProperties": instance },
+        },
+        "required": ["instances"],
+        "additionalProperties": false,
+        "definitions": { "settings": settings_schema() },
+    });
+    assert!(!generated.to_string().contains("null"), "{generated:#}");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("schema/pipelines.schema.json");
-    let generated = schema();
     if std::env::var_os("WRITE_SCHEMA").is_some() {
-        std::fs::write(&path, &generated).expect("the file is writable");
+        std::fs::write(&path, format!("{generated:#}\n")).unwrap();
     }
-    let committed = std::fs::read_to_string(&path).unwrap_or_default();
     // Compare parsed values: key order changes if another crate enables `preserve_order` in
     // `serde_json`.
-    let [committed, generated] =
-        [committed, generated].map(|text| serde_json::from_str::<Value>(&text).ok());
+    let committed: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     assert!(
         committed == generated,
         "the committed schema is out of date; run this test with WRITE_SCHEMA=1"
@@ -34,53 +93,7 @@ fn committed_schema_matches_generated_schema() {
 }
 
 #[test]
-fn example_config_passes_loader_and_schema() {
-    let changes = load(&Registry::new(), EXAMPLE);
-    assert!(changes.as_slice().len() >= 2, "{changes}");
-    let value: Value = ::toml::from_str(EXAMPLE).expect("the text is TOML");
-    let errors: Vec<_> = validator()
-        .iter_errors(&value)
-        .map(|error| error.to_string())
-        .collect();
-    assert_eq!(errors, [""; 0]);
-}
-
-#[test]
-fn schema_and_loader_agree_on_key_names_and_types() {
-    let schema = validator();
-    for (shop, is_valid) in [
-        (json!({}), true),
-        (json!({ "timeout": "1h 30m" }), true),
-        (json!({ "timeout": "1.5s" }), true),
-        (
-            json!({ "retry": false, "circuit_breaker": { "window": 5, "min_calls": 5 } }),
-            true,
-        ),
-        (json!({ "extends": "default" }), true),
-        (json!({ "timeout": 5 }), false),
-        (json!({ "timeout": "5" }), false),
-        (json!({ "timeout": true }), false),
-        (json!({ "timeot": "5s" }), false),
-        (json!({ "retry": { "max_attempts": "3" } }), false),
-        (json!({ "retry": { "max_attempts": 3.5 } }), false),
-        (json!({ "retry": { "max_attempts": -1 } }), false),
-        (json!({ "retry": { "attempt": 3 } }), false),
-        (
-            json!({ "retry": { "backoff": { "jitter": "some" } } }),
-            false,
-        ),
-        (json!({ "retry": true }), false),
-        (json!({ "extends": 5 }), false),
-        (json!(5), false),
-    ] {
-        let file = json!({ "defaults": { "default": {} }, "instances": { "shop": shop } });
-        let loaded = Registry::new().load_str("a.json", &file.to_string());
-        assert_eq!(loaded.is_ok(), is_valid, "{file}: {loaded:?}");
-        assert_eq!(schema.is_valid(&file), is_valid, "{file}");
-    }
-    assert!(
-        !schema.is_valid(&json!({ "defaults": {} })),
-        "`instances` should be required"
-    );
-    assert!(!schema.is_valid(&json!({ "instances": {}, "pipelines": {} })));
+fn example_file_is_valid() {
+    let example = include_str!("../../../../schema/pipelines.example.toml");
+    assert_eq!(load(&Registry::new(), example).as_slice().len(), 3);
 }

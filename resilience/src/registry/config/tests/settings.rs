@@ -7,9 +7,6 @@ use crate::breaker::{CircuitBreakerConfig, HalfOpen, OnCancel, Window};
 use crate::bulkhead::BulkheadConfig;
 use crate::hedge::HedgeConfig;
 use crate::rate_limit::RateLimiterConfig;
-use crate::registry::config::field_spec::ValueType;
-use crate::registry::config::key_specs;
-use crate::registry::config::settings;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
 use crate::shed::{CodelConfig, LoadShedderConfig};
 use crate::throttle::ThrottleConfig;
@@ -222,102 +219,4 @@ fn alternative_setting_forms_are_parsed() {
         .retry(RetryConfig::backoff(backoff))
         .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5).open_backoff(open));
     assert_eq!(parse_shop(text), expected);
-}
-
-/// Returns a configuration with the required keys of `policy`, plus `overrides`.
-fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
-    let is_set = |key: &str| overrides.iter().any(|(other, _)| *other == key);
-    let required: &[(&str, &str)] = match policy {
-        "rate_limit" => &[("permits", "5")],
-        "bulkhead" => &[("max_concurrent_calls", "5")],
-        "load_shed" if !is_set("target_delay") => &[("max_in_flight", "5")],
-        "adaptive_concurrency" => &[("algorithm", "\"vegas\"")],
-        "hedge" if !is_set("delay") => &[("quantile", "0.9")],
-        _ => &[],
-    };
-    let missing = required.iter().filter(|(key, _)| !is_set(key));
-    let lines = missing
-        .chain(overrides)
-        .map(|(key, value)| format!("{key} = {value}\n"));
-    let section = settings::join_path("instances.shop", policy);
-    let prefix = match policy {
-        "hedge" => "[instances.shop]\nidempotent = true\n",
-        _ => "",
-    };
-    format!(
-        "{prefix}[{}]\n{}",
-        section.trim_end_matches('.'),
-        lines.collect::<String>()
-    )
-}
-
-#[test]
-fn documented_defaults_match_actual_defaults() {
-    let mut checked = 0;
-    for field in key_specs::all() {
-        if let (Some(value), Some((policy, key))) = (field.default, field.path.split_once('.')) {
-            let implicit = parse_shop(&config_with(policy, &[]));
-            assert_eq!(
-                parse_shop(&config_with(policy, &[(key, value)])),
-                implicit,
-                "{}",
-                field.path
-            );
-            checked += 1;
-        }
-    }
-    assert!(checked > 20, "expected more than 20 documented defaults");
-}
-
-#[test]
-fn every_setting_affects_the_pipeline() {
-    for field in key_specs::all() {
-        let Some(first_type) = field
-            .types
-            .iter()
-            .find(|value_type| **value_type != ValueType::Off)
-        else {
-            panic!("{} accepts only `false`", field.path);
-        };
-        let value = match first_type {
-            ValueType::Bool => "false".to_owned(),
-            ValueType::Count => "77".to_owned(),
-            ValueType::Number => "0.7".to_owned(),
-            ValueType::Duration => "\"777ms\"".to_owned(),
-            ValueType::Enum(variants) => format!("{:?}", variants[variants.len() - 1]),
-            ValueType::Table | ValueType::Off => continue,
-        };
-        // Some keys have an effect only in combination with another key.
-        let prerequisites: &[(&str, &str)] = match field.path {
-            "circuit_breaker.slow_calls.rate_threshold" => {
-                &[("slow_calls.duration_threshold", "\"7s\"")]
-            }
-            "circuit_breaker.slow_calls.duration_threshold" => {
-                &[("slow_calls.rate_threshold", "0.8")]
-            }
-            "load_shed.interval" => &[("target_delay", "\"5ms\"")],
-            "adaptive_concurrency.latency_threshold" => &[("algorithm", "\"aimd\"")],
-            _ => &[],
-        };
-        let (policy, key) = field.path.split_once('.').unwrap_or(("", field.path));
-        let with = [prerequisites, &[(key, value.as_str())]].concat();
-        let without = parse_unchecked(&config_with(policy, &[]));
-        assert_ne!(
-            parse_unchecked(&config_with(policy, &with)),
-            without,
-            "{}",
-            field.path
-        );
-    }
-}
-
-/// Returns the builder of the instance `shop`, ignoring diagnostics.
-fn parse_unchecked(text: &str) -> PipelineBuilder {
-    let mut diagnostics = DiagnosticCollector::new(text);
-    let instances = document::parse(&"test.toml".into(), text, None, &mut diagnostics);
-    let mut instances = instances.expect("the text is TOML");
-    instances
-        .remove("shop")
-        .expect("the instance exists")
-        .builder
 }

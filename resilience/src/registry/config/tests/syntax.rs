@@ -38,14 +38,7 @@ const JSON: &str = r#"{
 "#;
 
 fn builders(file: &str, text: &str) -> Vec<PipelineBuilder> {
-    let mut diagnostics = DiagnosticCollector::new(text);
-    let read = document::parse(&file.into(), text, None, &mut diagnostics)
-        .expect("the format is supported");
-    assert!(
-        diagnostics.is_empty(),
-        "{}",
-        diagnostics.finish(file.into())
-    );
+    let read = document::parse(&file.into(), text).expect("the text is valid");
     read.into_values()
         .map(|instance| instance.builder)
         .collect()
@@ -59,60 +52,73 @@ fn json_and_toml_produce_the_same_pipelines() {
 }
 
 #[test]
-fn json_diagnostics_have_line_and_column() {
-    let text = r#"{
-  "instances": {
-    "shop": { "timeout": 5, "timeout": "1s", "retry": { "max_attempts": 0 }, "bulkhead": null },
-    "shop": [],
-    "": {}
-  }
-}"#;
-    assert_eq!(
-        diagnostics_for_file("a.json", text),
-        [
-            "a.json:3:26: instances.shop.timeout: expected a duration such as \"250ms\" or false, \
-             found 5",
-            "a.json:3:29: instances.shop.timeout: duplicate key",
-            "a.json:3:73: instances.shop.retry.max_attempts: retry `max_attempts` includes the \
-             first attempt and must be at least 1, found 0",
-            "a.json:3:90: instances.shop.bulkhead: expected a table or false, found null",
-            "a.json:4:13: instances.shop: expected a table, found []",
-            "a.json:5:5: instances: pipeline name must not be empty",
-        ]
-    );
+fn json_errors_name_the_location_and_key() {
+    for (instances, expected) in [
+        (
+            r#""a": { "timeout": 5 }"#,
+            "2:19: instances.a.timeout: invalid type: integer `5`",
+        ),
+        (
+            r#""a": { "retry": {}, "retry": {} }"#,
+            "2:27: instances.a: duplicate field `retry`",
+        ),
+        (r#""a": {}, "a": {}"#, "2:12: instances: duplicate key: `a`"),
+        (r#"}, "instances": {"#, "2:14: duplicate field `instances`"),
+        (
+            r#""a": { "retry": null }"#,
+            "2:20: instances.a.retry: invalid type: null, expected a value or no key",
+        ),
+    ] {
+        let error = error_for_file(
+            "a.json",
+            &format!("{{ \"instances\": {{\n{instances} }} }}"),
+        );
+        assert!(error.starts_with(&format!("a.json:{expected}")), "{error}");
+    }
 }
 
 #[test]
 fn syntax_errors_are_reported_by_line() {
-    let found = diagnostics_for("[instances.a]\ntimeout = \n[instances.b\nretry = {\n");
-    assert!(found.len() >= 2, "expected all syntax errors: {found:?}");
-    assert!(found[0].starts_with("test.toml:2:"), "{found:?}");
-    assert!(found[1].starts_with("test.toml:3:"), "{found:?}");
-    let duplicate = diagnostics_for("[instances.a]\ntimeout = \"1s\"\ntimeout = \"2s\"\n");
-    assert_eq!(duplicate, ["test.toml:3:1: duplicate key"]);
-    let found = diagnostics_for_file("a.json", "{\n  \"instances\": {\n");
-    assert!(found[0].starts_with("a.json:"), "{found:?}");
+    let error = error_for("[instances.a]\ntimeout = \n");
+    assert!(error.starts_with("test.toml:2:"), "{error}");
+    let duplicate = error_for("[instances.a]\ntimeout = \"1s\"\ntimeout = \"2s\"\n");
+    assert_eq!(duplicate, "test.toml:3:1: duplicate key");
     for text in [
+        "{ \"instances\": {",
         "{ // no comments\n \"instances\": {} }",
         "{ 'instances': {} }",
-        "{\"a\":1,}",
-        "{} {}",
+        "{ \"instances\": {}, }",
+        "{ \"instances\": {} } {}",
     ] {
-        assert_eq!(diagnostics_for_file("a.json", text).len(), 1, "{text}");
+        assert!(error_for_file("a.json", text).starts_with("a.json:1:"));
     }
+    let array = error_for_file("a.json", r#"["", {}, {}]"#);
+    assert_eq!(array, "a.json: expected a table");
 }
 
 #[test]
 fn excessive_nesting_is_rejected() {
     let depth = 200_000;
-    let toml = format!("a = {}", "[".repeat(depth));
-    assert!(!diagnostics_for(&toml).is_empty());
-    let keys = format!("{}a = 1", "a.".repeat(depth));
-    assert!(!diagnostics_for(&keys).is_empty());
-    let json = "[".repeat(depth);
-    assert!(!diagnostics_for_file("a.json", &json).is_empty());
-    let json = "{\"a\":".repeat(depth);
-    assert!(!diagnostics_for_file("a.json", &json).is_empty());
+    error_for(&format!("a = {}", "[".repeat(depth)));
+    error_for(&format!("{}a = 1", "a.".repeat(depth)));
+    error_for_file("a.json", &"[".repeat(depth));
+    error_for_file("a.json", &"{\"a\":".repeat(depth));
+}
+
+#[test]
+fn nesting_of_inline_tables_is_limited() {
+    for (depth, is_refused) in [(8, false), (9, true)] {
+        let error = error_for(&format!(
+            "{}1{}",
+            "a = {".repeat(depth) + "a = ",
+            "}".repeat(depth)
+        ));
+        assert_eq!(
+            error.contains("nested more than 8 levels"),
+            is_refused,
+            "{error}"
+        );
+    }
 }
 
 #[test]
@@ -141,11 +147,4 @@ proptest! {
             }
         }
     }
-}
-
-#[test]
-fn duplicate_top_level_key_in_json_is_reported() {
-    let text = r#"{ "instances": { "shop": {} }, "instances": {} }"#;
-    let found = diagnostics_for_file("a.json", text);
-    assert_eq!(found, ["a.json:1:32: instances: duplicate key"]);
 }

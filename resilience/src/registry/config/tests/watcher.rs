@@ -98,7 +98,7 @@ async fn invalid_file_is_reported_once_and_reloaded_when_fixed() {
         ("[instances.sh", ":1:"),
         (
             "[instances.shop]\ntimeout = \"2 parsecs\"\n",
-            ":2:11: instances.shop.timeout: expected",
+            ":2:11: instances.shop.timeout: invalid value",
         ),
         (large.as_str(), ": configuration file exceeds the limit"),
     ] {

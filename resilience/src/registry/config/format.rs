@@ -1,0 +1,98 @@
+//! [`Format`]: deserialization of TOML and JSON, with the location and key of an error.
+
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+use serde_path_to_error::{Deserializer, Track};
+
+use super::diagnostic::Diagnostic;
+use crate::parsing::{MAX_NESTING, excessive_nesting};
+
+/// The names that serde and toml give to expected types, and their names in the documentation.
+const TYPE_NAMES: [(&str, &str); 4] = [
+    ("expected u32", "expected an integer from 0 to 4294967295"),
+    ("expected f64", "expected a number"),
+    ("expected a map", "expected a table"),
+    (
+        "expected any valid TOML value",
+        "expected a value or no key",
+    ),
+];
+
+/// The syntax of a configuration file.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Format {
+    Toml,
+    Json,
+}
+
+impl Format {
+    /// Returns the format given by the extension of `file`.
+    pub(super) fn of(file: &str) -> Option<Self> {
+        match file.rsplit_once('.')?.1 {
+            "toml" => Some(Self::Toml),
+            "json" => Some(Self::Json),
+            _ => None,
+        }
+    }
+
+    /// Deserializes `text`, the contents of `file`.
+    pub(super) fn deserialize<T: DeserializeOwned>(
+        self,
+        file: &Arc<str>,
+        text: &str,
+    ) -> Result<T, Diagnostic> {
+        let mut track = Track::new();
+        let result = match self {
+            Self::Toml => from_toml(text, &mut track),
+            Self::Json => from_json(text, &mut track),
+        };
+        result.map_err(|(mut message, location)| {
+            for (name, replacement) in TYPE_NAMES {
+                message = message.replace(name, replacement);
+            }
+            let path = track.path().to_string();
+            // The root is displayed as `.`, and a key that could not be parsed as `?`.
+            let path = path.trim_end_matches(['.', '?']);
+            Diagnostic {
+                location,
+                ..Diagnostic::new(file, path, &message)
+            }
+        })
+    }
+}
+
+/// A message, with its line and column if they are known.
+type ParseError = (String, Option<(usize, usize)>);
+
+fn from_toml<T: DeserializeOwned>(text: &str, track: &mut Track) -> Result<T, ParseError> {
+    if let Some(offset) = excessive_nesting(text) {
+        let message = format!("values are nested more than {MAX_NESTING} levels deep");
+        return Err((message, locate(text, offset)));
+    }
+    let parsed = toml::Deserializer::parse(text);
+    let result = parsed.and_then(|toml| T::deserialize(Deserializer::new(toml, track)));
+    result.map_err(|error| {
+        let location = error.span().and_then(|span| locate(text, span.start));
+        (error.message().to_owned(), location)
+    })
+}
+
+fn from_json<T: DeserializeOwned>(text: &str, track: &mut Track) -> Result<T, ParseError> {
+    let mut json = serde_json::Deserializer::from_str(text);
+    let result = T::deserialize(Deserializer::new(&mut json, track));
+    let result = result.and_then(|value| json.end().map(|()| value));
+    result.map_err(|error| {
+        let (line, column) = (error.line(), error.column());
+        let suffix = format!(" at line {line} column {column}");
+        let message = error.to_string().replace(&suffix, "");
+        (message, (line > 0).then_some((line, column.max(1))))
+    })
+}
+
+/// Returns the line and column of the byte at `offset`.
+fn locate(text: &str, offset: usize) -> Option<(usize, usize)> {
+    let lines = text.get(..offset)?.split('\n');
+    let (index, line) = lines.enumerate().last()?;
+    Some((index + 1, line.chars().count() + 1))
+}
