@@ -37,16 +37,16 @@ mod compact_encoding;
 pub mod consistency;
 pub mod crdt;
 mod disk_map;
-mod driver;
 mod event_publisher;
 pub mod event_sourcing;
+#[doc(hidden)]
+pub mod host;
 pub mod inspect;
 pub mod journal;
 pub mod lock;
 pub mod membership;
 pub mod paxos;
 pub mod pbft;
-mod peer_group;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 pub mod rate_limit;
@@ -55,7 +55,8 @@ pub mod saga;
 pub mod sharding;
 pub mod two_phase;
 
-pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom_protocols_core::{Epoch, FenceError, FenceGuard, Fenced};
+#[doc(inline)]
+pub use host::{Driver, DriverMsg, Host, QueryFn};
 #[doc(inline)]
 pub use membership::Membership;

@@ -38,6 +38,7 @@ pub(crate) const LAYERS: &[&str] = &[
 
 /// The layers of `actor/src/remote`, lowest first. `remote/mod.rs` is above all of them.
 const REMOTE_LAYERS: &[&str] = &[
+    "warning_limiter",
     "flow_control",
     "session",
     "wire",

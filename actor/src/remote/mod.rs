@@ -17,6 +17,7 @@ mod remote_ref;
 mod session;
 mod stream;
 mod transport;
+mod warning_limiter;
 mod wire;
 
 pub use link::peer_state::PeerState;
@@ -32,11 +33,13 @@ pub use transport::{IdentityError, TlsIdentity};
 #[cfg(feature = "test-ca")]
 pub use transport::{IssuedCertificate, TestCa};
 
-// Hidden: for use by the macros, or documented under `testkit`.
+// Hidden: for use by the macros or the other Greenroom crates, or documented under `testkit`.
 #[doc(hidden)]
 pub use serde;
 #[cfg(feature = "testkit")]
 pub(crate) use transport::memory::LinkModel;
+#[doc(hidden)]
+pub use warning_limiter::WarningLimiter;
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use {messages::golden::Golden, transport::memory::MemoryNetwork};

@@ -25,10 +25,10 @@ use super::batcher::{Batchers, Lookup};
 use super::error::CacheError;
 use super::host::{CacheHost, HostMsg, Loaded, Loader, Node, Request, Shared, load_failed};
 use super::store::SharedStore;
-use crate::driver::{Driver, DriverMsg};
+use crate::host::PeerGroup;
+use crate::host::{Driver, DriverMsg};
 use crate::inspect::{Sample, Statistics};
 use crate::membership::{Membership, local_member_id};
-use crate::peer_group::PeerGroup;
 
 /// The schema version of all values. They are not durable, so they are never migrated.
 const VERSION: u32 = 0;

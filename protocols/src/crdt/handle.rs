@@ -19,7 +19,7 @@ use super::error::StartError;
 use super::host::{Command, DriverRef, KEYSPACE, ReplicatorHost, Traffic, record_codec};
 use super::voter_source::{InitialNodes, VoterSource};
 use crate::actor_factory::once;
-use crate::driver::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg};
 use crate::inspect::{Sample, Statistics};
 use crate::journal::Journal;
 use crate::membership::{Membership, local_member_id};

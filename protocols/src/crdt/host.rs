@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::voter_source::VoterSource;
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::PeerGroup;
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::{MemberState, Membership};
-use crate::peer_group::PeerGroup;
 
 /// The keyspace of the journal that holds the records.
 pub(super) const KEYSPACE: u8 = 0;

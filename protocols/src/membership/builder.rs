@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use super::gossip_io::GossipHost;
 use super::{Member, Membership};
-use crate::driver::Driver;
+use crate::host::Driver;
 
 /// The limit on piggybacked updates per message. It leaves space for the last update and the
 /// message body within the frame limit of a control connection.

@@ -17,8 +17,8 @@ use super::peer_sender::{
     GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
 };
 use super::{Event, Member};
-use crate::driver::{Driver, DriverMsg, Host};
 use crate::event_publisher::EventPublisher;
+use crate::host::{Driver, DriverMsg, Host};
 
 /// The number of packets queued per peer. On overflow the oldest is dropped, because newer packets
 /// carry more recent state.

@@ -28,7 +28,7 @@ use thiserror::Error;
 pub use builder::{MembershipBuilder, MembershipError};
 use gossip_io::GossipHost;
 
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 
 /// A cluster member: its name and generation, its advertised address and its metadata.
 pub type Member = gossip::Member<String>;

@@ -19,11 +19,11 @@ use super::error::{PbftError, StartError};
 use super::host::{Counters, Member, MemberHost, MemberInput};
 use super::service::{Application, decode_result};
 use crate::actor_factory::once;
-use crate::driver::{Driver, DriverMsg};
+use crate::host::PeerGroup;
+use crate::host::{Driver, DriverMsg};
 use crate::inspect::{Sample, Statistics};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::Membership;
-use crate::peer_group::PeerGroup;
 use crate::replicated_log::StateMachine;
 
 /// The keyspace of the record that holds the member's identity and its last session.

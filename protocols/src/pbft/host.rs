@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, error, info, warn};
 
 use super::service::Application;
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::PeerGroup;
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, WriteBatch};
-use crate::peer_group::PeerGroup;
 use crate::replicated_log::StateMachine;
 
 type Caller = Reply<Result<Arc<[u8]>, InvokeError>>;

@@ -14,9 +14,9 @@ use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use serde::{Deserialize, Serialize};
 
 use crate::compact_encoding::Opaque;
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::PeerGroup;
+use crate::host::{Driver, DriverMsg, Host};
 use crate::membership::{Member, Membership};
-use crate::peer_group::PeerGroup;
 
 #[derive(Serialize, Deserialize)]
 struct Packet(Opaque<Message>);

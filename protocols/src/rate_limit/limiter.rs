@@ -15,7 +15,7 @@ use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use thiserror::Error;
 
 use super::host::{RateLimitHost, Totals, member_names};
-use crate::driver::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg};
 use crate::inspect::{Sample, Statistics};
 use crate::membership::{Membership, NotAMember, local_member_id};
 

@@ -42,7 +42,7 @@ use super::state_machine::StateMachine;
 use super::stats::ReplicaStats;
 use super::transport::{Peers, Resolver, Transport};
 use crate::actor_factory::once;
-use crate::driver::Driver;
+use crate::host::Driver;
 use crate::journal::Journal;
 
 /// The capacity of a replica's mailbox. When it is full, clients wait. Messages from in-process

@@ -25,7 +25,7 @@ use super::replica_clients::validate_command;
 use super::replica_io::{ReplicaHost, ReplicaMsg};
 use super::state_machine::StateMachine;
 use super::stats::ReplicaInfo;
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 
 /// A handle to a replica of the built-in Raft, for its status, events and leadership transfer.
 /// Returned by [`ReplicatedLog::raft_handle`](super::ReplicatedLog::raft_handle).

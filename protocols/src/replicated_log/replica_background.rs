@@ -13,7 +13,7 @@ use super::entry_loader::LoaderStep;
 use super::error::StartError;
 use super::replica_io::{Background, ReplicaContext, ReplicaHost};
 use super::state_machine::StateMachine;
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 
 impl<A: StateMachine> ReplicaHost<A> {
     /// Moves the state machine to a task that writes a snapshot, if one is due.

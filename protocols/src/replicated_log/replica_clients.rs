@@ -12,7 +12,7 @@ use super::replica_io::{ReplicaContext, ReplicaHost, ReplicaMsg};
 use super::rpc::{MAX_COMMAND_SIZE, ReplicaRpc};
 use super::snapshot_progress::REQUEST_OVERHEAD;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 
 /// Checks that `command` is within the size limit and decodes. This must happen before it is
 /// appended, because a committed command that does not decode halts every replica.

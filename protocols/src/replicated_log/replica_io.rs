@@ -32,8 +32,8 @@ use super::state_machine::{StateMachine, apply_command};
 use super::stats::{ReplicaInfo, ReplicaStats};
 use super::transport::{Peers, Resolution};
 use crate::compact_encoding::Opaque;
-use crate::driver::{Driver, DriverMsg, Host};
 use crate::event_publisher::EventPublisher;
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::WriteCompleted;
 
 /// A message for the replica's I/O side ([`ReplicaHost`]), as opposed to an input for the Raft

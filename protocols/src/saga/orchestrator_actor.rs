@@ -22,7 +22,7 @@ use super::orchestrator_handle::SagaError;
 use super::retention::{Retention, repeat_outcome};
 use super::saga_io::{SagaHeader, SagaHost, record_range, saga_of_record};
 use crate::actor_factory::once;
-use crate::driver::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg};
 use crate::journal::{Journal, LeaseCheck};
 
 /// A request about one saga.

@@ -25,7 +25,7 @@ use super::orchestrator_actor::{
 };
 use super::saga_io::{RECORD_INDEX_BITS, SagaHostMsg};
 use crate::actor_factory::once;
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 use crate::journal::{Journal, JournalError};
 
 /// A handle to the orchestrator that runs the sagas of one [`SagaDefinition`]. Cheap to clone.

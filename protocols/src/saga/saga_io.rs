@@ -19,7 +19,7 @@ use super::history::{HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
 use super::orchestrator_actor::OrchestratorMsg;
 use super::step_context::{StepContext, StepError, StepWrites};
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, LeaseCheck, WriteBatch};
 
 /// The number of low bits of a journal record index that hold the saga's write counter. The high

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::routing::RoutingTable;
 use crate::actor_factory::once;
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::membership::MemberId;
 use crate::replicated_log::{KillOnDrop, Leadership, ProposeError, ReplicatedLog, StateMachine};
 

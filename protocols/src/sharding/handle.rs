@@ -14,7 +14,7 @@ use super::lease::ShardLease;
 use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 

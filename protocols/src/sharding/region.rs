@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::coordinator::{RenewLease, run_coordinator};
 use super::routing::{RoutingTable, SharedRegion};
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 

@@ -27,7 +27,7 @@ use super::discovery::{
     validate_name,
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::Journal;
 use crate::replicated_log::ReplicatedLog;
 

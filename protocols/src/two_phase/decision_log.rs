@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::TransactionId;
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
 use super::discovery::EndpointName;
-use crate::driver::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg};
 use crate::journal::{
     CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted, begin_epoch,
 };

@@ -15,7 +15,7 @@ use super::decision_log::{DecisionBackend, DecisionLog, DecisionLogCommand};
 use super::discovery::{EndpointName, registered_names};
 use super::recovery_supervisor::Recover;
 use crate::actor_factory::once;
-use crate::driver::DriverMsg;
+use crate::host::DriverMsg;
 use crate::replicated_log::{KillOnDrop, ReplicatedLog};
 
 /// The time for which a coordinator must be missing before it is replaced. This is longer than a

@@ -18,7 +18,7 @@ use super::discovery::{
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::inspect::Sample;
 
 /// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to

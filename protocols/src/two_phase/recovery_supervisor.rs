@@ -8,7 +8,7 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, SpawnError, Syst
 
 use super::discovery::{EndpointName, validate_name};
 use crate::actor_factory::once;
-use crate::driver::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host};
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 

@@ -125,6 +125,18 @@ impl Node {
 }
 
 impl Shared {
+    /// Logs a warning about a failed connection with `peer`, a name or an address. Repeats go to
+    /// the debug level, because connections are retried many times a second.
+    pub(super) fn warn(&self, peer: &str, cause: FailureCause, error: &dyn fmt::Display) {
+        let (node, key) = (&self.identity.name, (peer.to_owned(), cause));
+        // A node is usually one of its own seeds.
+        if cause != FailureCause::OwnAddress && self.warnings.lock().admit_key(key).is_some() {
+            tracing::warn!(%node, peer, %error, "connection failed");
+        } else {
+            tracing::debug!(%node, peer, %error, "connection failed");
+        }
+    }
+
     /// Resolves `address` to one or more endpoints to dial.
     async fn resolve(&self, address: &str) -> Result<Vec<DialTarget>, ConnectError> {
         let target = |endpoint| DialTarget {

@@ -11,7 +11,6 @@ mod peer;
 mod peer_table;
 mod reconnecting_ref;
 mod sharing;
-mod warning_limiter;
 
 use std::collections::btree_map::Entry;
 use std::fmt;
@@ -36,16 +35,16 @@ use super::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use super::messages::remote_message::RemoteMessage;
 use super::session::{NodeIdentity, SessionConfig};
 use super::transport::{TlsIdentity, Transport};
+use super::warning_limiter::WarningLimiter;
 use crate::discovery::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
 use crate::system::System;
 use actor_spec::Spawner;
-use dialer::DialTarget;
+use dialer::{DialTarget, FailureCause};
 use directory_actor::{DirectoryRegistry, PrefixResolver};
 use peer::LinkHandle;
 use peer_table::PeerTable;
-use warning_limiter::WarningLimiter;
 
 pub use actor_spec::ActorSpec;
 pub use builder::NodeBuilder;
@@ -87,7 +86,7 @@ struct Shared {
     events: Topic<PeerEvent>,
     event_sender: UnboundedSender<PeerEvent>,
     peers: Mutex<PeerTable>,
-    warnings: Mutex<WarningLimiter>,
+    warnings: Mutex<WarningLimiter<(String, FailureCause)>>,
 }
 
 type TrustFn = Box<dyn Fn(&str) -> bool + Send + Sync>;

@@ -16,15 +16,13 @@ use std::time::Duration;
 
 use greenroom_machine::NodeName;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{IdentityError, TlsIdentity};
+use crate::remote::warning_limiter::WarningLimiter;
 
 /// The maximum size of a PEM file. A bundle of all public CAs takes about a quarter of it.
 const MAX_FILE_SIZE: u64 = 1 << 20;
-
-/// The minimum time between two warnings about failed reloads.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 impl TlsIdentity {
     /// Creates an identity from PEM files, with the contents described in
@@ -77,7 +75,7 @@ impl TlsIdentity {
             return pending().await;
         };
         let path = files[0].display();
-        let (mut has_failed, mut warned_at) = (false, None::<Instant>);
+        let (mut has_failed, mut warnings) = (false, WarningLimiter::default());
         loop {
             sleep(self.reload_interval).await;
             let (identity, files) = (self.clone(), Arc::clone(files));
@@ -86,14 +84,12 @@ impl TlsIdentity {
                 continue;
             };
             // One failure is expected if the files are read while they are being replaced.
-            let may_warn =
-                has_failed && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+            let may_warn = has_failed;
             has_failed = result.is_err();
             match result {
                 Ok(true) => tracing::info!(%node, %path, "TLS credentials reloaded"),
                 Ok(false) => {}
-                Err(error) if may_warn => {
-                    warned_at = Some(Instant::now());
+                Err(error) if may_warn && warnings.admit().is_some() => {
                     tracing::warn!(
                         %node, %path, %error,
                         "failed to reload TLS credentials; keeping the current ones"
