@@ -16,8 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::voter_source::VoterSource;
-use crate::host::PeerGroup;
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, PeerGroup, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::{MemberState, Membership};
 
@@ -71,14 +70,10 @@ pub(super) struct ReplicatorHost<K, T> {
     subscribers: BTreeMap<K, Vec<mpsc::Sender<()>>>,
     /// The number of subscriptions that can be added before the dropped ones are removed.
     subscriptions_until_sweep: usize,
-    /// The errors that were logged, because a peer repeats a refused message several times a
-    /// second.
-    logged_errors: BTreeSet<String>,
+    /// Keyed by the error, because a peer repeats a refused message several times a second.
+    warnings: WarningLimiter<String>,
     _value: std::marker::PhantomData<fn() -> T>,
 }
-
-/// The most errors that are remembered as logged.
-const MAX_LOGGED_ERRORS: usize = 1024;
 
 pub(super) fn record_codec<K: Data, T: Data>() -> Codec<K, T> {
     Codec {
@@ -111,7 +106,7 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
             replies: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             subscriptions_until_sweep: 0,
-            logged_errors: BTreeSet::new(),
+            warnings: WarningLimiter::default(),
             _value: std::marker::PhantomData,
         }
     }
@@ -129,11 +124,13 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
     }
 
     fn log_error(&mut self, error: &str) {
-        if self.logged_errors.len() == MAX_LOGGED_ERRORS {
-            self.logged_errors.clear();
-        }
-        if self.logged_errors.insert(error.to_owned()) {
-            tracing::error!(replicator = self.name, error, "replication failed");
+        if let Some(suppressed) = self.warnings.admit_key(error.to_owned()) {
+            tracing::error!(
+                replicator = self.name,
+                error,
+                suppressed,
+                "replication failed"
+            );
         }
     }
 

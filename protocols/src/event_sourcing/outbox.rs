@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::store::{EventError, EventStore, OUTBOX_PAGE_SIZE};
+use crate::host::WarningLimiter;
 use crate::sharding::Sharding;
 
 /// A message from one entity to another. It is stored with the sender's event, and deleted when an
@@ -179,9 +180,6 @@ const REDELIVERY_DELAY: Duration = Duration::from_secs(5);
 /// another release may accept the key.
 const INVALID_KEY_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
 
-/// The minimum time between two warnings about failed polls.
-const POLL_WARNING_INTERVAL: Duration = Duration::from_secs(30);
-
 /// Delivers outbox messages to the entities of one type, at least once.
 ///
 /// The relay redelivers each message until it is consumed, and activates passivated recipients. See
@@ -234,10 +232,7 @@ struct RelayActor<K, M> {
     /// Their later messages are held back to preserve the order.
     blocked: BTreeSet<String>,
     cursor: Cursor,
-    /// The time of the last warning about a failed poll.
-    warned_at: Option<Instant>,
-    /// The number of failed polls of the outbox since the last warning was logged.
-    failed_polls: u64,
+    warnings: WarningLimiter,
 }
 
 impl<K, M> OutboxRelay<K, M>
@@ -282,8 +277,7 @@ where
             redeliver_at: BTreeMap::new(),
             blocked: BTreeSet::new(),
             cursor: Cursor::default(),
-            warned_at: None,
-            failed_polls: 0,
+            warnings: WarningLimiter::default(),
         });
         spawn.await.map(drop)
     }
@@ -356,19 +350,13 @@ where
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
         self.redeliver_at
             .retain(|_, deadline| Instant::now() < *deadline);
-        if let Err(error) = self.scan().await {
-            self.failed_polls += 1;
-            if self
-                .warned_at
-                .is_none_or(|at| at.elapsed() >= POLL_WARNING_INTERVAL)
-            {
-                self.warned_at = Some(Instant::now());
-                let failed_polls = std::mem::take(&mut self.failed_polls);
-                tracing::warn!(
-                    relay = %ctx.path(), failed_polls, %error,
-                    "outbox poll failed; messages are delayed until the event store recovers"
-                );
-            }
+        if let Err(error) = self.scan().await
+            && let Some(suppressed) = self.warnings.admit()
+        {
+            tracing::warn!(
+                relay = %ctx.path(), suppressed, %error,
+                "outbox poll failed; messages are delayed until the event store recovers"
+            );
         }
         Ok(())
     }

@@ -19,8 +19,7 @@ use super::error::{PbftError, StartError};
 use super::host::{Counters, Member, MemberHost, MemberInput};
 use super::service::{Application, decode_result};
 use crate::actor_factory::once;
-use crate::host::PeerGroup;
-use crate::host::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg, PeerGroup, WarningLimiter};
 use crate::inspect::{Sample, Statistics};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::Membership;
@@ -84,6 +83,7 @@ impl<A: StateMachine> Pbft<A> {
             peers: PeerGroup::new(membership, format!("greenroom/pbft/{name}")),
             journal,
             counters: Arc::clone(&counters),
+            warnings: WarningLimiter::default(),
             state: PhantomData,
         };
         let driver = once(Driver::new(Member { client, replica }, host));

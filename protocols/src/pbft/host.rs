@@ -17,8 +17,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, error, info, warn};
 
 use super::service::Application;
-use crate::host::PeerGroup;
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, PeerGroup, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
 use crate::replicated_log::StateMachine;
 
@@ -116,6 +115,7 @@ pub(super) struct MemberHost<A> {
     pub(super) peers: PeerGroup<Packet>,
     pub(super) journal: Journal,
     pub(super) counters: Arc<Counters>,
+    pub(super) warnings: WarningLimiter<&'static str>,
     pub(super) state: PhantomData<fn(A)>,
 }
 
@@ -151,10 +151,10 @@ impl<A: StateMachine> MemberHost<A> {
         Ok(())
     }
 
-    fn reject(&self, reason: &str) {
+    fn reject(&mut self, reason: &'static str) {
         let total = increment(&self.counters.rejected);
         // A faulty peer must not be able to flood the log.
-        if total.is_power_of_two() {
+        if self.warnings.admit_key(reason).is_some() {
             warn!(
                 group = self.name,
                 reason, total, "rejected a PBFT message; a member is faulty or misconfigured"
@@ -162,7 +162,7 @@ impl<A: StateMachine> MemberHost<A> {
         }
     }
 
-    fn report(&self, event: Event) -> ActorResult {
+    fn report(&mut self, event: Event) -> ActorResult {
         let group = self.name.as_str();
         match event {
             Event::Executed(..) => {}

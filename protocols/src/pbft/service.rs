@@ -15,6 +15,7 @@ use greenroom_protocols_core::pbft::Service;
 
 use super::error::PbftError;
 use super::host::{Counters, increment};
+use crate::host::WarningLimiter;
 use crate::replicated_log::{
     StateMachine, canonical_record, catch_codec_panic, decode_command, decode_state,
     encode_canonical_state,
@@ -34,6 +35,7 @@ pub(super) struct Application<A> {
     max_response_size: usize,
     group: String,
     counters: Arc<Counters>,
+    warnings: WarningLimiter<u8>,
 }
 
 impl<A: StateMachine> Application<A> {
@@ -50,6 +52,7 @@ impl<A: StateMachine> Application<A> {
             max_response_size,
             group: group.to_owned(),
             counters: Arc::clone(counters),
+            warnings: WarningLimiter::default(),
         })
     }
 
@@ -63,10 +66,10 @@ impl<A: StateMachine> Application<A> {
         Ok(self.reject(code, cause))
     }
 
-    fn reject(&self, code: u8, cause: &str) -> Vec<u8> {
+    fn reject(&mut self, code: u8, cause: &str) -> Vec<u8> {
         let total = increment(&self.counters.rejected_commands);
         // A faulty client must not be able to flood the log.
-        if total.is_power_of_two() {
+        if self.warnings.admit_key(code).is_some() {
             tracing::warn!(
                 group = self.group,
                 cause,

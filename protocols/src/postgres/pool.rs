@@ -4,12 +4,13 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use deadpool_postgres::{Manager, Object, PoolError, Runtime};
-use greenroom::supervision::Backoff;
-use tokio::time::{Instant, sleep};
+use futures::FutureExt;
+use tokio::time::Instant;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::{Postgres, PostgresError};
+use crate::host::{Retry, WarningLimiter};
 
 /// The connections of one component. Components do not share a pool, so that transactions waiting
 /// for locks cannot starve the journal write that would release them.
@@ -236,35 +237,28 @@ pub(crate) async fn retry<T, F>(
 where
     F: Future<Output = Result<T, PostgresError>>,
 {
-    let backoff = Backoff::exponential(Duration::from_millis(50)..=Duration::from_secs(2));
-    let (started, mut attempts) = (Instant::now(), 0_u32);
-    loop {
-        // TCP keepalive does not detect a server that is reachable but hung.
-        let limit = timeout.clamp(Duration::from_secs(15), Duration::from_secs(60));
-        let timed_out = |_| {
-            Err(PostgresError::Unavailable(format!(
-                "no response within {limit:?}"
-            )))
-        };
-        match tokio::time::timeout(limit, operation())
-            .await
-            .unwrap_or_else(timed_out)
+    // TCP keepalive does not detect a server that is reachable but hung.
+    let limit = timeout.clamp(Duration::from_secs(15), Duration::from_secs(60));
+    let timed_out = |_| PostgresError::Unavailable(format!("no response within {limit:?}"));
+    let attempt = || {
+        let attempt = tokio::time::timeout(limit, operation());
+        attempt.map(move |result| result.map_err(timed_out)?)
+    };
+    let (started, mut warnings) = (Instant::now(), WarningLimiter::default());
+    let is_transient = |error: &PostgresError| {
+        if error.is_transient()
+            && let Some(suppressed) = warnings.admit()
         {
-            Err(error) if error.is_transient() && started.elapsed() < timeout => {
-                if attempts.is_multiple_of(10) {
-                    tracing::warn!(%error, attempts, "PostgreSQL is unavailable; retrying");
-                }
-                sleep(backoff.delay(attempts, None, 0.5)).await;
-                attempts += 1;
-            }
-            result => {
-                if attempts > 0 && result.is_ok() {
-                    tracing::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");
-                }
-                return result;
-            }
+            tracing::warn!(%error, suppressed, "PostgreSQL is unavailable; retrying");
         }
+        error.is_transient()
+    };
+    let retry = Retry::new(Duration::from_millis(25)..=Duration::from_secs(1)).limit(timeout);
+    let value = retry.run(attempt, is_transient).await?;
+    if warnings.reset() {
+        tracing::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");
     }
+    Ok(value)
 }
 
 #[cfg(test)]

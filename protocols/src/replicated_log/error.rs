@@ -84,6 +84,13 @@ pub enum ProposeError {
     },
 }
 
+impl ProposeError {
+    /// Returns whether repeating an idempotent request can succeed once the log has recovered.
+    pub(crate) const fn is_transient(&self) -> bool {
+        matches!(self, Self::Unknown | Self::NoLeader | Self::Overloaded)
+    }
+}
+
 impl From<RequestError> for ProposeError {
     fn from(error: RequestError) -> Self {
         match error {

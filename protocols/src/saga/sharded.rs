@@ -27,7 +27,7 @@ use greenroom_protocols_core::sharding::shard_of;
 use greenroom_resilience::deadline::Deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::timeout_at;
 
 use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
 use super::definition::SagaDefinition;
@@ -37,6 +37,7 @@ use super::orchestrator_actor::{ActiveSaga, OutcomeCounts, SagaState};
 use super::orchestrator_handle::SagaError;
 use super::partition::{Partition, PartitionMsg, Response, journal_name};
 use super::store::SagaStore;
+use crate::host::Retry;
 use crate::sharding::Sharding;
 
 /// The number of partitions. It is part of the stored format. Each one batches its own writes and
@@ -252,12 +253,12 @@ impl<I> Sagas<I> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn outcome(&self, id: impl Into<String>) -> Result<Option<SagaOutcome>, SagaError> {
-        let id = id.into();
+        let (id, mut retry) = (id.into(), Retry::fixed(RETRY_DELAY));
         loop {
             let partition = shard_of(&id, PARTITIONS);
             let wait = |reply| PartitionMsg::Outcome(id.clone(), reply);
             match self.follow(partition, || self.ask(partition, &wait)).await {
-                Err(SagaError::Unavailable(_)) => sleep(RETRY_DELAY).await,
+                Err(SagaError::Unavailable(_)) => retry.wait().await,
                 result => return result,
             }
             // Distinguishes a slow saga from an unavailable partition.
@@ -437,16 +438,13 @@ impl<I> Sagas<I> {
         partition: u32,
         request: impl Fn(Response<T>) -> PartitionMsg,
     ) -> Result<T, SagaError> {
-        let started = Instant::now();
-        loop {
-            match self.ask(partition, &request).await {
-                Err(SagaError::Unavailable(_))
-                    if started.elapsed() < UNAVAILABLE_TIMEOUT
-                        && !Deadline::current().is_some_and(Deadline::is_expired) => {}
-                result => return result,
-            }
-            sleep(RETRY_DELAY).await;
-        }
+        let is_transient = |error: &SagaError| {
+            matches!(error, SagaError::Unavailable(_))
+                && !Deadline::current().is_some_and(Deadline::is_expired)
+        };
+        let retry = Retry::fixed(RETRY_DELAY).limit(UNAVAILABLE_TIMEOUT);
+        let attempt = || self.ask(partition, &request);
+        retry.run(attempt, is_transient).await
     }
 
     async fn ask<T: Send + 'static>(

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
 
 use crate::disk_map::DiskMap;
+use crate::host::Retry;
 use crate::journal::{Claim, RecordKey, SharedStorage, StorageError, WriteOp};
 #[cfg(feature = "postgres")]
 use crate::postgres::{Postgres, PostgresError};
@@ -257,15 +257,9 @@ async fn retry<T, F>(request: impl Fn() -> F) -> Result<T, StorageError>
 where
     F: Future<Output = Result<T, ProposeError>>,
 {
-    let started = Instant::now();
-    loop {
-        match request().await {
-            Err(ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded)
-                if started.elapsed() < RETRY_TIMEOUT => {}
-            result => return result.map_err(StorageError::from_error),
-        }
-        sleep(RETRY_DELAY).await;
-    }
+    let retry = Retry::fixed(RETRY_DELAY).limit(RETRY_TIMEOUT);
+    let result = retry.run(request, ProposeError::is_transient).await;
+    result.map_err(StorageError::from_error)
 }
 
 async fn propose(

@@ -15,11 +15,11 @@ use greenroom_protocols_core::sharding::{
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::routing::RoutingTable;
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
 use crate::membership::MemberId;
 use crate::replicated_log::{KillOnDrop, Leadership, ProposeError, ReplicatedLog, StateMachine};
 
@@ -86,6 +86,7 @@ pub(super) async fn run_coordinator(
     const RETRY_DELAY: Duration = Duration::from_millis(100);
     /// The time without a leader lease after which another node has most likely been elected.
     const LEADERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(1);
+    let (mut retry, mut warnings) = (Retry::fixed(RETRY_DELAY), WarningLimiter::default());
     while let Ok(leadership) = log.wait_for_leadership().await {
         let host = CoordinatorHost {
             routing: Arc::clone(&routing),
@@ -100,9 +101,12 @@ pub(super) async fn run_coordinator(
                     let _unpublish = UnpublishOnDrop(&routing, &name);
                     actor.0.terminated().await;
                 }
-                Err(error) => tracing::warn!(%error, "failed to start shard coordinator; retrying"),
+                Err(error) if warnings.admit().is_some() => {
+                    tracing::warn!(%error, "failed to start shard coordinator; retrying");
+                }
+                Err(_) => {}
             }
-            sleep(RETRY_DELAY).await;
+            retry.wait().await;
         };
         // Tolerate a brief loss of the leader lease: the coordinator grants nothing meanwhile, and
         // a restart would make all nodes wait for a full shard lease.

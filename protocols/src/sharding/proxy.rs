@@ -23,9 +23,10 @@ use greenroom::supervision::{OnFailure, Strategy};
 use greenroom::{Actor, Entities, SpawnError, System};
 use greenroom_protocols_core::sharding::shard_of;
 use greenroom_resilience::deadline::Deadline;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::routing::{AnyLocalEntities, RouteGuard, RoutingTable};
+use crate::host::Retry;
 
 /// The fraction of an ask's remaining time that it may spend waiting for its entity. With all of
 /// it, an overloaded entity would handle only asks whose callers are about to time out.
@@ -173,7 +174,7 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
             // An ask with the default timeout gets its deadline when its handler first suspends.
             suspend_once().await;
         }
-        let mut message = Some(message);
+        let (mut message, mut retry) = (Some(message), Retry::fixed(RETRY_DELAY));
         let routing = Arc::clone(&self.routing);
         while let Some(next) = message.take() {
             let route = routing.route(self.shard).await;
@@ -187,7 +188,7 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
             let Some(entity) = resolved.unwrap_or(Ok(None))? else {
                 message = Some(next);
                 drop(route);
-                sleep(RETRY_DELAY).await;
+                retry.wait().await;
                 continue;
             };
             // The remoting layer records messages lost in transit as dead letters.
@@ -208,7 +209,7 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
             if message.is_some() {
                 self.cached = None;
                 drop(route);
-                sleep(RETRY_DELAY).await;
+                retry.wait().await;
             }
         }
         Ok(())

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::codec::{self, CodecError};
-use greenroom::supervision::Backoff;
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, SpawnError, System,
 };
@@ -19,7 +18,6 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::{Instant, sleep};
 
 use super::decision_log::{DecisionBackend, DecisionLog, DecisionStore};
 use super::discovery::{
@@ -27,7 +25,7 @@ use super::discovery::{
     validate_name,
 };
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, Retry};
 use crate::journal::Journal;
 use crate::replicated_log::ReplicatedLog;
 
@@ -274,18 +272,19 @@ impl Transaction<'_> {
         if let Some(error) = self.error {
             return Err(error.into());
         }
-        let (started_at, backoff) = (Instant::now(), Backoff::exponential(CONFLICT_BACKOFF));
-        let mut conflict_retries = 0;
+        let mut retry = Retry::new(CONFLICT_BACKOFF)
+            .jitter(system)
+            .limit(*retry_timeout);
         loop {
             let outcome = self
                 .coordinator
-                .commit(conflict_retries, self.operations.clone())
+                .commit(retry.retries(), self.operations.clone())
                 .await;
             let is_conflict = |error: &TransactionError| {
                 let conflict = NoVoteReason::LockConflict;
                 matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
             };
-            if !outcome.as_ref().is_err_and(is_conflict) || started_at.elapsed() >= *retry_timeout {
+            if !outcome.as_ref().is_err_and(is_conflict) || retry.is_expired() {
                 let mut outcomes = self.coordinator.outcomes.lock();
                 match outcome {
                     Ok(()) => outcomes.committed += 1,
@@ -294,10 +293,7 @@ impl Transaction<'_> {
                 }
                 return outcome;
             }
-            let jitter = f64::from(system.random() as u32) / f64::from(u32::MAX);
-            let remaining = retry_timeout.saturating_sub(started_at.elapsed());
-            sleep(backoff.delay(conflict_retries, None, jitter).min(remaining)).await;
-            conflict_retries += 1;
+            retry.wait().await;
         }
     }
 }

@@ -16,12 +16,11 @@ use greenroom_protocols_core::two_phase::{
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::sleep;
 
 use super::TransactionId;
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
 use super::discovery::EndpointName;
-use crate::host::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg, Retry};
 use crate::journal::{
     CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted, begin_epoch,
 };
@@ -309,12 +308,8 @@ async fn propose_with_retry(
     log: &ReplicatedLog<DecisionLog>,
     command: &DecisionLogCommand,
 ) -> Result<Option<CoordinatorState>, ProposeError> {
-    loop {
-        match log.propose(command).await {
-            Err(ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded) => {
-                sleep(PROPOSE_RETRY_DELAY).await;
-            }
-            result => return result,
-        }
-    }
+    let retry = Retry::fixed(PROPOSE_RETRY_DELAY);
+    retry
+        .run(|| log.propose(command), ProposeError::is_transient)
+        .await
 }

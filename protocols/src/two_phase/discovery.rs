@@ -16,6 +16,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::compact_encoding::Opaque;
+use crate::host::WarningLimiter;
 
 /// The name of a participant or coordinator. It identifies the endpoint's durable state, regardless
 /// of the node, and must be unique in the cluster. A coordinator's name ends with its journal ID.
@@ -149,15 +150,14 @@ pub(super) enum PeerEvent {
 /// How long messages must have been undeliverable before the first warning. It exceeds a restart.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(30);
 
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
 /// The other two-phase commit coordinators and participants, by name. The local one sends and
 /// receives protocol messages through this directory.
 pub(super) struct EndpointDirectory {
     local_name: EndpointName,
     peers: BTreeMap<EndpointName, ActorRef<TwoPhasePacket>>,
-    /// When a message was last undeliverable, and when to warn if that continues.
+    /// When the first and the last message of the current series were undeliverable.
     undeliverable: Option<(Instant, Instant)>,
+    warnings: WarningLimiter,
 }
 
 impl EndpointDirectory {
@@ -166,6 +166,7 @@ impl EndpointDirectory {
             local_name,
             peers: BTreeMap::new(),
             undeliverable: None,
+            warnings: WarningLimiter::new(Duration::from_secs(60)),
         }
     }
 
@@ -202,12 +203,11 @@ impl EndpointDirectory {
     fn report_missing(&mut self, endpoint: &str) {
         tracing::debug!(endpoint, "dropped 2PC message to an unknown endpoint");
         let now = Instant::now();
-        let mut warn_at = match self.undeliverable {
-            Some((last, warn_at)) if now - last < MISSING_TIMEOUT => warn_at,
-            _ => now + MISSING_TIMEOUT,
-        };
-        if now >= warn_at {
-            warn_at = now + WARNING_INTERVAL;
+        let series = self
+            .undeliverable
+            .filter(|(_, last)| now - *last < MISSING_TIMEOUT);
+        let first = series.map_or(now, |(first, _)| first);
+        if now - first >= MISSING_TIMEOUT && self.warnings.admit().is_some() {
             tracing::warn!(
                 endpoint,
                 sender = &*self.local_name,
@@ -215,7 +215,7 @@ impl EndpointDirectory {
                  is not running; start it on any node that can reach its storage"
             );
         }
-        self.undeliverable = Some((now, warn_at));
+        self.undeliverable = Some((first, now));
     }
 
     /// Returns the sender and protocol message of a packet, unless it contains an invalid name. For

@@ -18,7 +18,7 @@ use super::discovery::{
 use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
 use crate::inspect::Sample;
 
 /// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to
@@ -211,7 +211,7 @@ struct ParticipantHost<P> {
     directory: EndpointDirectory,
     /// The number of resource manager calls in progress.
     tasks_in_flight: usize,
-    has_reported_limit: bool,
+    limit_warnings: WarningLimiter,
 }
 
 /// The resource manager and configuration from which a participant is recovered.
@@ -233,7 +233,7 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
             resource: Arc::clone(resource),
             directory: EndpointDirectory::new(Arc::clone(name)),
             tasks_in_flight: 0,
-            has_reported_limit: false,
+            limit_warnings: WarningLimiter::default(),
         };
         Ok((EndpointName::clone(name), Driver::new(machine, host)))
     }
@@ -321,7 +321,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
 
     fn before_outputs(&mut self, machine: &Self::Machine) {
         let (count, limit) = machine.coordinator_usage();
-        if count >= limit && !std::mem::replace(&mut self.has_reported_limit, true) {
+        if count >= limit && self.limit_warnings.admit().is_some() {
             tracing::error!(
                 limit,
                 "participant refuses the transactions of new coordinators; raise \

@@ -25,6 +25,7 @@ use tokio_postgres::{Client, Row};
 use super::discovery::EndpointName;
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
+use crate::host::WarningLimiter;
 use crate::journal::StorageError;
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
 
@@ -190,11 +191,9 @@ async fn claim_participant(
 /// over. Until they end, one of them can still become prepared, and recovery would miss it.
 async fn wait_for_running(client: &Client, participant: &str) -> Result<(), tokio_postgres::Error> {
     let mut pending = running_transactions(client).await?;
-    for polls in 1_u64.. {
-        if pending.is_empty() {
-            break;
-        }
-        if polls.is_multiple_of(250) {
+    let mut warnings = WarningLimiter::new(Duration::from_secs(5)).delayed();
+    while !pending.is_empty() {
+        if warnings.admit().is_some() {
             tracing::warn!(
                 participant,
                 ?pending,

@@ -1,5 +1,6 @@
 //! [`RecoverySupervisor`]: recovers a coordinator or participant from storage after each failure.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,13 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, SpawnError, Syst
 
 use super::discovery::{EndpointName, validate_name};
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 
-/// The delay between attempts to recover a failed coordinator or participant.
-const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The delays between attempts to recover a failed coordinator or participant.
+const RECOVERY_RETRY_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(250)..=Duration::from_secs(1);
 
 /// A factory that rebuilds a coordinator or participant from its durable state.
 pub(super) trait Recover: Send + 'static {
@@ -43,6 +45,8 @@ pub(super) struct RecoverySupervisor<O: Recover> {
     name: EndpointName,
     factory: Arc<O>,
     child: Option<ActorRef<DriverMsg<O::Host>>>,
+    retry: Retry,
+    warnings: WarningLimiter,
 }
 
 impl<O: Recover + Sync> RecoverySupervisor<O> {
@@ -57,6 +61,8 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
             name: Arc::clone(&valid_name),
             factory: Arc::clone(&factory),
             child: None,
+            retry: Retry::new(RECOVERY_RETRY_DELAYS),
+            warnings: WarningLimiter::default(),
         };
         let supervisor = system.spawn(format!("two-phase-{name}"), supervisor);
         let supervisor = supervisor.restart(RestartType::Temporary).await?;
@@ -71,6 +77,8 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         let child = child.restart(RestartType::Temporary).await?;
         ctx.watch_with(&child, RecoveryMsg::Recover);
         self.child = Some(child);
+        self.retry.reset();
+        self.warnings.reset();
         Ok(())
     }
 }
@@ -108,12 +116,15 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                     if is_fatal || (*failure).downcast_ref::<JournalError>().is_some() {
                         return Err(failure);
                     }
-                    tracing::error!(
-                        endpoint = &*self.name,
-                        failure = format_args!("{failure:#}"),
-                        "two-phase commit recovery failed; retrying"
-                    );
-                    ctx.set_timer("recover", RECOVERY_RETRY_DELAY, RecoveryMsg::Recover)?;
+                    if let Some(suppressed) = self.warnings.admit() {
+                        tracing::error!(
+                            endpoint = &*self.name,
+                            failure = format_args!("{failure:#}"),
+                            suppressed,
+                            "two-phase commit recovery failed; retrying"
+                        );
+                    }
+                    ctx.set_timer("recover", self.retry.next_delay(), RecoveryMsg::Recover)?;
                 }
             }
         }
