@@ -25,8 +25,7 @@ use super::batcher::{Batchers, Lookup};
 use super::error::CacheError;
 use super::host::{CacheHost, HostMsg, Loaded, Loader, Node, Request, Shared, load_failed};
 use super::store::SharedStore;
-use crate::host::PeerGroup;
-use crate::host::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg, PeerGroup};
 use crate::inspect::{Sample, Statistics};
 use crate::membership::{Membership, local_member_id};
 

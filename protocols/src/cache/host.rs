@@ -1,9 +1,7 @@
 //! [`CacheHost`]: the I/O side of a cache node.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -22,8 +20,7 @@ use tokio::time::{Instant, timeout};
 use super::batcher::{Batchers, MAX_BATCH_KEYS};
 use super::error::CacheError;
 use super::store::SharedStore;
-use crate::host::PeerGroup;
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, MemberChange, PeerGroup};
 
 /// The maximum total size of the values in the reply to one [`Request::Lookup`], in bytes.
 const MAX_LOOKUP_BYTES: usize = 256 << 10;
@@ -107,7 +104,6 @@ impl Shared {
 
 pub(super) enum HostMsg {
     Request(Request),
-    Members(BTreeSet<NodeName>),
     /// This node has left the cluster.
     Left,
 }
@@ -159,25 +155,14 @@ impl Host for CacheHost {
         self.shared.servers.publish(&server);
         let receive = |Packet(from, message)| DriverMsg::Input(Input::Message(from, message));
         self.shared.peers.publish(&ctx.adapt(receive)?);
-
-        let (peers, driver) = (self.shared.peers.clone(), ctx.myself());
-        let send = async move |message| {
-            // It fails only if the actor has stopped, which also aborts the task.
-            let tell = driver.tell(DriverMsg::Host(message));
-            let _ = tell.timeout(Duration::MAX).await;
-        };
-        ctx.spawn_task(async move {
-            let mut known = Vec::new();
-            while let Ok(members) = peers.members_changed(&known).await {
-                let names = members.iter().map(|member| member.id.name.clone());
-                let names = names.collect();
-                send(HostMsg::Members(names)).await;
-                known = members;
-            }
-            // The cache keeps its last view, to serve requests during a shutdown.
-            send(HostMsg::Left).await;
-        })?;
-        Ok(())
+        self.shared
+            .peers
+            .follow_members(ctx, |change| match change {
+                MemberChange::Members(names) => Some(DriverMsg::Input(Input::Members(names))),
+                MemberChange::Left(_) => None,
+                // The cache keeps its last view, to serve requests during a shutdown.
+                MemberChange::LocalLeft => Some(DriverMsg::Host(HostMsg::Left)),
+            })
     }
 
     async fn handle_message(
@@ -199,9 +184,6 @@ impl Host for CacheHost {
             },
             HostMsg::Request(Request::Lookup(keys, reply)) => {
                 reply.send(self.shared.lookup_batch(&keys));
-            }
-            HostMsg::Members(members) => {
-                return Ok(Some(Input::Members(members)));
             }
             HostMsg::Left => self.has_left = true,
         }

@@ -19,7 +19,7 @@ use super::error::StartError;
 use super::host::{Command, DriverRef, KEYSPACE, ReplicatorHost, Traffic, record_codec};
 use super::voter_source::{InitialNodes, VoterSource};
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg};
+use crate::host::{Driver, DriverMsg, member_names};
 use crate::inspect::{Sample, Statistics};
 use crate::journal::Journal;
 use crate::membership::{Membership, local_member_id};
@@ -131,9 +131,8 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
             }
         };
         // Otherwise the first request could count this node as the only one.
-        let members = membership.members().await?;
-        let members = members.iter().map(|member| member.id.name.clone());
-        machine.handle(Duration::ZERO, Input::Members(members.collect()));
+        let members = member_names(&membership.members().await?);
+        machine.handle(Duration::ZERO, Input::Members(members));
         let traffic = Arc::<Traffic>::default();
         let source = Arc::clone(&voters);
         let host = ReplicatorHost::new(membership, name, source, journal, Arc::clone(&traffic));

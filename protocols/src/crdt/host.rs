@@ -1,9 +1,8 @@
 //! [`ReplicatorHost`]: the network, disk and client I/O of a replicator.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use greenroom::remote::RemoteMessage;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, codec};
@@ -16,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::voter_source::VoterSource;
-use crate::host::{Driver, DriverMsg, Host, PeerGroup, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host, MemberChange, PeerGroup, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
-use crate::membership::{MemberState, Membership};
+use crate::membership::Membership;
 
 /// The keyspace of the journal that holds the records.
 pub(super) const KEYSPACE: u8 = 0;
@@ -60,7 +59,6 @@ pub(super) struct Traffic {
 pub(super) struct ReplicatorHost<K, T> {
     name: String,
     node: NodeName,
-    membership: Membership,
     peers: PeerGroup<Packet>,
     voters: Arc<dyn VoterSource>,
     journal: Option<Journal>,
@@ -97,7 +95,6 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
         Self {
             name: name.to_owned(),
             node: crate::membership::local_member_id(&membership.node).name,
-            membership: membership.clone(),
             peers: PeerGroup::new(membership, format!("greenroom/replicator/{name}")),
             voters,
             journal,
@@ -140,32 +137,6 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
     }
 }
 
-/// Passes the changes of the membership to the state machine, until one of the two stops.
-async fn follow_members<K: Data + Ord, T: Crdt>(
-    peers: PeerGroup<Packet>,
-    membership: Membership,
-    voters: Arc<dyn VoterSource>,
-    driver: DriverRef<K, T>,
-) -> Option<()> {
-    let (mut members, mut known) = (Vec::new(), BTreeSet::<NodeName>::new());
-    loop {
-        members = peers.members_changed(&members).await.ok()?;
-        let names: BTreeSet<_> = members.iter().map(|m| m.id.name.clone()).collect();
-        let mut departed = &known - &names;
-        departed.retain(|node| !voters.expects_back(node));
-        let left = membership.query(move |gossip, _| {
-            departed.retain(|node| gossip.state(node) == Some(MemberState::Left));
-            departed
-        });
-        let removals = left.await.ok()?.into_iter().map(Input::Remove);
-        known.clone_from(&names);
-        for input in [Input::Members(names)].into_iter().chain(removals) {
-            let tell = driver.tell(DriverMsg::Input(input));
-            tell.timeout(Duration::MAX).await.ok()?;
-        }
-    }
-}
-
 impl<K: Data + Ord, T: Crdt> Host for ReplicatorHost<K, T> {
     type Machine = Replicator<K, T>;
     type Message = Command<K, T>;
@@ -173,12 +144,14 @@ impl<K: Data + Ord, T: Crdt> Host for ReplicatorHost<K, T> {
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let inbox = ctx.adapt(|packet| DriverMsg::Host(Command::Packet(packet)))?;
         self.peers.publish(&inbox);
-        let (peers, membership) = (self.peers.clone(), self.membership.clone());
-        let follow = follow_members(peers, membership, Arc::clone(&self.voters), ctx.myself());
-        ctx.spawn_task(async move {
-            follow.await;
-        })?;
-        Ok(())
+        let voters = Arc::clone(&self.voters);
+        self.peers.follow_members(ctx, move |change| match change {
+            MemberChange::Members(names) => Some(DriverMsg::Input(Input::Members(names))),
+            MemberChange::Left(node) if !voters.expects_back(&node) => {
+                Some(DriverMsg::Input(Input::Remove(node)))
+            }
+            MemberChange::Left(_) | MemberChange::LocalLeft => None,
+        })
     }
 
     async fn handle_message(

@@ -9,5 +9,5 @@ mod retry;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom::remote::WarningLimiter;
-pub(crate) use peer_group::PeerGroup;
+pub(crate) use peer_group::{MemberChange, PeerGroup, member_names};
 pub use retry::Retry;

@@ -1,16 +1,17 @@
 //! [`PeerGroup`]: reaches the actor that a component runs on each member of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::remote::{ReconnectingRef, RemoteMessage};
-use greenroom::{ActorRef, Failure, TrySendError};
+use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::membership::{Member, Membership, NotAMember};
+use crate::membership::{Member, MemberState, Membership, NotAMember};
 
 /// The interval at which the member list is polled. Unlike a subscriber of the membership events,
 /// a poller cannot miss a change.
@@ -21,6 +22,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The most messages that wait for the lookup of one peer. It covers the first round of a protocol.
 const MAX_PENDING: usize = 64;
+
+/// A change that [`PeerGroup::follow_members`] reports.
+pub(crate) enum MemberChange {
+    /// The alive and suspect members, including this node.
+    Members(BTreeSet<NodeName>),
+    /// A node that the preceding `Members` no longer lists has left gracefully.
+    Left(NodeName),
+    /// This node is no longer a member. It is the last change.
+    LocalLeft,
+}
+
+pub(crate) fn member_names(members: &[Arc<Member>]) -> BTreeSet<NodeName> {
+    members.iter().map(|it| it.id.name.clone()).collect()
+}
 
 /// The actors that the members of a cluster publish under one name. Cheap to clone.
 pub(crate) struct PeerGroup<M: RemoteMessage>(Arc<Inner<M>>);
@@ -52,26 +67,66 @@ impl<M: RemoteMessage> PeerGroup<M> {
         self.0.membership.node.publish(self.0.name.clone(), actor);
     }
 
-    /// Returns the alive and suspect members, including this node, as soon as they differ from
-    /// `known`. Cancel safe.
-    pub(crate) async fn members_changed(
+    /// Sends each change of the members to the actor of `ctx`, starting with the current ones, for
+    /// as long as it runs. `convert` returns the message for a change, or `None` to ignore it.
+    pub(crate) fn follow_members<A: Actor>(
         &self,
-        known: &[Arc<Member>],
-    ) -> Result<Vec<Arc<Member>>, NotAMember> {
-        loop {
-            let members = self.0.membership.members().await?;
-            if members != known {
-                let is_stopped = |_: &NodeName, peer: &mut Peer<M>| match peer {
-                    Peer::Resolving(_) => false,
-                    Peer::Resolved(actor) => actor.is_stopped(),
-                };
-                let mut peers = self.0.peers.lock();
-                let stopped: Vec<_> = peers.extract_if(.., is_stopped).collect();
-                drop((peers, stopped));
-                return Ok(members);
+        ctx: &mut Context<A>,
+        convert: impl Fn(MemberChange) -> Option<A::Msg> + Send + Sync + 'static,
+    ) -> ActorResult {
+        let (group, actor) = (self.clone(), ctx.myself());
+        ctx.spawn_task(async move {
+            let (mut known, mut is_member) = (Vec::new(), true);
+            while is_member {
+                let changes = group.next_changes(&mut known).await;
+                is_member = changes.is_ok();
+                for change in changes.unwrap_or_else(|_| vec![MemberChange::LocalLeft]) {
+                    if let Some(message) = convert(change) {
+                        // It fails only if the actor has stopped, which also aborts this task.
+                        let _ = actor.tell(message).timeout(Duration::MAX).await;
+                    }
+                }
             }
+        })?;
+        Ok(())
+    }
+
+    /// Waits until the members differ from `known`, and updates it.
+    async fn next_changes(
+        &self,
+        known: &mut Vec<Arc<Member>>,
+    ) -> Result<Vec<MemberChange>, NotAMember> {
+        let membership = &self.0.membership;
+        let mut members = membership.members().await?;
+        while members == *known {
             sleep(POLL_INTERVAL).await;
+            members = membership.members().await?;
         }
+        self.forget_stopped();
+        let names = member_names(&members);
+        let mut left = &member_names(&mem::replace(known, members)) - &names;
+        if !left.is_empty() {
+            let query = membership.query(move |gossip, _| {
+                left.retain(|node| gossip.state(node) == Some(MemberState::Left));
+                left
+            });
+            left = query.await?;
+        }
+        let left = left.into_iter().map(MemberChange::Left);
+        Ok([MemberChange::Members(names)]
+            .into_iter()
+            .chain(left)
+            .collect())
+    }
+
+    fn forget_stopped(&self) {
+        let is_stopped = |_: &NodeName, peer: &mut Peer<M>| match peer {
+            Peer::Resolving(_) => false,
+            Peer::Resolved(actor) => actor.is_stopped(),
+        };
+        let mut peers = self.0.peers.lock();
+        let stopped: Vec<_> = peers.extract_if(.., is_stopped).collect();
+        drop((peers, stopped));
     }
 
     /// Returns the actor on the other member `to`, and connects to it if necessary. Cancel safe.

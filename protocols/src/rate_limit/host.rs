@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::RemoteMessage;
@@ -14,9 +13,8 @@ use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use serde::{Deserialize, Serialize};
 
 use crate::compact_encoding::Opaque;
-use crate::host::PeerGroup;
-use crate::host::{Driver, DriverMsg, Host};
-use crate::membership::{Member, Membership};
+use crate::host::{Driver, DriverMsg, Host, MemberChange, PeerGroup};
+use crate::membership::Membership;
 
 #[derive(Serialize, Deserialize)]
 struct Packet(Opaque<Message>);
@@ -44,11 +42,6 @@ pub(super) struct RateLimitHost {
     totals: Arc<Totals>,
     /// The coordinator and the node count that were last logged.
     logged: Option<(NodeName, u32)>,
-}
-
-pub(super) fn member_names(members: &[Arc<Member>]) -> Vec<NodeName> {
-    let names = members.iter().map(|member| member.id.name.clone());
-    names.collect()
 }
 
 impl RateLimitHost {
@@ -89,20 +82,13 @@ impl Host for RateLimitHost {
             ctx.adapt(|Packet(Opaque(message))| DriverMsg::Input(Input::Received(message)))?;
         self.peers.publish(&inbox);
         ctx.set_interval("renew", RENEW_INTERVAL, || DriverMsg::Host(Renew))?;
-        let (peers, myself) = (self.peers.clone(), ctx.myself());
-        ctx.spawn_task(async move {
-            // `tell` fails only if the actor has stopped, which also aborts this task.
-            let mut known = Vec::new();
-            while let Ok(members) = peers.members_changed(&known).await {
-                let input = Input::Members(member_names(&members));
-                let tell = myself.tell(DriverMsg::Input(input));
-                let _ = tell.timeout(Duration::MAX).await;
-                known = members;
+        self.peers.follow_members(ctx, |change| match change {
+            MemberChange::Members(names) => {
+                Some(DriverMsg::Input(Input::Members(Vec::from_iter(names))))
             }
-            let tell = myself.tell(DriverMsg::Input(Input::Leave));
-            let _ = tell.timeout(Duration::MAX).await;
-        })?;
-        Ok(())
+            MemberChange::Left(_) => None,
+            MemberChange::LocalLeft => Some(DriverMsg::Input(Input::Leave)),
+        })
     }
 
     async fn handle_message(

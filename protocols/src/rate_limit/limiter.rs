@@ -14,8 +14,8 @@ use greenroom_protocols_core::rate_limit::{
 use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use thiserror::Error;
 
-use super::host::{RateLimitHost, Totals, member_names};
-use crate::host::{Driver, DriverMsg};
+use super::host::{RateLimitHost, Totals};
+use crate::host::{Driver, DriverMsg, member_names};
 use crate::inspect::{Sample, Statistics};
 use crate::membership::{Membership, NotAMember, local_member_id};
 
@@ -63,7 +63,7 @@ impl GlobalRateLimiter {
     ) -> Result<Self, GlobalRateLimiterError> {
         let node = local_member_id(&membership.node).name;
         let actor_name = format!("rate-limiter-{name}-{node}");
-        let members = member_names(&membership.members().await?);
+        let members = Vec::from_iter(member_names(&membership.members().await?));
         let machine = RateLimitNode::new(node, config, members, Duration::ZERO)?;
         let local = LeasedRateLimiter::new(machine.max_cost(), RENEW_INTERVAL);
         let totals = Arc::default();
