@@ -39,8 +39,8 @@ impl Cluster {
 impl Lock {
     /// Waits for the lock, runs `task` while holding it, and releases it.
     ///
-    /// Another node takes the lock if this one does not renew its lease for `ttl`, which is clamped
-    /// to between 100 ms and 24 hours. Choose one that exceeds any process pause, such as 10 s.
+    /// Another node takes the lock if this one does not renew its lease for `ttl`, which must be
+    /// between 100 ms and 24 hours. Choose one that exceeds any process pause, such as 10 s.
     ///
     /// The caller's [deadline](greenroom_resilience::Deadline) limits the wait. It does not affect
     /// the renewal or the release.

@@ -196,6 +196,9 @@ pub enum LockError {
     /// The lease expired before it could be renewed. The task was cancelled, or did not start.
     #[error("lost the lock: its lease could not be renewed before it expired")]
     Lost,
+    /// The TTL is out of range. The task did not start.
+    #[error("invalid lock TTL of {0:?}: choose one between 100 ms and 24 hours")]
+    InvalidTtl(Duration),
 }
 
 impl LockLease {
@@ -211,8 +214,8 @@ impl LockLease {
 
 /// Waits for the lock `name`, runs `task` while holding it, and releases it.
 ///
-/// Other nodes take over the lock if the holder does not renew its lease for `ttl`, which is
-/// clamped to between 100 ms and 24 hours. Choose a `ttl` longer than any expected process pause,
+/// Other nodes take over the lock if the holder does not renew its lease for `ttl`, which must
+/// be between 100 ms and 24 hours. Choose a `ttl` longer than any expected process pause,
 /// such as 10 s. The lease is renewed three times per `ttl`. If it expires, `task` is cancelled.
 ///
 /// The caller's [deadline](Deadline), such as that of an ask being handled, limits the wait and is
@@ -220,7 +223,7 @@ impl LockLease {
 ///
 /// # Errors
 ///
-/// Returns [`LockError`] if the lock could not be acquired or was lost.
+/// Returns [`LockError`] if `ttl` is out of range, or if the lock could not be acquired or was lost.
 ///
 /// # Cancel safety
 ///
@@ -231,7 +234,9 @@ pub async fn with_lock<R>(
     ttl: Duration,
     task: impl AsyncFnOnce(LockLease) -> R,
 ) -> Result<R, LockError> {
-    let ttl = ttl.clamp(MIN_TTL, MAX_TTL);
+    if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
+        return Err(LockError::InvalidTtl(ttl));
+    }
     // Declared first, so that a cancellation drops the task before it releases the lock.
     let mut claim = Claim {
         log,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::inspect::Inspector;
-use greenroom_protocols::lock::{self, Locks};
+use greenroom_protocols::lock::{self, LockError, Locks};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, ProposeError, SessionRequest, Sessions, VersionConflict,
 };
@@ -147,8 +147,19 @@ fn cancelled_holder_releases_its_lock() {
         });
         timeout(secs(10), held).await.expect_err("it is cancelled");
         assert!(kept.take().expect("the task started").fence(()).is_none());
-        let next = lock::with_lock(&bea, "report", Duration::MAX, async |_| ());
+        let next = lock::with_lock(&bea, "report", secs(24 * 60 * 60), async |_| ());
         assert_eq!(timeout(secs(2), next).await, Ok(Ok(())));
+    });
+}
+
+#[test]
+fn lock_ttl_out_of_range_is_refused() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
+        for ttl in [Duration::from_millis(99), Duration::MAX] {
+            let result = lock::with_lock(&replicas.log("ann"), "report", ttl, async |_| ()).await;
+            assert_eq!(result, Err(LockError::InvalidTtl(ttl)));
+        }
     });
 }
 
