@@ -26,7 +26,7 @@ use super::error::CacheError;
 use super::host::{CacheHost, HostMsg, Loaded, Loader, Node, Request, Shared, load_failed};
 use super::store::SharedStore;
 use crate::host::{Driver, DriverMsg, PeerGroup};
-use crate::inspect::{Sample, Statistics};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::membership::{Membership, local_member_id};
 
 /// The schema version of all values. They are not durable, so they are never migrated.
@@ -270,30 +270,35 @@ impl<K: 'static, V: 'static> Statistics for DistributedCache<K, V> {
         let stats = self.driver.ask(query).await.ok()?;
         let shared = &self.shared;
         let (entries, bytes) = shared.store.usage();
-        let hosts = shared.placement.read().hosts().len() as u64;
-        let [hits, failovers] =
-            [&shared.hits, &shared.failovers].map(|n| n.load(Ordering::Relaxed));
-        let unconfirmed = stats.unconfirmed_invalidations;
-        macro_rules! samples {
-            ($($name:literal, $help:literal, $value:expr;)*) => {
-                vec![$(Sample::new(concat!("greenroom_cache_", $name), $help, $value)),*]
-            };
-        }
-        Some(samples![
-            "hosts", "The hosts in this node's view.", hosts;
-            "entries", "The entries on this node, including expired ones.", entries;
-            "size_bytes", "The size of the entries on this node.", bytes;
-            "hits_total", "Gets that this node answered from its store.", hits;
-            "loads_total", "Loads that this node started.", stats.loads;
-            "failed_loads_total", "Loads that produced no value.", stats.failed_loads;
-            "coalesced_total", "Gets that joined a load in progress.", stats.coalesced;
-            "refused_total", "Gets that were refused because of overload.", stats.refused;
-            "discarded_total", "Values whose lease ended before they arrived.", stats.discarded;
-            "failovers_total", "Requests that an owner did not answer.", failovers;
-            "invalidations_total", "Invalidations started on this node.", stats.invalidations;
-            "unconfirmed_invalidations_total", "Invalidations that timed out.", unconfirmed;
-            "clears_total", "Clears of the store after missed invalidations.", stats.clears;
-        ])
+        let hosts = shared.placement.read().hosts().len();
+        Some(samples! {
+            /// The hosts in this node's view.
+            "greenroom_cache_hosts" => hosts,
+            /// The entries on this node, including expired ones.
+            "greenroom_cache_entries" => entries,
+            /// The size of the entries on this node.
+            "greenroom_cache_size_bytes" => bytes,
+            /// Gets that this node answered from its store.
+            "greenroom_cache_hits_total" => shared.hits.load(Ordering::Relaxed),
+            /// Loads that this node started.
+            "greenroom_cache_loads_total" => stats.loads,
+            /// Loads that produced no value.
+            "greenroom_cache_failed_loads_total" => stats.failed_loads,
+            /// Gets that joined a load in progress.
+            "greenroom_cache_coalesced_total" => stats.coalesced,
+            /// Gets that were refused because of overload.
+            "greenroom_cache_refused_total" => stats.refused,
+            /// Values whose lease ended before they arrived.
+            "greenroom_cache_discarded_total" => stats.discarded,
+            /// Requests that an owner did not answer.
+            "greenroom_cache_failovers_total" => shared.failovers.load(Ordering::Relaxed),
+            /// Invalidations started on this node.
+            "greenroom_cache_invalidations_total" => stats.invalidations,
+            /// Invalidations that timed out.
+            "greenroom_cache_unconfirmed_invalidations_total" => stats.unconfirmed_invalidations,
+            /// Clears of the store after missed invalidations.
+            "greenroom_cache_clears_total" => stats.clears,
+        })
     }
 }
 

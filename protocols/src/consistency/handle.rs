@@ -13,7 +13,7 @@ use super::frontier::{Frontier, MAX_LOGS, Rejection};
 use super::log_set::LogSet;
 use super::token::SessionToken;
 use super::tracked::{SessionContext, Tracked, TrackedCommand};
-use crate::inspect::{Sample, Statistics};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::replicated_log::{ReplicatedLog, StateMachine};
 
 /// Equal to the time that a log waits for a leader, which is enough for several elections.
@@ -234,31 +234,17 @@ impl<A: StateMachine> Statistics for ConsistentLog<A> {
     const KIND: &'static str = "consistent_logs";
 
     async fn samples(&self) -> Option<Vec<Sample>> {
-        let sample = |name, help, counter: &AtomicU64| {
-            Sample::new(name, help, counter.load(Ordering::Relaxed))
-        };
-        Some(vec![
-            sample(
-                "greenroom_consistency_local_reads_total",
-                "Reads that were served without contacting another node.",
-                &self.counters.local_reads,
-            ),
-            sample(
-                "greenroom_consistency_leader_reads_total",
-                "Reads that first caught up with the leader or the external store.",
-                &self.counters.leader_reads,
-            ),
-            sample(
-                "greenroom_consistency_timeouts_total",
-                "Requests for which this node did not catch up in time.",
-                &self.counters.timeouts,
-            ),
-            sample(
-                "greenroom_consistency_rejected_tokens_total",
-                "Requests that failed because of their session token.",
-                &self.counters.rejected_tokens,
-            ),
-        ])
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Some(samples! {
+            /// Reads that were served without contacting another node.
+            "greenroom_consistency_local_reads_total" => load(&self.counters.local_reads),
+            /// Reads that first caught up with the leader or the external store.
+            "greenroom_consistency_leader_reads_total" => load(&self.counters.leader_reads),
+            /// Requests for which this node did not catch up in time.
+            "greenroom_consistency_timeouts_total" => load(&self.counters.timeouts),
+            /// Requests that failed because of their session token.
+            "greenroom_consistency_rejected_tokens_total" => load(&self.counters.rejected_tokens),
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use greenroom::supervision::RestartType;
@@ -20,7 +20,7 @@ use super::host::{Command, DriverRef, KEYSPACE, ReplicatorHost, Traffic, record_
 use super::voter_source::{InitialNodes, VoterSource};
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg, member_names};
-use crate::inspect::{Sample, Statistics};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::journal::Journal;
 use crate::membership::{Membership, local_member_id};
 
@@ -327,56 +327,29 @@ impl<K: Data + Ord, T: Crdt> Statistics for Replicator<K, T> {
             (machine.stats(), machine.keys().len(), unreachable)
         });
         let (stats, keys, unreachable) = state.await.ok()?;
-        let samples = [
-            ("greenroom_crdt_keys", "Keys on this node.", keys as u64),
-            (
-                "greenroom_crdt_unreachable_nodes",
-                "Nodes that count toward quorums but are not members.",
-                unreachable as u64,
-            ),
-            (
-                "greenroom_crdt_updates_total",
-                "Updates made on this node.",
-                stats.updates,
-            ),
-            (
-                "greenroom_crdt_timeouts_total",
-                "Requests that did not reach their quorum in time.",
-                stats.timeouts,
-            ),
-            (
-                "greenroom_crdt_sent_bytes_total",
-                "Bytes of all messages to other nodes.",
-                self.traffic.sent_bytes.load(Ordering::Relaxed),
-            ),
-            (
-                "greenroom_crdt_written_bytes_total",
-                "Bytes written to the journal.",
-                self.traffic.written_bytes.load(Ordering::Relaxed),
-            ),
-            (
-                "greenroom_crdt_full_states_sent_total",
-                "Whole values sent to nodes that were new or too far behind for deltas.",
-                stats.full_states_sent,
-            ),
-            (
-                "greenroom_crdt_pruned_total",
-                "Replicas whose metadata was pruned, counted once per key.",
-                stats.pruned,
-            ),
-            (
-                "greenroom_crdt_rejoins_total",
-                "Times that this node returned after it was removed.",
-                stats.rejoins,
-            ),
-            (
-                "greenroom_crdt_errors_total",
-                "Messages that were rejected, and values that could not be encoded.",
-                stats.errors + self.traffic.malformed_packets.load(Ordering::Relaxed),
-            ),
-        ];
-        let samples = samples.map(|(name, help, value)| Sample::new(name, help, value));
-        Some(samples.into())
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Some(samples! {
+            /// Keys on this node.
+            "greenroom_crdt_keys" => keys,
+            /// Nodes that count toward quorums but are not members.
+            "greenroom_crdt_unreachable_nodes" => unreachable,
+            /// Updates made on this node.
+            "greenroom_crdt_updates_total" => stats.updates,
+            /// Requests that did not reach their quorum in time.
+            "greenroom_crdt_timeouts_total" => stats.timeouts,
+            /// Bytes of all messages to other nodes.
+            "greenroom_crdt_sent_bytes_total" => load(&self.traffic.sent_bytes),
+            /// Bytes written to the journal.
+            "greenroom_crdt_written_bytes_total" => load(&self.traffic.written_bytes),
+            /// Whole values sent to nodes that were new or too far behind for deltas.
+            "greenroom_crdt_full_states_sent_total" => stats.full_states_sent,
+            /// Replicas whose metadata was pruned, counted once per key.
+            "greenroom_crdt_pruned_total" => stats.pruned,
+            /// Times that this node returned after it was removed.
+            "greenroom_crdt_rejoins_total" => stats.rejoins,
+            /// Messages that were rejected, and values that could not be encoded.
+            "greenroom_crdt_errors_total" => stats.errors + load(&self.traffic.malformed_packets),
+        })
     }
 }
 

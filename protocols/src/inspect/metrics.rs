@@ -9,7 +9,7 @@ use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogr
 use metrics::{gauge, histogram};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{ClusterInfo, Inspector, ReplicaInfo};
+use super::{ClusterInfo, Inspector, ReplicaInfo, Sample, samples};
 
 impl Inspector {
     /// Reports the state of the registered components to the installed `metrics` recorder every
@@ -70,18 +70,19 @@ impl Inspector {
             let inspector = current();
             let info = inspector.snapshot().await;
             for (component, _) in &inspector.0 {
-                labels.with("component", component).gauge(
-                    "greenroom_component_up",
-                    "Whether the component answered the latest query.",
-                    !info.unresponsive.contains(component),
-                );
+                labels.with("component", component).report(samples! {
+                    /// Whether the component answered the latest query.
+                    "greenroom_component_up" => !info.unresponsive.contains(component),
+                });
             }
             report_node(&labels, &info);
             report_leaders(&labels, &info);
             report_shards(&labels, &info);
             report_sagas(&labels, &info);
             report_transactions(&labels, &info);
-            report_statistics(&labels, &info);
+            for (name, samples) in info.statistics.into_values().flatten() {
+                labels.with("name", &name).report(samples);
+            }
             for (name, replica) in info.replicas {
                 let labels = labels.with("group", &name);
                 let previous = previous.entry(name).or_default();
@@ -104,28 +105,15 @@ impl Labels {
         Self([&self.0[..], &[Label::new(key, value.to_owned())]].concat())
     }
 
-    fn gauge(&self, name: &'static str, help: &'static str, value: impl Into<f64>) {
-        describe_gauge!(name, help);
-        gauge!(name, self.0.clone()).set(value.into());
-    }
-
-    fn counter(&self, name: &'static str, help: &'static str, value: u64) {
-        describe_counter!(name, help);
-        counter!(name, self.0.clone()).absolute(value);
-    }
-}
-
-fn report_statistics(labels: &Labels, info: &ClusterInfo) {
-    for (name, samples) in info.statistics.values().flatten() {
-        let labels = labels.with("name", name).0;
-        for sample in samples {
-            let (metric, help) = (sample.name.clone(), sample.help.clone());
-            if metric.ends_with("_total") {
-                describe_counter!(metric.clone(), help);
-                counter!(metric, labels.clone()).absolute(sample.value);
+    /// Reports each sample as a counter or a gauge, according to its name.
+    fn report(&self, samples: Vec<Sample>) {
+        for Sample { name, help, value } in samples {
+            if name.ends_with("_total") {
+                describe_counter!(name.clone(), help);
+                counter!(name, self.0.clone()).absolute(value);
             } else {
-                describe_gauge!(metric.clone(), help);
-                gauge!(metric, labels.clone()).set(sample.value as f64);
+                describe_gauge!(name.clone(), help);
+                gauge!(name, self.0.clone()).set(value as f64);
             }
         }
     }
@@ -136,76 +124,60 @@ fn report_node(labels: &Labels, info: &ClusterInfo) {
     if !info.members.is_empty() {
         for state in ["alive", "suspect"] {
             let members = info.members.values().filter(|member| *member == state);
-            labels.with("state", state).gauge(
-                "greenroom_members",
-                "Cluster members, including this node, by gossip state.",
-                members.count() as f64,
-            );
+            labels.with("state", state).report(samples! {
+                /// Cluster members, including this node, by gossip state.
+                "greenroom_members" => members.count(),
+            });
         }
     }
     for (state, count) in &info.peers {
-        labels.with("state", state).gauge(
-            "greenroom_peers",
-            "Peers of this node, by connection state.",
-            *count as f64,
-        );
+        labels.with("state", state).report(samples! {
+            /// Peers of this node, by connection state.
+            "greenroom_peers" => *count,
+        });
     }
     if let Some(certificate) = &info.certificate {
-        labels.gauge(
-            "greenroom_certificate_not_before_timestamp_seconds",
-            "Unix time from which the node's certificate chain is valid.",
-            certificate.not_before as f64,
-        );
-        labels.gauge(
-            "greenroom_certificate_expiry_timestamp_seconds",
-            "Unix time at which the node's certificate chain expires.",
-            certificate.not_after as f64,
-        );
+        labels.report(samples! {
+            /// Unix time from which the node's certificate chain is valid.
+            "greenroom_certificate_not_before_timestamp_seconds" => certificate.not_before,
+            /// Unix time at which the node's certificate chain expires.
+            "greenroom_certificate_expiry_timestamp_seconds" => certificate.not_after,
+        });
     }
 }
 
 fn report_leaders(labels: &Labels, info: &ClusterInfo) {
     for (name, leader) in &info.logs {
         let labels = labels.with("group", name);
-        labels.gauge(
-            "greenroom_raft_has_leader",
-            "Whether this replica knows a leader.",
-            leader.is_some(),
-        );
+        labels.report(samples! {
+            /// Whether this replica knows a leader.
+            "greenroom_raft_has_leader" => leader.is_some(),
+        });
         // Other backends reveal their term only through their leader.
         let term = info.replicas.get(name).map(|replica| replica.term);
         if let Some(term) = term.or_else(|| Some(leader.as_ref()?.term)) {
-            labels.gauge("greenroom_raft_term", "The current term.", term as f64);
+            labels.report(samples! {
+                /// The current term.
+                "greenroom_raft_term" => term,
+            });
         }
     }
 }
 
 fn report_replica(labels: &Labels, replica: &ReplicaInfo) {
-    labels.gauge(
-        "greenroom_raft_is_leader",
-        "Whether this replica is the leader.",
-        replica.is_leader,
-    );
-    labels.gauge(
-        "greenroom_raft_commit_index",
-        "The last entry that this replica knows to be committed.",
-        replica.commit_index as f64,
-    );
-    labels.gauge(
-        "greenroom_raft_applied_index",
-        "The last entry that this replica has applied.",
-        replica.applied_index as f64,
-    );
-    labels.gauge(
-        "greenroom_raft_max_follower_lag_entries",
-        "Entries that the slowest follower has not acknowledged. 0 except on the leader.",
-        *replica.follower_lag.values().max().unwrap_or(&0) as f64,
-    );
-    labels.counter(
-        "greenroom_raft_elections_total",
-        "Terms in which this replica has been the leader or learned of one.",
-        replica.elections,
-    );
+    let max_lag = *replica.follower_lag.values().max().unwrap_or(&0);
+    labels.report(samples! {
+        /// Whether this replica is the leader.
+        "greenroom_raft_is_leader" => replica.is_leader,
+        /// The last entry that this replica knows to be committed.
+        "greenroom_raft_commit_index" => replica.commit_index,
+        /// The last entry that this replica has applied.
+        "greenroom_raft_applied_index" => replica.applied_index,
+        /// Entries that the slowest follower has not acknowledged. 0 except on the leader.
+        "greenroom_raft_max_follower_lag_entries" => max_lag,
+        /// Terms in which this replica has been the leader or learned of one.
+        "greenroom_raft_elections_total" => replica.elections,
+    });
 }
 
 /// Records each write since `previous` with the mean latency of the new writes in its bucket. The
@@ -228,72 +200,54 @@ fn report_fsyncs(labels: &Labels, replica: &ReplicaInfo, previous: &ReplicaInfo)
 fn report_shards(labels: &Labels, info: &ClusterInfo) {
     for (name, owners) in &info.shards {
         let labels = labels.with("group", name);
-        labels.gauge(
-            "greenroom_shards",
-            "Shards in the sharding group.",
-            owners.len() as f64,
-        );
-        labels.gauge(
-            "greenroom_shards_unassigned",
-            "Shards for which this node knows no owner.",
-            owners.iter().filter(|owner| owner.is_none()).count() as f64,
-        );
+        labels.report(samples! {
+            /// Shards in the sharding group.
+            "greenroom_shards" => owners.len(),
+            /// Shards for which this node knows no owner.
+            "greenroom_shards_unassigned" => owners.iter().filter(|owner| owner.is_none()).count(),
+        });
     }
     for (name, count) in &info.local_shards {
-        labels.with("group", name).gauge(
-            "greenroom_shards_local",
-            "Shards that this node owns.",
-            *count as f64,
-        );
+        labels.with("group", name).report(samples! {
+            /// Shards that this node owns.
+            "greenroom_shards_local" => *count,
+        });
     }
 }
 
 fn report_sagas(labels: &Labels, info: &ClusterInfo) {
     for (name, sagas) in &info.sagas {
         let labels = labels.with("orchestrator", name);
-        labels.gauge(
-            "greenroom_sagas_in_flight",
-            "Sagas that have not finished.",
-            sagas.in_flight as f64,
-        );
-        labels.gauge(
-            "greenroom_sagas_stuck",
-            "Sagas that need an operator: a compensation failed, or they are suspended.",
-            sagas.stuck.len() as f64,
-        );
+        labels.report(samples! {
+            /// Sagas that have not finished.
+            "greenroom_sagas_in_flight" => sagas.in_flight,
+            /// Sagas that need an operator: a compensation failed, or they are suspended.
+            "greenroom_sagas_stuck" => sagas.stuck.len(),
+        });
         for (outcome, count) in [
             ("completed", sagas.completed),
             ("compensated", sagas.compensated),
         ] {
-            labels.with("outcome", outcome).counter(
-                "greenroom_sagas_finished_total",
-                "Sagas that have finished, by outcome.",
-                count,
-            );
+            labels.with("outcome", outcome).report(samples! {
+                /// Sagas that have finished, by outcome.
+                "greenroom_sagas_finished_total" => count,
+            });
         }
-        labels.counter(
-            "greenroom_sagas_throttled_total",
-            "Requests that waited for finished sagas to be archived.",
-            sagas.throttled,
-        );
+        labels.report(samples! {
+            /// Requests that waited for finished sagas to be archived.
+            "greenroom_sagas_throttled_total" => sagas.throttled,
+        });
         let Some(admission) = sagas.admission else {
             continue;
         };
-        labels.gauge(
-            "greenroom_sagas_concurrency_limit",
-            "The number of sagas that this node submits at a time.",
-            admission.limit as f64,
-        );
-        labels.gauge(
-            "greenroom_sagas_queued",
-            "Calls that wait to submit a saga.",
-            admission.queued as f64,
-        );
-        labels.counter(
-            "greenroom_sagas_refused_total",
-            "Calls that were refused because of overload.",
-            admission.refused,
-        );
+        labels.report(samples! {
+            /// The number of sagas that this node submits at a time.
+            "greenroom_sagas_concurrency_limit" => admission.limit,
+            /// Calls that wait to submit a saga.
+            "greenroom_sagas_queued" => admission.queued,
+            /// Calls that were refused because of overload.
+            "greenroom_sagas_refused_total" => admission.refused,
+        });
     }
 }
 
@@ -304,28 +258,26 @@ fn report_transactions(labels: &Labels, info: &ClusterInfo) {
             ("aborted", outcomes.aborted),
             ("unknown", outcomes.unknown),
         ] {
-            labels
-                .with("coordinator", name)
-                .with("outcome", outcome)
-                .counter(
-                    "greenroom_transactions_total",
-                    "Transactions of this coordinator, by the outcome that the caller received.",
-                    count,
-                );
+            let labels = labels.with("coordinator", name);
+            labels.with("outcome", outcome).report(samples! {
+                /// Transactions of this coordinator, by the outcome that the caller received.
+                "greenroom_transactions_total" => count,
+            });
         }
     }
     for (name, count) in &info.in_doubt {
-        labels.with("participant", name).gauge(
-            "greenroom_transactions_in_doubt",
-            "Prepared transactions that await the coordinator's decision.",
-            *count as f64,
-        );
+        labels.with("participant", name).report(samples! {
+            /// Prepared transactions that await the coordinator's decision.
+            "greenroom_transactions_in_doubt" => *count,
+        });
     }
-    for (name, millis) in &info.in_doubt_max_age_millis {
-        labels.with("participant", name).gauge(
-            "greenroom_transactions_in_doubt_max_age_seconds",
-            "How long the oldest transaction has been in doubt, or 0.",
-            *millis as f64 / 1e3,
+    // A sample cannot hold a fraction.
+    for (participant, millis) in &info.in_doubt_max_age_millis {
+        let name = "greenroom_transactions_in_doubt_max_age_seconds";
+        describe_gauge!(
+            name,
+            "How long the oldest transaction has been in doubt, or 0."
         );
+        gauge!(name, labels.with("participant", participant).0).set(*millis as f64 / 1e3);
     }
 }

@@ -35,3 +35,4 @@ pub use crate::replicated_log::dump::{
 pub use crate::replicated_log::stats::{LatencyBucket, ReplicaInfo};
 pub use inspector::{CertificateInfo, ClusterInfo, Inspector, SagasInfo};
 pub use statistics::{Sample, Statistics};
+pub(crate) use statistics::{sample_value, samples};

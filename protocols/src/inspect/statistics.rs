@@ -40,3 +40,20 @@ impl Sample {
         }
     }
 }
+
+/// Builds a `Vec` of [`Sample`]s from `"name" => value` pairs, whose doc comments are their
+/// descriptions. A value is an unsigned integer or a `bool`.
+macro_rules! samples {
+    ($($(#[doc = $help:literal])+ $name:literal => $value:expr,)+) => {
+        vec![$($crate::inspect::Sample::new(
+            $name,
+            concat!($($help),+).trim_ascii_start(),
+            $crate::inspect::sample_value($value),
+        )),+]
+    };
+}
+pub(crate) use samples;
+
+pub(crate) fn sample_value(value: impl TryInto<u64>) -> u64 {
+    value.try_into().unwrap_or(u64::MAX)
+}

@@ -23,7 +23,7 @@ use super::error::{PaxosError, StartError};
 use super::host::{PaxosHost, Shared, read_state};
 use crate::actor_factory::once;
 use crate::host::PeerGroup;
-use crate::inspect::{Sample, Statistics};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::journal::Journal;
 use crate::membership::local_member_id;
 use crate::{Driver, DriverMsg, Membership};
@@ -189,28 +189,16 @@ impl<V: 'static> Statistics for PaxosRegister<V> {
         if self.driver.is_stopped() {
             return None;
         }
-        Some(vec![
-            Sample::new(
-                "greenroom_paxos_joined",
-                "1 if this node knows the acceptors or the value",
-                self.shared.joined.initialized().into(),
-            ),
-            Sample::new(
-                "greenroom_paxos_is_acceptor",
-                "1 if this node is an acceptor and does not know the value yet",
-                self.shared.is_acceptor.load(Ordering::Relaxed).into(),
-            ),
-            Sample::new(
-                "greenroom_paxos_chosen",
-                "1 if this node knows the chosen value",
-                self.shared.chosen.initialized().into(),
-            ),
-            Sample::new(
-                "greenroom_paxos_proposals_total",
-                "Valid values that were proposed on this node",
-                self.shared.proposals.load(Ordering::Relaxed),
-            ),
-        ])
+        Some(samples! {
+            /// 1 if this node knows the acceptors or the value
+            "greenroom_paxos_joined" => self.shared.joined.initialized(),
+            /// 1 if this node is an acceptor and does not know the value yet
+            "greenroom_paxos_is_acceptor" => self.shared.is_acceptor.load(Ordering::Relaxed),
+            /// 1 if this node knows the chosen value
+            "greenroom_paxos_chosen" => self.shared.chosen.initialized(),
+            /// Valid values that were proposed on this node
+            "greenroom_paxos_proposals_total" => self.shared.proposals.load(Ordering::Relaxed),
+        })
     }
 }
 

@@ -20,7 +20,7 @@ use super::host::{Counters, Member, MemberHost, MemberInput};
 use super::service::{Application, decode_result};
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg, PeerGroup, WarningLimiter};
-use crate::inspect::{Sample, Statistics};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::Membership;
 use crate::replicated_log::StateMachine;
@@ -223,56 +223,34 @@ impl<A: StateMachine> Statistics for Pbft<A> {
     const KIND: &'static str = "pbft_groups";
 
     async fn samples(&self) -> Option<Vec<Sample>> {
-        let counter =
-            |name, help, value: &AtomicU64| Sample::new(name, help, value.load(Ordering::Relaxed));
-        let rejected = counter(
-            "greenroom_pbft_rejected_messages_total",
-            "Messages that were malformed or forged, or violated the protocol.",
-            &self.counters.rejected,
-        );
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let mut samples = samples! {
+            /// Messages that were malformed or forged, or violated the protocol.
+            "greenroom_pbft_rejected_messages_total" => load(&self.counters.rejected),
+        };
         let status = match self.status().await {
             Ok(status) => status,
-            Err(error) => return (error == PbftError::NotAReplica).then(|| vec![rejected]),
+            Err(error) => return (error == PbftError::NotAReplica).then_some(samples),
         };
-        Some(vec![
-            rejected,
-            Sample::new("greenroom_pbft_view", "The current view.", status.view),
-            Sample::new(
-                "greenroom_pbft_executed_sequence",
-                "The sequence number of the last executed request.",
-                status.executed,
-            ),
-            Sample::new(
-                "greenroom_pbft_stable_sequence",
-                "The sequence number of the last stable checkpoint.",
-                status.stable_checkpoint,
-            ),
-            Sample::new(
-                "greenroom_pbft_pending_requests",
-                "Requests that wait for execution.",
-                status.pending_requests as u64,
-            ),
-            counter(
-                "greenroom_pbft_view_changes_total",
-                "View changes that this replica has started or joined.",
-                &self.counters.view_changes,
-            ),
-            counter(
-                "greenroom_pbft_state_transfers_total",
-                "Snapshots that this replica has installed from its peers.",
-                &self.counters.state_transfers,
-            ),
-            counter(
-                "greenroom_pbft_rejected_commands_total",
-                "Commands that were undecodable, panicked, or had a result that cannot be encoded.",
-                &self.counters.rejected_commands,
-            ),
-            counter(
-                "greenroom_pbft_divergences_total",
-                "Times that this replica's state was found to differ from that of its peers.",
-                &self.counters.divergences,
-            ),
-        ])
+        samples.extend(samples! {
+            /// The current view.
+            "greenroom_pbft_view" => status.view,
+            /// The sequence number of the last executed request.
+            "greenroom_pbft_executed_sequence" => status.executed,
+            /// The sequence number of the last stable checkpoint.
+            "greenroom_pbft_stable_sequence" => status.stable_checkpoint,
+            /// Requests that wait for execution.
+            "greenroom_pbft_pending_requests" => status.pending_requests,
+            /// View changes that this replica has started or joined.
+            "greenroom_pbft_view_changes_total" => load(&self.counters.view_changes),
+            /// Snapshots that this replica has installed from its peers.
+            "greenroom_pbft_state_transfers_total" => load(&self.counters.state_transfers),
+            /// Commands that were undecodable, panicked, or had a result that cannot be encoded.
+            "greenroom_pbft_rejected_commands_total" => load(&self.counters.rejected_commands),
+            /// Times that this replica's state was found to differ from that of its peers.
+            "greenroom_pbft_divergences_total" => load(&self.counters.divergences),
+        });
+        Some(samples)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use greenroom::supervision::RestartType;
@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use super::host::{RateLimitHost, Totals};
 use crate::host::{Driver, DriverMsg, member_names};
-use crate::inspect::{Sample, Statistics};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::membership::{Membership, NotAMember, local_member_id};
 
 /// A handle to this node's part in a cluster-wide rate limit. Cheap to clone. The limiter runs
@@ -107,28 +107,17 @@ impl Statistics for GlobalRateLimiter {
     async fn samples(&self) -> Option<Vec<Sample>> {
         let query = |node: &RateLimitNode, _| (node.node_count(), node.reachable_count());
         let (nodes, reachable) = self.driver.ask(DriverMsg::query(query)).await.ok()?;
-        Some(vec![
-            Sample::new(
-                "greenroom_global_rate_limit_admitted_total",
-                "Permits that calls on this node have consumed.",
-                self.totals.admitted.load(Ordering::Relaxed),
-            ),
-            Sample::new(
-                "greenroom_global_rate_limit_rejected_total",
-                "Permits that were refused to calls on this node.",
-                self.totals.rejected.load(Ordering::Relaxed),
-            ),
-            Sample::new(
-                "greenroom_global_rate_limit_nodes",
-                "Nodes among which this node divides the limit.",
-                nodes.into(),
-            ),
-            Sample::new(
-                "greenroom_global_rate_limit_reachable_nodes",
-                "Nodes of the limit that this node has heard from within 1 s, including itself.",
-                reachable as u64,
-            ),
-        ])
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Some(samples! {
+            /// Permits that calls on this node have consumed.
+            "greenroom_global_rate_limit_admitted_total" => load(&self.totals.admitted),
+            /// Permits that were refused to calls on this node.
+            "greenroom_global_rate_limit_rejected_total" => load(&self.totals.rejected),
+            /// Nodes among which this node divides the limit.
+            "greenroom_global_rate_limit_nodes" => nodes,
+            /// Nodes of the limit that this node has heard from within 1 s, including itself.
+            "greenroom_global_rate_limit_reachable_nodes" => reachable,
+        })
     }
 }
 

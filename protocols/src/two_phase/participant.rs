@@ -19,7 +19,7 @@ use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
 use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
-use crate::inspect::Sample;
+use crate::inspect::{Sample, samples};
 
 /// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to
 /// clone.
@@ -107,18 +107,12 @@ impl<P: ResourceManager> Participant<P> {
             .supervisor
             .ask(|reply| RecoveryMsg::Forward(query(reply)));
         let (count, limit) = usage.await?;
-        Ok(vec![
-            Sample::new(
-                "greenroom_participant_coordinators",
-                "Coordinators whose transactions the participant remembers.",
-                count as u64,
-            ),
-            Sample::new(
-                "greenroom_participant_coordinators_limit",
-                "The number of coordinators at which the participant refuses new ones.",
-                limit as u64,
-            ),
-        ])
+        Ok(samples! {
+            /// Coordinators whose transactions the participant remembers.
+            "greenroom_participant_coordinators" => count,
+            /// The number of coordinators at which the participant refuses new ones.
+            "greenroom_participant_coordinators_limit" => limit,
+        })
     }
 
     /// Forces `decision` on the [in-doubt](Self::in_doubt) transaction `id` (a heuristic decision).
