@@ -5,20 +5,24 @@
 //!   resolution.
 //! - [`replicated_log`]: linearizable state machine replication and leader election by Raft, with
 //!   cluster singletons and a [key-value store](replicated_log::KvActor) for clients on any node.
-//! - [`pbft`]: state machine replication that tolerates Byzantine faults.
-//! - [`consistency`]: sequential, causal and eventual reads of logs, with session tokens.
 //! - [`sharding`]: virtual actors that are addressed by key, each active on one node at a time.
 //! - [`event_sourcing`]: entity state that is persisted as events, with a transactional outbox.
 //! - [`saga`]: multi-step operations that either complete or are compensated, despite crashes.
 //! - [`two_phase`]: atomic transactions across several participants by two-phase commit (2PC).
 //! - [`lock`]: distributed locks with leases and fencing tokens.
-//! - [`paxos`]: consensus on a single value, without a leader.
-//! - [`crdt`]: conflict-free replicated data types, which accept writes during a partition.
-//! - [`rate_limit`]: one rate limit for all nodes, as a policy of a resilience pipeline.
-//! - `cache` (feature `cache`): a replicated read-through cache with bounded staleness.
 //! - [`journal`]: durable record storage with group commit and checksums.
 //! - [`backup`]: online backups, and disaster recovery from a backup or from one surviving node.
-//! - [`inspect`]: a node's view of all of the above, for operators and dashboards.
+//! - [`inspect`]: a node's view of its protocols, for operators and dashboards.
+//!
+//! These modules each need the feature of the same name:
+//!
+//! - `cache`: a replicated read-through cache with bounded staleness.
+//! - `consistency`: sequential, causal and eventual reads of logs, with session tokens.
+//! - `crdt`: conflict-free replicated data types, which accept writes during a partition.
+//! - `paxos`: consensus on a single value, without a leader.
+//! - `pbft`: state machine replication that tolerates Byzantine faults.
+//! - `rate_limit` (feature `rate-limit`): one rate limit for all nodes, as a policy of a resilience
+//!   pipeline.
 //!
 //! Each protocol is a sans-I/O [state machine](greenroom_machine::Machine) in
 //! `greenroom-protocols-core`, with no access to the clock or the network. A [`Driver`] runs it as
@@ -34,7 +38,9 @@ pub mod backup;
 #[cfg(feature = "cache")]
 pub mod cache;
 mod compact_encoding;
+#[cfg(feature = "consistency")]
 pub mod consistency;
+#[cfg(feature = "crdt")]
 pub mod crdt;
 mod disk_map;
 mod event_publisher;
@@ -45,10 +51,13 @@ pub mod inspect;
 pub mod journal;
 pub mod lock;
 pub mod membership;
+#[cfg(feature = "paxos")]
 pub mod paxos;
+#[cfg(feature = "pbft")]
 pub mod pbft;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(feature = "rate-limit")]
 pub mod rate_limit;
 pub mod replicated_log;
 pub mod saga;

@@ -4,10 +4,18 @@
 //! The module is public for `greenroom-cluster` only.
 
 mod driver;
+#[cfg_attr(
+    not(all(feature = "cache", feature = "crdt")),
+    allow(dead_code, reason = "each optional protocol uses only a part of it")
+)]
 mod peer_group;
 mod retry;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom::remote::WarningLimiter;
+#[cfg_attr(
+    not(feature = "crdt"),
+    allow(unused_imports, reason = "only optional protocols use these")
+)]
 pub(crate) use peer_group::{MemberChange, PeerGroup, member_names};
 pub use retry::Retry;

@@ -192,7 +192,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Runs `query` on the local state machine as it is, without contacting another node. The read
     /// is eventually consistent: it sees a prefix of the committed commands, which can be
     /// arbitrarily old, and can be shorter after a restart. For the levels between this and
-    /// [`read`](Self::read), see [`consistency`](crate::consistency).
+    /// [`read`](Self::read), see the `consistency` module.
     ///
     /// # Errors
     ///

@@ -54,9 +54,11 @@ pub(crate) use leader_tasks::KillOnDrop;
 pub use raft_handle::{RaftHandle, Status};
 pub(crate) use recovery::{StoppedReplica, is_log_owner};
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
+#[cfg(feature = "pbft")]
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};
 pub use state_machine::StateMachine;
+#[cfg(feature = "pbft")]
 pub(crate) use state_machine::{
     catch_codec_panic, decode_command, decode_state, encode_canonical_state,
 };

@@ -23,7 +23,7 @@ use crate::inspect::Sample;
 /// It also must not panic: every replica of a log would halt at the same command, until it is
 /// [restarted with a corrected `apply`](super#a-command-that-panics). Report an invalid command in
 /// the response instead. A panic while the state is written to or read from a snapshot stops the
-/// replica too. A [PBFT group](crate::pbft#faulty-commands) rejects such a command.
+/// replica too. A PBFT group (feature `pbft`) rejects such a command.
 ///
 /// The state is periodically serialized with serde as a snapshot, which replaces the commands
 /// before it. A new log starts from [`Default::default`].
@@ -254,6 +254,7 @@ pub(super) fn encode_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecE
 
 /// Like [`encode_state`], but the bytes do not depend on the iteration order of maps and sets. The
 /// caller must check that they decode.
+#[cfg(feature = "pbft")]
 pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecError> {
     let mut snapshot = Vec::new();
     let mut sink = |block| {
