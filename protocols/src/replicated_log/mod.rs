@@ -17,8 +17,6 @@ mod kv;
 mod leader_lease;
 mod leader_tasks;
 mod learner_expiry;
-#[cfg(feature = "openraft")]
-pub mod openraft;
 mod pending_requests;
 mod raft_handle;
 mod recovery;

@@ -105,7 +105,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 
     /// Creates the state of a new log. A state that keeps data on disk can create its files in
-    /// `scratch_directory`, which is [`std::env::temp_dir`] on openraft and in an external log.
+    /// `scratch_directory`, which is [`std::env::temp_dir`] in an external log.
     /// Default: [`Default::default`].
     #[must_use]
     fn create(scratch_directory: &Path) -> Self {

@@ -1,4 +1,4 @@
-//! The conformance suite that every consensus backend must pass.
+//! The guarantees of a replicated log and of its building blocks, on the built-in Raft.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,25 +28,14 @@ const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Three replicas of a log on any backend. They compact the log about every 20 commands.
-pub(crate) trait ReplicaGroup<A: StateMachine> {
-    fn name(&self, index: usize) -> NodeName;
+/// Three replicas of a log. They compact the log about every 20 commands.
+struct ReplicaGroup<'a, A: StateMachine>(&'a TestCluster, TestReplicas<A>);
 
-    fn log(&self, index: usize) -> ReplicatedLog<A>;
+impl<'a, A: StateMachine> ReplicaGroup<'a, A> {
+    async fn start(cluster: &'a TestCluster) -> Self {
+        Self(cluster, TestReplicas::start(cluster).await)
+    }
 
-    /// Returns the actor system of the replica's node.
-    fn system(&self, index: usize) -> System;
-
-    /// Kills a replica and restarts it from its persisted state.
-    fn restart(&self, index: usize) -> impl Future<Output = ()>;
-
-    /// Partitions a replica from the others.
-    fn isolate(&self, index: usize);
-
-    fn heal(&self);
-}
-
-impl<A: StateMachine> ReplicaGroup<A> for (&TestCluster, TestReplicas<A>) {
     fn name(&self, index: usize) -> NodeName {
         NODES[index].parse().expect("valid name")
     }
@@ -59,10 +48,12 @@ impl<A: StateMachine> ReplicaGroup<A> for (&TestCluster, TestReplicas<A>) {
         self.1.system(NODES[index])
     }
 
+    /// Kills a replica and restarts it from its persisted state.
     async fn restart(&self, index: usize) {
         self.0.restart(NODES[index]).await;
     }
 
+    /// Partitions a replica from the others.
     fn isolate(&self, index: usize) {
         let others = NODES.into_iter().filter(|other| *other != NODES[index]);
         others.for_each(|other| self.0.partition(NODES[index], other));
@@ -73,55 +64,36 @@ impl<A: StateMachine> ReplicaGroup<A> for (&TestCluster, TestReplicas<A>) {
     }
 }
 
-/// A consensus backend under test.
-pub(crate) trait Backend {
-    /// Starts a new group of three replicas.
-    async fn start<A: StateMachine>(cluster: &TestCluster) -> impl ReplicaGroup<A>;
-}
-
-struct EmbeddedBackend;
-
-impl Backend for EmbeddedBackend {
-    async fn start<A: StateMachine>(cluster: &TestCluster) -> impl ReplicaGroup<A> {
-        (cluster, TestReplicas::start(cluster).await)
-    }
-}
-
 #[test]
 fn embedded_raft_passes_conformance_suite() {
-    run_conformance_suite::<EmbeddedBackend>();
-}
-
-/// Runs all checks against the backend `E`.
-pub(crate) fn run_conformance_suite<E: Backend>() {
     for_seeds(0..3, |seed| {
         run_cluster(seed, async |cluster| {
-            check_replication(&E::start(cluster).await).await
+            check_replication(&ReplicaGroup::start(cluster).await).await
         });
         run_cluster(seed, async |cluster| {
-            check_single_leader(&E::start(cluster).await).await
+            check_single_leader(&ReplicaGroup::start(cluster).await).await
         });
         run_cluster(seed, async |cluster| {
-            check_locks(&E::start(cluster).await).await
+            check_locks(&ReplicaGroup::start(cluster).await).await
         });
         run_cluster(seed, async |cluster| {
-            check_singleton(&E::start(cluster).await).await
+            check_singleton(&ReplicaGroup::start(cluster).await).await
         });
         run_cluster(seed, async |cluster| {
-            check_kv_actors(&E::start(cluster).await).await
+            check_kv_actors(&ReplicaGroup::start(cluster).await).await
         });
         run_cluster(seed, async |cluster| {
-            check_invalid_commands_are_rejected(&E::start(cluster).await).await
+            check_invalid_commands_are_rejected(&ReplicaGroup::start(cluster).await).await
         });
         run_cluster(seed, async |cluster| {
-            check_session_tokens(&E::start(cluster).await).await
+            check_session_tokens(&ReplicaGroup::start(cluster).await).await
         });
     });
 }
 
 /// Waits until a replica reports that it is the leader. A killed or partitioned leader may report
 /// leadership until its lease expires, and no other replica can be the leader before then.
-async fn wait_for_leader<A: StateMachine>(group: &impl ReplicaGroup<A>) -> (usize, Leadership) {
+async fn wait_for_leader<A: StateMachine>(group: &ReplicaGroup<'_, A>) -> (usize, Leadership) {
     loop {
         let leadership_of = |index| Some((index, group.log(index).leadership()?));
         if let Some(leader) = (0..3).find_map(leadership_of) {
@@ -131,14 +103,14 @@ async fn wait_for_leader<A: StateMachine>(group: &impl ReplicaGroup<A>) -> (usiz
     }
 }
 
-async fn check_replication(group: &impl ReplicaGroup<Registers>) {
+async fn check_replication(group: &ReplicaGroup<'_, Registers>) {
     commands_apply_once_and_are_visible_on_all_replicas(group).await;
     isolated_leader_is_fenced_and_catches_up(group).await;
     restarted_replica_recovers_its_state(group).await;
     membership_change_removes_omitted_replicas(group).await;
 }
 
-async fn commands_apply_once_and_are_visible_on_all_replicas(group: &impl ReplicaGroup<Registers>) {
+async fn commands_apply_once_and_are_visible_on_all_replicas(group: &ReplicaGroup<'_, Registers>) {
     let mut sum = 0;
     for number in 1..=60 {
         sum += number;
@@ -153,7 +125,7 @@ async fn commands_apply_once_and_are_visible_on_all_replicas(group: &impl Replic
     }
 }
 
-async fn isolated_leader_is_fenced_and_catches_up(group: &impl ReplicaGroup<Registers>) {
+async fn isolated_leader_is_fenced_and_catches_up(group: &ReplicaGroup<'_, Registers>) {
     let (index, old_leadership) = wait_for_leader(group).await;
     let fence = |value| old_leadership.fence(value).expect("the lease is valid");
     let (early, late) = (fence("early"), fence("late"));
@@ -182,7 +154,7 @@ async fn isolated_leader_is_fenced_and_catches_up(group: &impl ReplicaGroup<Regi
     assert_eq!(isolated.read_local(|state| state.value(1)).await, Ok(100));
 }
 
-async fn restarted_replica_recovers_its_state(group: &impl ReplicaGroup<Registers>) {
+async fn restarted_replica_recovers_its_state(group: &ReplicaGroup<'_, Registers>) {
     for index in 0..3 {
         group.restart(index).await;
         let other = group.log((index + 1) % 3);
@@ -198,7 +170,7 @@ async fn restarted_replica_recovers_its_state(group: &impl ReplicaGroup<Register
     }
 }
 
-async fn membership_change_removes_omitted_replicas(group: &impl ReplicaGroup<Registers>) {
+async fn membership_change_removes_omitted_replicas(group: &ReplicaGroup<'_, Registers>) {
     let (index, _) = wait_for_leader(group).await;
     let misspelled = "an".parse().expect("valid name");
     let misspelled = BTreeMap::from([
@@ -223,7 +195,7 @@ async fn membership_change_removes_omitted_replicas(group: &impl ReplicaGroup<Re
 
 /// Checks that only one node at a time runs the leader task, even though each leader is partitioned
 /// in turn.
-async fn check_single_leader(group: &impl ReplicaGroup<Registers>) {
+async fn check_single_leader(group: &ReplicaGroup<'_, Registers>) {
     // The epoch of each iteration of the task, in global time order.
     let epoch_log: RefCell<Vec<u64>> = RefCell::default();
     let work = async |index| {
@@ -242,7 +214,7 @@ async fn check_single_leader(group: &impl ReplicaGroup<Registers>) {
 }
 
 /// Partitions the current leader for 5 s, four times in 40 s.
-pub(crate) async fn isolate_leaders<A: StateMachine>(group: &impl ReplicaGroup<A>) {
+async fn isolate_leaders<A: StateMachine>(group: &ReplicaGroup<'_, A>) {
     for _ in 0..4 {
         let (leader, _) = wait_for_leader(group).await;
         group.isolate(leader);
@@ -252,7 +224,7 @@ pub(crate) async fn isolate_leaders<A: StateMachine>(group: &impl ReplicaGroup<A
     }
 }
 
-pub(crate) fn assert_epochs_do_not_overlap(epoch_log: &[u64]) {
+fn assert_epochs_do_not_overlap(epoch_log: &[u64]) {
     assert!(epoch_log.is_sorted(), "epochs overlap: {epoch_log:?}");
     let mut epochs = epoch_log.to_vec();
     epochs.dedup();
@@ -281,7 +253,7 @@ impl Actor for EpochRecorder {
 }
 
 /// Checks that at most one instance of a singleton runs, and that it fails over quickly.
-async fn check_singleton(group: &impl ReplicaGroup<Registers>) {
+async fn check_singleton(group: &ReplicaGroup<'_, Registers>) {
     let epoch_log = Arc::new(Mutex::new(Vec::new()));
     let host = async |index| {
         let epoch_log = Arc::clone(&epoch_log);
@@ -312,7 +284,7 @@ async fn check_singleton(group: &impl ReplicaGroup<Registers>) {
 }
 
 /// Checks that a write through one `KvActor` is applied once and is visible through another.
-async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
+async fn check_kv_actors(group: &ReplicaGroup<'_, Sessions<KeyValue>>) {
     let start = async |index| {
         let (system, log) = (group.system(index), group.log(index));
         let store = system.spawn(format!("store-{index}"), move || KvActor::new(log.clone()));
@@ -363,7 +335,7 @@ async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
 }
 
 /// Checks that a lock has one holder at a time and that its epochs increase.
-async fn check_locks(group: &impl ReplicaGroup<Locks>) {
+async fn check_locks(group: &ReplicaGroup<'_, Locks>) {
     let epoch_log: RefCell<Vec<u64>> = RefCell::default();
     let client = async |index| {
         let log = group.log(index);
@@ -389,7 +361,7 @@ async fn check_locks(group: &impl ReplicaGroup<Locks>) {
 }
 
 /// Checks that a session reads its writes on other replicas, even if they lag or have restarted.
-async fn check_session_tokens(group: &impl ReplicaGroup<Tracked<Latest>>) {
+async fn check_session_tokens(group: &ReplicaGroup<'_, Tracked<Latest>>) {
     let open = |index: usize| {
         let log = LogSet::new(&group.system(index % 3)).add("a", group.log(index % 3));
         log.expect("the name is valid")
@@ -448,7 +420,7 @@ impl StateMachine for WriteOnly {
 
 /// Checks that undecodable and oversized commands are rejected. Once in the log, they would halt
 /// every replica, even after a restart.
-async fn check_invalid_commands_are_rejected(group: &impl ReplicaGroup<WriteOnly>) {
+async fn check_invalid_commands_are_rejected(group: &ReplicaGroup<'_, WriteOnly>) {
     for log in (0..3).map(|index| group.log(index)) {
         let short = log.propose(&UndecodableCommand::Name("a".to_owned())).await;
         let long = log

@@ -6,8 +6,6 @@ mod durable_storage;
 mod edge_cases;
 mod failover;
 mod linearizability;
-#[cfg(feature = "openraft")]
-mod openraft;
 mod panics;
 mod power_loss;
 mod sessions_and_locks;
