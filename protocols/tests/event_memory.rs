@@ -13,11 +13,13 @@ use std::{env, fs};
 
 use futures::{StreamExt, stream};
 use greenroom::System;
+use greenroom::remote::Node;
+use greenroom::testkit::MemoryNetwork;
 use greenroom_protocols::event_sourcing::{
     AppendRequest, EncodedRecord, EventStore, EventStoreState, OutboxBatch, ReplicatedEventStore,
 };
 use greenroom_protocols::journal::{FileStorage, JournalStore};
-use greenroom_protocols::replicated_log::{InProcessNetwork, MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use greenroom_protocols::{Epoch, Fenced};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -40,11 +42,13 @@ fn memory(name: &str) -> u64 {
 
 /// Starts the voter `ann` or the learner `bea`, and waits until it has caught up.
 async fn start(
-    network: &InProcessNetwork,
+    network: &MemoryNetwork,
     directory: &Path,
     name: &str,
 ) -> (System, ReplicatedEventStore) {
-    let (system, node) = (System::new(name), name.parse().expect("valid name"));
+    let system = System::new(name);
+    let node = Node::builder(name, name).with_network(network);
+    let node = node.start(&system).await.expect("the node starts");
     let storage = async {
         // The storage of a previous run closes on a thread of its own.
         loop {
@@ -57,8 +61,8 @@ async fn start(
     let storage = timeout(TIMEOUT, storage).await.expect("the storage opens");
     let store = JournalStore::open(&system, "journals", storage).await;
     let journal = store.expect("the store opens").journal("events");
-    let mut log = ReplicatedLog::<EventStoreState>::builder_in_process(network, node, "events")
-        .initial_member("ann".parse().expect("valid name"), MemberKind::Voter, "")
+    let mut log = ReplicatedLog::<EventStoreState>::builder(&node, "events")
+        .initial_member("ann".parse().expect("valid name"), MemberKind::Voter, "ann")
         .scratch_directory(directory);
     if name != "ann" {
         log = log.initial_member(name.parse().expect("valid name"), MemberKind::Learner, "");
@@ -100,7 +104,7 @@ async fn replicas_use_less_memory_than_their_events() {
         }
     };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (system, store) = start(&InProcessNetwork::default(), directory.path(), "ann").await;
+    let (system, store) = start(&MemoryNetwork::default(), directory.path(), "ann").await;
     for round in 0..ROUNDS {
         let append = async |entity| {
             let request = AppendRequest {
@@ -121,7 +125,7 @@ async fn replicas_use_less_memory_than_their_events() {
     drop(store);
     system.shutdown().await.unwrap();
 
-    let network = InProcessNetwork::default();
+    let network = MemoryNetwork::default();
     let (_system, leader) = start(&network, directory.path(), "ann").await;
     verify(&leader).await;
     report("restarted");

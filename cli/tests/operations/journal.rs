@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::pipe;
 
+use greenroom::remote::Node;
 use greenroom::{System, codec};
 use greenroom_protocols::journal::{FileStorage, JournalStore, WriteBatch};
 use greenroom_protocols::replicated_log::{
-    InProcessNetwork, KeyValue, KvCommand, MemberKind, NodeName, ReplicatedLog,
+    KeyValue, KvCommand, MemberKind, NodeName, ReplicatedLog,
 };
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
@@ -83,8 +84,8 @@ async fn snapshots_and_records_of_any_format_are_dumped() {
     batch.put(0, 3, [&b"\x83\x62g1\x01"[..], &[0x81; 100_000]].concat());
     store.journal("orders").write(batch).await.unwrap();
     let name: NodeName = "n1".parse().unwrap();
-    let network = InProcessNetwork::default();
-    let log = ReplicatedLog::<KeyValue>::builder_in_process(&network, name.clone(), "kv");
+    let node = Node::builder("n1", "127.0.0.1:0").start(&system).await;
+    let log = ReplicatedLog::<KeyValue>::builder(&node.unwrap(), "kv");
     let log = log
         .initial_member(name, MemberKind::Voter, "")
         .snapshot_every(2);

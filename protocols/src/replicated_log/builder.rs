@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{Either, select};
 use greenroom::System;
+use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
@@ -40,13 +41,12 @@ use super::snapshot_store::SnapshotStore;
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
 use super::stats::ReplicaStats;
-use super::transport::{Peers, Resolver, Transport};
+use super::transport::{DirectPeers, Peers, Resolver, Transport};
 use crate::actor_factory::once;
 use crate::driver::Driver;
 use crate::journal::Journal;
 
-/// The capacity of a replica's mailbox. When it is full, clients wait. Messages from in-process
-/// peers are dropped instead, and retransmitted after a heartbeat.
+/// The capacity of a replica's mailbox. When it is full, clients wait.
 const MAILBOX_CAPACITY: usize = 16 << 10;
 
 /// A builder for one replica of a [`ReplicatedLog`]. Created by [`ReplicatedLog::builder`].
@@ -77,9 +77,12 @@ impl fmt::Debug for AddressLookup {
 }
 
 impl<A: StateMachine> ReplicatedLogBuilder<A> {
-    pub(super) fn new(transport: Transport, name: &str) -> Self {
+    pub(super) fn new(node: &Node, name: &str) -> Self {
         Self {
-            transport,
+            transport: Transport {
+                node: node.clone(),
+                direct_peers: None,
+            },
             name: name.to_owned(),
             initial_members: Vec::new(),
             address_lookup: AddressLookup(Arc::new(|_| None)),
@@ -172,6 +175,16 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
+    /// Makes `replicas` of one log pass their messages as values instead of through their nodes,
+    /// for a comparison with Raft libraries that have no network layer.
+    #[doc(hidden)]
+    pub fn link_directly(replicas: &mut [Self]) {
+        let peers = DirectPeers::default();
+        for replica in replicas {
+            replica.transport.direct_peers = Some(Arc::clone(&peers));
+        }
+    }
+
     /// Starts the replica, recovering its state from `journal`.
     ///
     /// The first start of a new log waits until all initial members are running. While it waits, it
@@ -202,7 +215,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             None => {
                 // A system with a fixed seed draws the same number after each restart, so mix in
                 // the node's generation.
-                let journal_id = system.random() ^ self.transport.generation();
+                let journal_id = system.random() ^ self.transport.node.generation().number();
                 let local = ReplicaJournal::load_or_create_id(&journal, node, journal_id).await?;
                 let state = self.bootstrap(system, local, &resolver).await?;
                 ReplicaJournal::create(journal.clone(), &self.name, state).await?

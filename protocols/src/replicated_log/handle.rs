@@ -23,7 +23,6 @@ use super::error::ProposeError;
 use super::leader_lease::Leadership;
 use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
-use super::transport::{InProcessNetwork, Transport};
 
 /// How long a request waits for a leader. Long enough for several elections.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,17 +54,7 @@ pub(crate) struct Retried<R> {
 impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a builder for the replica of the log `name` on `node`.
     pub fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
-        ReplicatedLogBuilder::new(Transport::Remote(node.clone()), name)
-    }
-
-    /// Returns a builder for a replica of the log `name` whose peers run in the same process. They
-    /// reach it as `node_name` on `network`.
-    pub fn builder_in_process(
-        network: &InProcessNetwork,
-        node_name: NodeName,
-        name: &str,
-    ) -> ReplicatedLogBuilder<A> {
-        ReplicatedLogBuilder::new(Transport::InProcess(node_name, network.clone()), name)
+        ReplicatedLogBuilder::new(node, name)
     }
 
     /// Creates a log that runs on a custom consensus `backend`.

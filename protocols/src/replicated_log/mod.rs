@@ -58,4 +58,3 @@ pub use state_machine::StateMachine;
 pub(crate) use state_machine::{
     catch_codec_panic, decode_command, decode_state, encode_canonical_state,
 };
-pub use transport::InProcessNetwork;

@@ -7,7 +7,6 @@
 //! can become the leader of a separate log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,89 +28,36 @@ pub(super) struct PeerChannels {
     control: ActorRef<ReplicaRpc>,
 }
 
-/// The means by which the replicas of a log communicate.
+/// The local node, through which a replica communicates with its peers.
 #[derive(Debug, Clone)]
-pub(super) enum Transport {
-    /// The replicas communicate over the network, through this local node.
-    Remote(Node),
-    /// The replicas run in one process, where the local one is known by this node name.
-    InProcess(NodeName, InProcessNetwork),
+pub(super) struct Transport {
+    pub(super) node: Node,
+    /// Set by [`link_directly`](super::ReplicatedLogBuilder::link_directly).
+    pub(super) direct_peers: Option<DirectPeers>,
 }
 
-/// A transport for replicas that run in one process, without a network. Use it for experiments and
-/// benchmarks.
-///
-/// ```
-/// use greenroom::testkit;
-/// use greenroom_protocols::journal::{JournalStore, MemoryStorage};
-/// use greenroom_protocols::replicated_log::{InProcessNetwork, KeyValue, KvCommand};
-/// use greenroom_protocols::replicated_log::{MemberKind, NodeName, ReplicatedLog};
-///
-/// # testkit::run(7, async |system| {
-/// let names = ["ann", "bea", "cal"].map(|name| name.parse::<NodeName>().unwrap());
-/// let (network, storage) = (InProcessNetwork::default(), MemoryStorage::default());
-/// let journals = JournalStore::open(&system, "journals", storage).await?;
-/// let replicas = names.iter().map(|name| {
-///     let mut log = ReplicatedLog::<KeyValue>::builder_in_process(&network, name.clone(), "kv");
-///     for member in &names {
-///         log = log.initial_member(member.clone(), MemberKind::Voter, "");
-///     }
-///     log.start(&system, journals.journal(name))
-/// });
-/// let replicas = futures::future::try_join_all(replicas).await?;
-/// replicas[0].propose(&KvCommand::Put("apple".to_owned(), vec![3])).await?.unwrap();
-/// # Ok::<(), Box<dyn std::error::Error>>(()) }).unwrap();
-/// ```
-#[derive(Clone, Default)]
-pub struct InProcessNetwork(Arc<Mutex<ReplicaRegistry>>);
-
-/// The published replicas, keyed by node name and log name.
-type ReplicaRegistry = BTreeMap<(NodeName, String), ActorRef<ReplicaRpc>>;
+/// The replicas of one log that bypass their nodes.
+pub(super) type DirectPeers = Arc<Mutex<BTreeMap<NodeName, ActorRef<ReplicaRpc>>>>;
 
 impl Transport {
     pub(super) fn local_name(&self) -> NodeName {
-        match self {
-            Self::Remote(node) => node
-                .name()
-                .parse()
-                .expect("a started node has a valid name"),
-            Self::InProcess(local_name, _) => local_name.clone(),
-        }
-    }
-
-    /// Returns the generation number of the local node, or 0 for an in-process replica.
-    pub(super) fn generation(&self) -> u64 {
-        match self {
-            Self::Remote(node) => node.generation().number(),
-            Self::InProcess(..) => 0,
-        }
+        let name = self.node.name().parse();
+        name.expect("a started node has a valid name")
     }
 
     /// Publishes the local `replica` of `log`, so that peers can look it up.
     pub(super) fn publish(&self, log: &str, replica: &ActorRef<ReplicaRpc>) {
-        match self {
-            Self::Remote(node) => {
-                node.publish_control(control_name(log), replica);
-                node.publish(data_name(log), replica);
-            }
-            Self::InProcess(local_name, network) => {
-                let key = (local_name.clone(), log.to_owned());
-                network.0.lock().insert(key, replica.clone());
-            }
+        self.node.publish_control(control_name(log), replica);
+        self.node.publish(data_name(log), replica);
+        if let Some(peers) = &self.direct_peers {
+            let _previous = peers.lock().insert(self.local_name(), replica.clone());
         }
     }
 
     /// Removes the local replica of `log` from lookup.
     pub(super) fn unpublish(&self, log: &str) {
-        match self {
-            Self::Remote(node) => [data_name(log), control_name(log)]
-                .iter()
-                .for_each(|name| node.unpublish(name)),
-            Self::InProcess(local_name, network) => {
-                let key = (local_name.clone(), log.to_owned());
-                network.0.lock().remove(&key);
-            }
-        }
+        self.node.unpublish(&data_name(log));
+        self.node.unpublish(&control_name(log));
     }
 
     /// Looks up the replica of `log` on `target`. Connects to `address` if there is no connection
@@ -122,18 +68,13 @@ impl Transport {
         target: &NodeName,
         address: Option<&str>,
     ) -> Result<PeerChannels, Failure> {
-        let node = match self {
-            Self::Remote(node) => node,
-            Self::InProcess(_, network) => {
-                let key = (target.clone(), log.to_owned());
-                let data = network.0.lock().get(&key).cloned();
-                let data = data.ok_or_else(|| Failure::message("the replica has not started"))?;
-                let control = data.clone();
-                return Ok(PeerChannels { data, control });
-            }
-        };
+        let peers = self.direct_peers.as_ref();
+        if let Some(data) = peers.and_then(|peers| peers.lock().get(target).cloned()) {
+            let control = data.clone();
+            return Ok(PeerChannels { data, control });
+        }
         let actor = |name: String| {
-            let actor = ReconnectingRef::<ReplicaRpc>::new(node, target.as_str(), &name);
+            let actor = ReconnectingRef::<ReplicaRpc>::new(&self.node, target.as_str(), &name);
             address.into_iter().fold(actor, ReconnectingRef::address)
         };
         Ok(PeerChannels {
@@ -150,12 +91,6 @@ fn data_name(log: &str) -> String {
 
 fn control_name(log: &str) -> String {
     format!("greenroom/log/{log}/control")
-}
-
-impl fmt::Debug for InProcessNetwork {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.lock().keys()).finish()
-    }
 }
 
 /// A function that looks up the replica on a node. It fails if the replica is unreachable.

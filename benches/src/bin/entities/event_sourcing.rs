@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::prelude::*;
+use greenroom::remote::Node;
 use greenroom::{Entities, System};
 use greenroom_benches::cases::{Summary, measure};
 use greenroom_benches::{BoxError, check_eq};
@@ -13,7 +14,7 @@ use greenroom_protocols::event_sourcing::{
 };
 use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
 use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::replicated_log::{InProcessNetwork, MemberKind, NodeName, ReplicatedLog};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogBuilder};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 
@@ -99,19 +100,18 @@ pub async fn in_replicated_log(tasks: usize, duration: Duration) -> Result<Summa
     let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
     let storage = FileStorage::open(dir.path().join("events"))?;
     let journal_store = JournalStore::open(&system, "journals", storage).await?;
-    let (names, network) = (["one", "two", "three"], InProcessNetwork::default());
-    let names: Vec<NodeName> = names
-        .iter()
-        .map(|name| name.parse())
-        .collect::<Result<_, _>>()?;
-    let replicas = names.iter().zip(1..).map(|(name, journal_id)| {
-        let log = ReplicatedLog::builder_in_process(&network, name.clone(), "events");
-        let members = names.iter().cloned();
-        let log = members.fold(log, |log, member| {
-            log.initial_member(member, MemberKind::Voter, "")
-        });
-        log.start(&system, journal_store.journal(journal_id))
-    });
+    let (names, mut replicas) = (["one", "two", "three"], Vec::new());
+    for name in names {
+        let node = Node::builder(name, "127.0.0.1:0").start(&system).await?;
+        let mut log = ReplicatedLog::builder(&node, "events");
+        for member in names {
+            log = log.initial_member(member.parse()?, MemberKind::Voter, "");
+        }
+        replicas.push(log);
+    }
+    ReplicatedLogBuilder::link_directly(&mut replicas);
+    let replicas = replicas.into_iter().zip(1..);
+    let replicas = replicas.map(|(log, id)| log.start(&system, journal_store.journal(id)));
     let replicas = try_join_all(replicas).await?;
     let store = ReplicatedEventStore::new(&replicas[0], "accounts");
     measure_deposits(tasks, duration, spawn_accounts(&system, store).await?).await

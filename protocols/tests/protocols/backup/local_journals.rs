@@ -5,9 +5,7 @@ use std::sync::Arc;
 use greenroom::{System, testkit};
 use greenroom_protocols::backup::{self, BackupError, Contents, Restore};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{
-    InProcessNetwork, MemberKind, ReplicatedLog, StateMachine,
-};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::{
     IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepError,
 };
@@ -20,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::online::{open, put};
 use super::service::name;
+use crate::replicated_log::support::start_sole_node;
 
 async fn take_backup(journals: &JournalStore) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -35,7 +34,7 @@ fn restore(restore: &Restore, bytes: &[u8]) -> Result<MemoryDisk, BackupError> {
 }
 
 async fn start_log<A: StateMachine>(system: &System, journals: &JournalStore) -> ReplicatedLog<A> {
-    let log = ReplicatedLog::builder_in_process(&InProcessNetwork::default(), name("ann"), "log");
+    let log = ReplicatedLog::builder(&start_sole_node(system, "ann").await, "log");
     let log = log.initial_member(name("ann"), MemberKind::Voter, "");
     let log = log.start(system, journals.journal("log")).await;
     log.expect("the log starts")

@@ -14,11 +14,12 @@ use greenroom_protocols::event_sourcing::EventStoreState;
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::journal::{Storage, WriteOp};
 use greenroom_protocols::lock::LockCommand;
-use greenroom_protocols::replicated_log::{GroupId, InProcessNetwork, MemberKind, ReplicatedLog};
+use greenroom_protocols::replicated_log::{GroupId, MemberKind, ReplicatedLog};
 use greenroom_protocols::{Epoch, FenceGuard, Fenced};
 use tokio::time::{sleep, timeout};
 
 use super::service::{SECOND, Service, name, retry};
+use crate::replicated_log::support::start_sole_node;
 
 const OLD: &[&str] = &["ann", "bea", "cal"];
 const NEW: &[&str] = &["dan", "eve", "fay"];
@@ -53,7 +54,7 @@ impl Hosts {
         let system = System::new("database");
         let journals = JournalStore::open(&system, "journals", MemoryStorage::default());
         let journal = journals.await.expect("the store opens").journal("events");
-        let log = ReplicatedLog::builder_in_process(&InProcessNetwork::default(), name("db"), "db");
+        let log = ReplicatedLog::builder(&start_sole_node(&system, "db").await, "db");
         let log = log.initial_member(name("db"), MemberKind::Voter, "");
         Self {
             external: Some(log.start(&system, journal).await.expect("the log starts")),

@@ -1,16 +1,16 @@
 //! Witnesses, which have no state to back up.
 
 use futures::future::join_all;
-use greenroom::{System, testkit};
+use greenroom::System;
+use greenroom::testkit::{self, MemoryNetwork};
 use greenroom_protocols::backup::{self, Restore};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{
-    InProcessNetwork, KeyValue, KvCommand, MemberKind, ReplicatedLog,
-};
+use greenroom_protocols::replicated_log::{KeyValue, KvCommand, MemberKind, ReplicatedLog};
 use tokio::time::sleep;
 
 use super::online::open;
 use super::service::{SECOND, name};
+use crate::replicated_log::support::start_node;
 
 type Members = [(&'static str, MemberKind); 3];
 
@@ -24,14 +24,15 @@ const fn members([first, second, witness]: [&'static str; 3]) -> Members {
 
 async fn start(
     system: &System,
-    network: &InProcessNetwork,
+    network: &MemoryNetwork,
     (node, disk): (&str, MemoryDisk),
     members: Members,
 ) -> (JournalStore, ReplicatedLog<KeyValue>) {
     let journals = open(system, &disk).await;
-    let mut log = ReplicatedLog::builder_in_process(network, name(node), "kv").snapshot_every(4);
+    let node = start_node(system, network, node).await;
+    let mut log = ReplicatedLog::builder(&node, "kv").snapshot_every(4);
     for (member, kind) in members {
-        log = log.initial_member(name(member), kind, "");
+        log = log.initial_member(name(member), kind, member);
     }
     let log = log.start(system, journals.journal("kv")).await;
     (journals, log.expect("the log starts"))
@@ -44,7 +45,7 @@ fn witness_can_be_restored_but_is_no_source_for_a_restore() {
             members(["ann", "bea", "cal"]),
             members(["dan", "eve", "fay"]),
         );
-        let network = InProcessNetwork::default();
+        let network = MemoryNetwork::default();
         let nodes =
             old.map(|(node, _)| start(&system, &network, (node, MemoryDisk::default()), old));
         let nodes = join_all(nodes).await;

@@ -12,12 +12,11 @@ use greenroom_protocols::journal::{
     JournalError, JournalStore, MemoryDisk, MemoryStorage, RecordKey,
 };
 use greenroom_protocols::replicated_log::{
-    InProcessNetwork, KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLog,
-    StartError,
+    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLog, StartError,
 };
 use tokio::time::{sleep, timeout};
 
-use super::support::{Command, NODES, Registers, TestReplicas};
+use super::support::{Command, NODES, Registers, TestReplicas, start_node, start_sole_node};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -135,11 +134,8 @@ fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(disk)).await;
         let journal = store.expect("the store opens").journal(1);
         let name: NodeName = "ann".parse().expect("valid name");
-        let log = ReplicatedLog::<Registers>::builder_in_process(
-            &InProcessNetwork::default(),
-            name.clone(),
-            "registers",
-        );
+        let node = start_sole_node(&system, "ann").await;
+        let log = ReplicatedLog::<Registers>::builder(&node, "registers");
         let log = log.initial_member(name, MemberKind::Voter, "");
         let log = log.snapshot_every(30).start(&system, journal).await?;
         for _ in 0..commands {
@@ -233,18 +229,16 @@ fn journal_belongs_to_one_replica_of_one_log() {
     testkit::run(6, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = store.expect("the store opens");
-        let name = |name: &str| name.parse::<NodeName>().expect("valid name");
-        let start = |node: &str, log: &str| {
-            let log = ReplicatedLog::<KeyValue>::builder_in_process(
-                &InProcessNetwork::default(),
-                name(node),
-                log,
-            );
-            let log = log.initial_member(name(node), MemberKind::Voter, "");
+        let ann = start_sole_node(&system, "ann").await;
+        let bea = start_sole_node(&system, "bea").await;
+        let start = |node: &Node, log: &str| {
+            let name = node.name().parse().expect("valid name");
+            let log = ReplicatedLog::<KeyValue>::builder(node, log);
+            let log = log.initial_member(name, MemberKind::Voter, "");
             log.start(&system, store.journal(1))
         };
-        start("ann", "prices").await.expect("the journal is empty");
-        for (node, log) in [("ann", "stock"), ("bea", "prices")] {
+        start(&ann, "prices").await.expect("the journal is empty");
+        for (node, log) in [(&ann, "stock"), (&bea, "prices")] {
             let error = start(node, log).await.expect_err("the journal is claimed");
             assert!(
                 matches!(error, StartError::Journal(JournalError::Claimed { .. })),
@@ -324,11 +318,8 @@ fn duplicate_initial_member_is_rejected() {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = store.expect("the store opens");
         let ann: NodeName = "ann".parse().expect("valid name");
-        let log = ReplicatedLog::<KeyValue>::builder_in_process(
-            &InProcessNetwork::default(),
-            ann.clone(),
-            "prices",
-        );
+        let node = start_sole_node(&system, "ann").await;
+        let log = ReplicatedLog::<KeyValue>::builder(&node, "prices");
         let log = log.initial_member(ann.clone(), MemberKind::Voter, "");
         let log = log.initial_member(ann, MemberKind::Learner, "");
         let error = log.start(&system, store.journal(1)).await;
@@ -341,16 +332,14 @@ fn duplicate_initial_member_is_rejected() {
 fn bootstrap_rejects_even_voter_count() {
     testkit::run(8, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let (store, network) = (store.expect("the store opens"), InProcessNetwork::default());
-        let names = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("valid name"));
+        let (store, network) = (store.expect("the store opens"), MemoryNetwork::default());
+        let names = ["ann", "bea"];
+        let nodes = join_all(names.map(|name| start_node(&system, &network, name))).await;
         let start = |index: usize| {
-            let mut log = ReplicatedLog::<KeyValue>::builder_in_process(
-                &network,
-                names[index].clone(),
-                "prices",
-            );
-            for name in &names {
-                log = log.initial_member(name.clone(), MemberKind::Voter, "");
+            let mut log = ReplicatedLog::<KeyValue>::builder(&nodes[index], "prices");
+            for name in names {
+                log =
+                    log.initial_member(name.parse().expect("valid name"), MemberKind::Voter, name);
             }
             timeout(ms(5_000), log.start(&system, store.journal(index as u64)))
         };
@@ -368,11 +357,8 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = store.expect("the store opens");
         let [ann, bea] = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("valid name"));
-        let log = ReplicatedLog::<KeyValue>::builder_in_process(
-            &InProcessNetwork::default(),
-            ann.clone(),
-            "prices",
-        );
+        let node = start_sole_node(&system, "ann").await;
+        let log = ReplicatedLog::<KeyValue>::builder(&node, "prices");
         let log = log
             .initial_member(ann, MemberKind::Voter, "")
             .initial_member(bea, MemberKind::Voter, "");

@@ -6,13 +6,11 @@ use futures::future::join_all;
 use greenroom::System;
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{
-    InProcessNetwork, MemberKind, ProposeError, ReplicatedLog, StateMachine,
-};
+use greenroom_protocols::replicated_log::{MemberKind, ProposeError, ReplicatedLog, StateMachine};
 use serde::{Deserialize, Serialize, Serializer, ser};
 use tokio::time::timeout;
 
-use super::support::{NODES, TestReplicas};
+use super::support::{NODES, TestReplicas, start_sole_node};
 use crate::consistency::external::Store;
 
 /// A state machine that divides by zero, unless it is the corrected release.
@@ -44,9 +42,9 @@ impl Backend {
             Self::Raft(disk) => {
                 let store = JournalStore::open(&system, "disk", MemoryStorage::with_disk(disk));
                 let journal = store.await.expect("the store opens").journal("log");
-                let name = || "ann".parse().expect("a valid name");
-                ReplicatedLog::builder_in_process(&InProcessNetwork::default(), name(), "log")
-                    .initial_member(name(), MemberKind::Voter, "ann")
+                let name = "ann".parse().expect("a valid name");
+                ReplicatedLog::builder(&start_sole_node(&system, "ann").await, "log")
+                    .initial_member(name, MemberKind::Voter, "ann")
                     .start(&system, journal)
                     .await
                     .expect("the log starts")

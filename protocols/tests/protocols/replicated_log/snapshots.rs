@@ -7,18 +7,19 @@ use futures::FutureExt;
 use futures::future::{join_all, select_all};
 use greenroom::System;
 use greenroom::codec::CodecError;
+use greenroom::testkit::MemoryNetwork;
 use greenroom_protocols::journal::{
     Journal, JournalStore, MemoryDisk, MemoryStorage, Storage, WriteBatch,
 };
 use greenroom_protocols::replicated_log::{
-    InProcessNetwork, KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicaId,
-    ReplicatedLog, SnapshotReader, StateMachine, Status,
+    KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicaId, ReplicatedLog,
+    SnapshotReader, StateMachine, Status,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::Semaphore;
 use tokio::time::{advance, pause, resume, sleep, timeout};
 
-use super::support::NODES;
+use super::support::{NODES, start_node, start_sole_node};
 use crate::storage_wrapper::Threaded;
 
 async fn open_journal(system: &System, storage: impl Storage) -> Journal {
@@ -28,15 +29,15 @@ async fn open_journal(system: &System, storage: impl Storage) -> Journal {
 
 /// Starts the replica `name` of a log of `members`, in a system of its own.
 async fn start<A: StateMachine>(
-    (network, members, snapshot_every): (&InProcessNetwork, &[&str], u64),
+    (network, members, snapshot_every): (&MemoryNetwork, &[&str], u64),
     name: &str,
     storage: impl Storage,
 ) -> (System, ReplicatedLog<A>) {
     let system = System::new(name);
     let parse = |name: &str| name.parse().expect("valid name");
-    let mut log = ReplicatedLog::builder_in_process(network, parse(name), "log");
+    let mut log = ReplicatedLog::builder(&start_node(&system, network, name).await, "log");
     for member in members {
-        log = log.initial_member(parse(member), MemberKind::Voter, "");
+        log = log.initial_member(parse(member), MemberKind::Voter, *member);
     }
     let journal = open_journal(&system, storage).await;
     // This also limits the entries that a leader keeps for a follower that is behind.
@@ -120,7 +121,7 @@ impl<const GATE: usize> StateMachine for Gated<GATE> {
 async fn start_gated<const GATE: usize>(
     members: &[&str],
 ) -> (Vec<System>, Vec<ReplicatedLog<Gated<GATE>>>) {
-    let network = InProcessNetwork::default();
+    let network = MemoryNetwork::default();
     let storage = || Threaded::new(MemoryStorage::default());
     let starts = members
         .iter()
@@ -219,7 +220,7 @@ async fn assert_has_keys(log: &ReplicatedLog<KeyValue>, count: u8) {
 #[tokio::test(start_paused = true)]
 async fn lagging_follower_gets_evicted_commands_from_the_journal() {
     let (network, disks) = (
-        InProcessNetwork::default(),
+        MemoryNetwork::default(),
         NODES.map(|_| MemoryDisk::default()),
     );
     let start = |index: usize| {
@@ -249,11 +250,11 @@ async fn lagging_follower_gets_evicted_commands_from_the_journal() {
 async fn state_of_many_writes_is_restored_and_an_unfinished_snapshot_is_deleted() {
     const METADATA: u8 = 0;
     const SNAPSHOTS: u8 = 2;
-    let (network, disk) = (InProcessNetwork::default(), MemoryDisk::default());
+    let disk = MemoryDisk::default();
     let start = async || {
         let system = System::new("ann");
         let journal = open_journal(&system, Threaded::new(MemoryStorage::with_disk(&disk))).await;
-        let log = ReplicatedLog::builder_in_process(&network, "ann".parse().unwrap(), "log");
+        let log = ReplicatedLog::builder(&start_sole_node(&system, "ann").await, "log");
         let log = log.initial_member("ann".parse().unwrap(), MemberKind::Voter, "");
         let log = log.snapshot_every(11).start(&system, journal.clone()).await;
         let log: ReplicatedLog<KeyValue> = log.unwrap();
@@ -303,7 +304,7 @@ impl StateMachine for Failing {
 
 #[tokio::test(start_paused = true)]
 async fn failed_state_stops_the_replica_without_a_response() {
-    let group = (&InProcessNetwork::default(), &["ann"][..], 10_000);
+    let group = (&MemoryNetwork::default(), &["ann"][..], 10_000);
     let (system, log) = start::<Failing>(group, "ann", MemoryStorage::default()).await;
     assert_eq!(log.propose(&()).await, Ok(()));
     assert!(log.propose(&()).await.is_err());
@@ -321,7 +322,7 @@ async fn transfer_leader<A: StateMachine>(log: &ReplicatedLog<A>, to: &ReplicaId
 /// Starts "ann" and "bea", which take a snapshot after each command, and "cal" on `storage`.
 /// Returns them once "ann" is the leader.
 async fn start_with_follower<A: StateMachine>(
-    network: &InProcessNetwork,
+    network: &MemoryNetwork,
     storage: impl Storage,
     snapshot_every: u64,
 ) -> ([Replica<Count>; 2], Replica<A>) {
@@ -352,7 +353,7 @@ async fn count(log: &ReplicatedLog<Count>, command: &str) -> u64 {
 
 #[tokio::test]
 async fn snapshot_from_the_leader_waits_for_the_followers_own() {
-    let (gate, network) = (Closed(3), InProcessNetwork::default());
+    let (gate, network) = (Closed(3), MemoryNetwork::default());
     let ([(_ann, leader), _bea], (_cal, follower)) =
         start_with_follower::<Gated<3>>(&network, Threaded::new(MemoryStorage::default()), 1).await;
     GATES[3].0.acquire().await.unwrap().forget();
@@ -392,11 +393,7 @@ async fn read_count<const GATE: usize>(log: &ReplicatedLog<Gated<GATE>>) -> u64 
 
 #[tokio::test(start_paused = true)]
 async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
-    let (gate, network, disk) = (
-        Closed(4),
-        InProcessNetwork::default(),
-        MemoryDisk::default(),
-    );
+    let (gate, network, disk) = (Closed(4), MemoryNetwork::default(), MemoryDisk::default());
     let ([(ann, leader), (_bea, survivor)], (cal, _)) =
         start_with_follower::<Count>(&network, MemoryStorage::with_disk(&disk), 10_000).await;
     cal.shutdown().await.unwrap();
@@ -422,11 +419,7 @@ async fn follower_takes_part_in_an_election_while_it_restores_a_snapshot() {
 
 #[tokio::test]
 async fn shutdown_does_not_wait_for_a_snapshot_and_loses_no_command() {
-    let (_gate, network, disk) = (
-        Closed(5),
-        InProcessNetwork::default(),
-        MemoryDisk::default(),
-    );
+    let (_gate, network, disk) = (Closed(5), MemoryNetwork::default(), MemoryDisk::default());
     let (group, storage) = ((&network, &["ann"][..], 2), || {
         Threaded::new(MemoryStorage::with_disk(&disk))
     });
@@ -457,7 +450,7 @@ impl StateMachine for Panicking {
 
 #[tokio::test]
 async fn panic_during_a_snapshot_fails_the_system() {
-    let group = (&InProcessNetwork::default(), &["ann"][..], 1);
+    let group = (&MemoryNetwork::default(), &["ann"][..], 1);
     let (system, _log) =
         start::<Panicking>(group, "ann", Threaded::new(MemoryStorage::default())).await;
     let failure = system.failed().await.to_string();

@@ -6,14 +6,25 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom::remote::NodeBuilder;
-use greenroom::testkit::TestCluster;
+use greenroom::remote::{Node, NodeBuilder};
+use greenroom::testkit::{MemoryNetwork, TestCluster};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
 use greenroom_protocols::replicated_log::{MemberKind, RaftConfig, ReplicatedLog, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 pub(crate) const NODES: [&str; 3] = ["ann", "bea", "cal"];
+
+/// Starts the node `name` on `network`. Its name is also its address.
+pub(crate) async fn start_node(system: &System, network: &MemoryNetwork, name: &str) -> Node {
+    let node = Node::builder(name, name).with_network(network);
+    node.start(system).await.expect("the node starts")
+}
+
+/// Starts the node `name` on a network without other nodes.
+pub(crate) async fn start_sole_node(system: &System, name: &str) -> Node {
+    start_node(system, &MemoryNetwork::default(), name).await
+}
 
 /// A state machine of numbered counters.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -11,9 +11,7 @@ use greenroom_protocols::event_sourcing::{
     EventSourced, EventStore, Journaled, LocalEventStore, OutboxBatch,
 };
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{
-    InProcessNetwork, MemberKind, ReplicatedLog, Sessions, StateMachine,
-};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, Sessions, StateMachine};
 use greenroom_protocols::saga::{
     Choreography, Orchestrator, SagaDefinition, StepContext, StepError,
 };
@@ -25,6 +23,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+
+use crate::replicated_log::support::start_sole_node;
 
 pub(super) trait Payload:
     Serialize + DeserializeOwned + Debug + Clone + Send + Sync + 'static
@@ -148,9 +148,11 @@ pub(super) async fn open_log<A: StateMachine>(
     system: &System,
     journal_store: &JournalStore,
 ) -> Result<ReplicatedLog<A>, Failure> {
-    let log =
-        ReplicatedLog::builder_in_process(&InProcessNetwork::default(), "ann".parse()?, "log")
-            .initial_member("ann".parse()?, MemberKind::Voter, "");
+    let log = ReplicatedLog::builder(&start_sole_node(system, "ann").await, "log").initial_member(
+        "ann".parse()?,
+        MemberKind::Voter,
+        "",
+    );
     Ok(log
         .snapshot_every(10)
         .start(system, journal_store.journal("shop"))

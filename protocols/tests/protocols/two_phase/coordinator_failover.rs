@@ -12,9 +12,7 @@ use greenroom::System;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{self, TestCluster, for_seeds, run_cluster};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::replicated_log::{
-    InProcessNetwork, MemberKind, RaftConfig, ReplicatedLog,
-};
+use greenroom_protocols::replicated_log::{MemberKind, RaftConfig, ReplicatedLog};
 use greenroom_protocols::two_phase::{
     Coordinator, Decision, DecisionLog, DecisionLogCommand, TransactionError, TransactionId,
     TwoPhaseConfig, enable_discovery, run_coordinator_failover,
@@ -24,6 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::bank::{Accounts, Adjust, NORTH, SOUTH, open_accounts, wait_until};
 use crate::operations::warnings::Warnings;
+use crate::replicated_log::support::start_sole_node;
 
 const NODES: [&str; 3] = ["ann", "bea", "cal"];
 
@@ -179,16 +178,16 @@ fn restarted_coordinator_commits_again_after_failover() {
 fn oldest_replacements_are_retired_and_their_epochs_are_not_reused() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let (network, ann) = (InProcessNetwork::default(), || "ann".parse().unwrap());
+        let node = start_sole_node(&system, "ann").await;
         let config = RaftConfig {
             heartbeat_interval: Duration::from_secs(5),
             election_timeout_min: Duration::from_secs(20),
             election_timeout_max: Duration::from_secs(40),
             ..RaftConfig::default()
         };
-        let log = ReplicatedLog::<DecisionLog>::builder_in_process(&network, ann(), "decisions");
+        let log = ReplicatedLog::<DecisionLog>::builder(&node, "decisions");
         let log = log
-            .initial_member(ann(), MemberKind::Voter, "")
+            .initial_member("ann".parse().unwrap(), MemberKind::Voter, "")
             .config(config);
         let log = log.start(&system, store.unwrap().journal(1)).await.unwrap();
         log.wait_for_leadership().await.unwrap();

@@ -1,11 +1,12 @@
 //! Adapter for greenroom's replicated log, with three replicas in one actor system.
 
 use ::greenroom::System as Greenroom;
+use ::greenroom::remote::Node;
 use futures::FutureExt;
 use futures::future::{select_all, try_join_all};
 use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
 use greenroom_protocols::replicated_log::{
-    InProcessNetwork, MemberKind, ReplicatedLog, StateMachine,
+    MemberKind, ReplicatedLog, ReplicatedLogBuilder, StateMachine,
 };
 use serde::{Deserialize, Serialize};
 
@@ -45,21 +46,22 @@ async fn commit_to<S: Storage>(
     storage: impl Fn(&str) -> Result<S, BoxError>,
 ) -> RoundResult {
     let system = Greenroom::new("bench");
-    let network = InProcessNetwork::default();
-    let mut starts = Vec::new();
+    let (mut replicas, mut journals) = (Vec::new(), Vec::new());
     for name in NODE_NAMES {
         let store_name = format!("journals of {name}");
         let store = JournalStore::open(&system, store_name, storage(name)?).await?;
-        let mut log = ReplicatedLog::<CommandCounter>::builder_in_process(
-            &network,
-            name.parse()?,
-            "commands",
-        );
+        let node = Node::builder(name, "127.0.0.1:0").start(&system).await?;
+        let mut log = ReplicatedLog::<CommandCounter>::builder(&node, "commands");
         for member in NODE_NAMES {
             log = log.initial_member(member.parse()?, MemberKind::Voter, "");
         }
-        starts.push(log.start(&system, store.journal(1)));
+        replicas.push(log);
+        journals.push(store.journal(1));
     }
+    // The nodes of openraft also call each other directly.
+    ReplicatedLogBuilder::link_directly(&mut replicas);
+    let starts = replicas.into_iter().zip(journals);
+    let starts = starts.map(|(log, journal)| log.start(&system, journal));
     let logs = try_join_all(starts).await?;
     let leader = logs[wait_for_leader(&logs).await].clone();
     harness::commit(load, clients, leader, propose_all).await
