@@ -42,8 +42,8 @@ impl PostgresEventStore {
     ///
     /// # Errors
     ///
-    /// Returns a [`SpawnError`] if the database cannot be reached, its tables have an older format,
-    /// `entity_type` is already open on this node, or the system is shutting down.
+    /// Returns a [`SpawnError`] if the database cannot be reached, `entity_type` is already open on
+    /// this node, or the system is shutting down.
     ///
     /// # Cancel safety
     ///
@@ -243,8 +243,6 @@ impl PostgresWriter {
     ) -> Result<Self, PostgresError> {
         let mut pool = Pool::open(postgres, 1, LOCK_TIMEOUT).await?;
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-        pool.reject_old_table("greenroom_events", &["entry", "kind"])
-            .await?;
         for table in ["greenroom_outbox", "greenroom_owners"] {
             pool.create_table(table, SCHEMA_SQL).await?;
         }

@@ -8,7 +8,6 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
 use tokio::sync::oneshot;
 
 use super::offline::check_restore_finished;
-use super::record_format::check_format;
 use super::scan::{Page, Scan, Scans};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::JournalError;
@@ -166,7 +165,6 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
 
     async fn started(&mut self, _: &mut Context<Self>) -> ActorResult {
         let first = self.storage.read(RecordKey::ALL, 0)?;
-        check_format(&first)?;
         Ok(check_restore_finished(&first)?)
     }
 

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::record_format::{append_trailer, check_format, verify_and_strip_trailer};
+use super::record_format::{append_trailer, verify_and_strip_trailer};
 use super::scan::verify_unnamed;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, WriteBatch};
@@ -74,10 +74,9 @@ const fn keyspace_range(journal: u64, keyspace: u8) -> RangeInclusive<RecordKey>
 }
 
 impl<'a> OfflineStore<'a> {
-    /// Opens `storage`. Fails if it has an older format or holds an unfinished restore.
+    /// Opens `storage`. Fails if it holds an unfinished restore.
     pub(crate) fn open(storage: &'a mut impl Storage) -> Result<Self, JournalError> {
         let first = storage.read(RecordKey::ALL, 0)?;
-        check_format(&first)?;
         check_restore_finished(&first)?;
         Ok(Self {
             storage,

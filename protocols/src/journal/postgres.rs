@@ -109,8 +109,6 @@ impl PostgresStorage {
 
     async fn with_pool(postgres: &Postgres, mut pool: Pool) -> Result<Self, PostgresError> {
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-        pool.reject_old_table("greenroom_journal", &["shelf"])
-            .await?;
         pool.create_table("greenroom_journal", SCHEMA_SQL).await?;
         Ok(Self {
             // Only the claim of a shared journal raises the epoch to the cluster ID. That cannot be

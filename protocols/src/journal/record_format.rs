@@ -1,17 +1,15 @@
 //! The stored format of a record. A trailer with the record's key and a checksum detects corruption
 //! and misdirected writes.
 
-use crc32c::{crc32c, crc32c_append};
+use crc32c::crc32c_append;
 use thiserror::Error;
 
-use super::storage::{RecordKey, StorageError};
+use super::storage::RecordKey;
 
 /// The size of the trailer: the 17-byte key, then a CRC-32C of the payload and the key.
 const TRAILER_LEN: usize = 21;
 
-/// The seed of record checksums in the current on-disk format (1). It differs from the seed of
-/// format 0 in many bits, so that a flipped bit does not turn a record of one format into the
-/// other.
+/// The seed of record checksums. It names the format, so a record of another one fails the check.
 const CHECKSUM_SEED: u32 = u32::from_be_bytes(*b"grj1");
 
 /// A record that failed its integrity check when it was read.
@@ -45,21 +43,6 @@ pub enum CorruptionKind {
     /// key.
     #[error("was overwritten by a misdirected write of {0}")]
     MisdirectedWrite(RecordKey),
-}
-
-/// Returns an error if `records` are in the obsolete journal format 0, which had numbered journals
-/// and positional values. Such a storage would otherwise look empty.
-pub(super) fn check_format(records: &[(RecordKey, Vec<u8>)]) -> Result<(), StorageError> {
-    let mut records = records
-        .iter()
-        .filter_map(|(_, record)| record.split_last_chunk());
-    match records.any(|(body, checksum)| crc32c(body) == u32::from_le_bytes(*checksum)) {
-        true => Err(StorageError::new(String::from(
-            "the storage has journal format 0, but this release reads format 1; no record \
-             was changed: export the data with the release that wrote it, or use an empty storage",
-        ))),
-        false => Ok(()),
-    }
 }
 
 pub(super) fn append_trailer(key: RecordKey, mut record: Vec<u8>) -> Vec<u8> {

@@ -129,8 +129,8 @@ impl JournalStore {
     ///
     /// # Errors
     ///
-    /// [`SpawnError`] if `name` is taken, or the storage is unreadable, has an older format, or
-    /// holds an unfinished [restore](crate::backup::Restore).
+    /// [`SpawnError`] if `name` is taken, or the storage is unreadable or holds an unfinished
+    /// [restore](crate::backup::Restore).
     ///
     /// # Cancel safety
     ///

@@ -115,31 +115,6 @@ impl Pool {
         Ok(transaction)
     }
 
-    /// Fails if `table` has one of `old_columns`, which only earlier schemas had. Changes nothing.
-    pub(crate) async fn reject_old_table(
-        &self,
-        table: &str,
-        old_columns: &[&str],
-    ) -> Result<(), PostgresError> {
-        let query = "SELECT 1 FROM pg_attribute
-            WHERE attrelid = to_regclass($1) AND attname::text = ANY ($2)";
-        let transaction = self.begin().await?;
-        let found = transaction
-            .query_typed(
-                query,
-                &[(&table, Type::TEXT), (&old_columns, Type::TEXT_ARRAY)],
-            )
-            .await?;
-        transaction.finish("ROLLBACK").await?;
-        if found.is_empty() {
-            return Ok(());
-        }
-        Err(PostgresError::config(format!(
-            "table {table} has an older format; no row was changed: export its data with the \
-             release that wrote it, or use another schema"
-        )))
-    }
-
     /// Runs `sql` unless `table` exists, so a role without `CREATE` can use existing tables.
     /// Processes that race run it one after the other, so it must use `IF NOT EXISTS`.
     ///

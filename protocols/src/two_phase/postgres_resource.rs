@@ -224,9 +224,6 @@ impl Session {
         }
         let mut phase_two = open_phase_two(postgres).await?;
         phase_two
-            .reject_old_table("greenroom_transactions", &["party"])
-            .await?;
-        phase_two
             .create_table("greenroom_transactions", SCHEMA_SQL)
             .await?;
         let epoch = epoch.get_or_try_init(|| phase_two.new_epoch(0)).await?;

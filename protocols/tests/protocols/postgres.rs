@@ -534,20 +534,8 @@ async fn sslmode_require_accepts_a_version_1_certificate() -> ActorResult {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn opening_reports_the_cause_of_a_failure() -> ActorResult {
-    let (server, admin) = start("").await?;
+    let (server, _admin) = start("").await?;
     let system = System::new("shop");
-    admin
-        .batch_execute("CREATE TABLE greenroom_events (entry bytea)")
-        .await?;
-    let error = PostgresEventStore::open(
-        &system,
-        "accounts",
-        &Postgres::new(&server.connection_string())?,
-    )
-    .await
-    .unwrap_err();
-    assert!(error.to_string().contains("older format"), "{error}");
-
     let postgres = Postgres::new(&server.connection_string().replace("=postgres", "=typo"))?;
     let error = NORTH
         .open(
@@ -598,41 +586,4 @@ async fn participant_errors_keep_the_server_error_as_their_source() -> ActorResu
     assert!(error.to_string().contains("frozen"), "{error}");
     assert_has_cause(error.into());
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "requires PostgreSQL"]
-async fn tables_with_old_column_names_are_rejected_and_left_unchanged() -> ActorResult {
-    let (server, admin) = start("").await?;
-    let old_schema = "
-        CREATE TABLE greenroom_journal AS SELECT 0 AS shelf;
-        CREATE TABLE greenroom_events AS SELECT 0 AS kind;
-        CREATE TABLE greenroom_transactions AS SELECT 0 AS party";
-    admin.batch_execute(old_schema).await?;
-    let system = System::new("shop");
-    let postgres = Postgres::new(&server.connection_string())?;
-
-    let journal = PostgresStorage::open(&postgres).await;
-    let events = PostgresEventStore::open(&system, "accounts", &postgres).await;
-    let resource = Arc::new(PostgresResource::new(&postgres));
-    let participant = NORTH
-        .open(&system, resource, TwoPhaseConfig::default())
-        .await;
-
-    for (table, error) in [
-        ("greenroom_journal", journal.unwrap_err().to_string()),
-        ("greenroom_events", events.unwrap_err().to_string()),
-        (
-            "greenroom_transactions",
-            participant.unwrap_err().to_string(),
-        ),
-    ] {
-        assert!(
-            error.contains(&format!("table {table} has an older format")),
-            "{error}"
-        );
-        wait_for_count(&admin, &format!("SELECT count(*) FROM {table}"), 1).await?;
-    }
-    let count_tables = "SELECT count(*) FROM pg_tables WHERE starts_with(tablename, 'greenroom_')";
-    wait_for_count(&admin, count_tables, 3).await
 }

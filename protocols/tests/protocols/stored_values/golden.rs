@@ -6,7 +6,7 @@ use greenroom::codec;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey, Storage, WriteOp};
 
 use super::cases::{New, Old, cases};
-use super::stores::{STORES, on_disk};
+use super::stores::STORES;
 
 const ALL_KEYS: std::ops::RangeInclusive<RecordKey> =
     record_key(0, 0, 0)..=record_key(u64::MAX, u8::MAX, u64::MAX);
@@ -81,17 +81,4 @@ fn golden_journals_stay_readable() {
             "{store:?}: {read:?}"
         );
     }
-}
-
-#[test]
-fn storage_of_format_0_is_refused() {
-    // The payload, then journal 1, keyspace 0 and index 0, then an unseeded checksum.
-    let mut record = [&b"\x65\x01"[..], &[0; 16]].concat();
-    record.extend(crc32c::crc32c(&record).to_le_bytes());
-    let old = || vec![WriteOp::Put(record_key(1, 0, 0), record.clone())];
-
-    let disk = MemoryDisk::default();
-    MemoryStorage::with_disk(&disk).write(old()).unwrap();
-    let error = on_disk(&disk, async |_, _| Ok(())).unwrap_err();
-    assert!(error.to_string().contains("journal format 0"), "{error}");
 }
