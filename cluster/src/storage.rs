@@ -77,19 +77,6 @@ pub(crate) fn create_data_dir(directory: &Path) -> io::Result<()> {
     builder.recursive(true).create(directory)
 }
 
-/// Returns why `directory` is unusable if it has the previous format, which would look empty.
-pub(crate) fn check_format(directory: &Path) -> Result<(), String> {
-    let files = ["replicated.redb", "local.redb"].map(|name| directory.join(name));
-    match files.iter().find(|file| file.exists()) {
-        None => Ok(()),
-        Some(file) => Err(format!(
-            "{} is a redb journal, which this release cannot read; export the data with the \
-             release that wrote it, or use an empty directory",
-            file.display()
-        )),
-    }
-}
-
 /// Opens or creates the files in the data directory.
 pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
     let directory = &config.data_dir;
@@ -98,7 +85,6 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
         let reason = format!("cannot create {directory}: {error}; choose a writable directory");
         ClusterError::config(DATA_DIR, reason)
     })?;
-    check_format(directory).map_err(|reason| ClusterError::config(DATA_DIR, reason))?;
     let replicated = open_storage(&directory.join(REPLICATED_DIR)).await?;
     if config.uses_postgres() {
         return Ok(custom(replicated, NoStorage::with_database()));

@@ -52,7 +52,6 @@ pub async fn restore(
 ) -> Result<Recovery, Error> {
     let data_dir = data_dir.as_ref();
     storage::create_data_dir(data_dir).map_err(|error| Error::file(data_dir, error))?;
-    storage::check_format(data_dir).map_err(Error::Refused)?;
     let partial = data_dir.join(PARTIAL_DIR);
     remove_if_present(&partial)?;
     let restore = Restore::new(cluster_id, node.clone());
@@ -93,7 +92,6 @@ pub async fn force_new_cluster(
     data_dir: impl AsRef<Path>,
     cluster_id: u8,
 ) -> Result<Recovery, Error> {
-    storage::check_format(data_dir.as_ref()).map_err(Error::Refused)?;
     let file = data_dir.as_ref().join(REPLICATED_DIR);
     if !file.exists() {
         return Err(Error::Refused(format!(

@@ -103,14 +103,6 @@ async fn unusable_directory_is_refused() {
         &["`node.data_dir`: cannot open", "replicated"],
     );
 
-    fs::create_dir(dir.path().join("old")).unwrap();
-    fs::write(dir.path().join("old/replicated.redb"), [7; 4096]).unwrap();
-    assert_contains(
-        &refusal("old").await,
-        &["replicated.redb is a redb journal"],
-    );
-    assert_eq!(fs::read_dir(dir.path().join("old")).unwrap().count(), 1);
-
     fs::create_dir(dir.path().join("used")).unwrap();
     let _other_node = FileStorage::open(dir.path().join("used/replicated")).unwrap();
     assert_contains(
