@@ -17,8 +17,6 @@ mod kv;
 mod leader_lease;
 mod leader_tasks;
 mod learner_expiry;
-#[cfg(feature = "openraft")]
-pub mod openraft;
 mod pending_requests;
 mod raft_handle;
 mod recovery;
@@ -62,4 +60,3 @@ pub use state_machine::StateMachine;
 pub(crate) use state_machine::{
     catch_codec_panic, decode_command, decode_state, encode_canonical_state,
 };
-pub use transport::InProcessNetwork;
