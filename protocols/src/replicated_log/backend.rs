@@ -18,8 +18,8 @@ use super::handle::ReplicatedLog;
 use super::leader_lease::LeaderLease;
 use super::state_machine::StateMachine;
 
-/// The consensus engine behind a [`ReplicatedLog`] on one node: either the built-in Raft of
-/// [`ReplicatedLog::builder`], or another one passed to [`ReplicatedLog::from_backend`].
+/// A consensus engine that runs a [`ReplicatedLog`] on one node, in place of the built-in Raft of
+/// [`ReplicatedLog::builder`]. Pass it to [`ReplicatedLog::from_backend`].
 ///
 /// The methods do not wait for a leader election. While there is no leader they must return
 /// [`ProposeError::NoLeader`], and the log retries.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
@@ -22,6 +22,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::time::Instant;
 
+use super::any_backend::AnyBackend;
+use super::any_state::StateType;
 use super::bootstrap::{BootstrapResponder, bootstrap};
 use super::entry_loader::EntryLoader;
 use super::error::StartError;
@@ -53,6 +55,13 @@ const MAILBOX_CAPACITY: usize = 16 << 10;
 #[derive(Debug)]
 #[must_use = "the replica does not run until `start` is called"]
 pub struct ReplicatedLogBuilder<A> {
+    options: ReplicaOptions,
+    state_machine: PhantomData<fn() -> A>,
+}
+
+/// The part of the builder that does not depend on the state machine.
+#[derive(Debug)]
+struct ReplicaOptions {
     transport: Transport,
     name: String,
     initial_members: Vec<(NodeName, MemberKind, String)>,
@@ -62,7 +71,6 @@ pub struct ReplicatedLogBuilder<A> {
     scratch_directory: PathBuf,
     learner_timeout: Option<Duration>,
     may_create: bool,
-    state_machine: PhantomData<fn() -> A>,
 }
 
 type LookupFn = dyn Fn(&NodeName) -> Option<String> + Send + Sync;
@@ -78,7 +86,7 @@ impl fmt::Debug for AddressLookup {
 
 impl<A: StateMachine> ReplicatedLogBuilder<A> {
     pub(super) fn new(node: &Node, name: &str) -> Self {
-        Self {
+        let options = ReplicaOptions {
             transport: Transport {
                 node: node.clone(),
                 direct_peers: None,
@@ -91,6 +99,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             scratch_directory: std::env::temp_dir(),
             learner_timeout: None,
             may_create: true,
+        };
+        Self {
+            options,
             state_machine: PhantomData,
         }
     }
@@ -109,7 +120,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         kind: MemberKind,
         address: impl Into<String>,
     ) -> Self {
-        self.initial_members.push((node, kind, address.into()));
+        self.options
+            .initial_members
+            .push((node, kind, address.into()));
         self
     }
 
@@ -122,16 +135,16 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         mut self,
         lookup: impl Fn(&NodeName) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.address_lookup = AddressLookup(Arc::new(lookup));
+        self.options.address_lookup = AddressLookup(Arc::new(lookup));
         self
     }
 
     /// Sets the Raft timeouts and limits. `max_command_size` is capped at 3 MiB and
     /// `max_size_per_msg` at 2 MiB, so that they fit into a remote message.
-    pub fn config(mut self, config: RaftConfig) -> Self {
-        self.config = config;
-        self.config.max_command_size = self.config.max_command_size.min(MAX_COMMAND_SIZE as u32);
-        self.config.max_size_per_msg = self.config.max_size_per_msg.min(2 << 20);
+    pub fn config(mut self, mut config: RaftConfig) -> Self {
+        config.max_command_size = config.max_command_size.min(MAX_COMMAND_SIZE as u32);
+        config.max_size_per_msg = config.max_size_per_msg.min(2 << 20);
+        self.options.config = config;
         self
     }
 
@@ -142,7 +155,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// the size of that snapshot. It takes one later if the state is large: after no fewer commands
     /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
-        self.snapshot_every = commands.max(1);
+        self.options.snapshot_every = commands.max(1);
         self
     }
 
@@ -153,7 +166,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// The replica sends no heartbeats while a command or a read waits for these files, so a disk
     /// that stalls for longer than [`RaftConfig::election_timeout_min`] can cause an election.
     pub fn scratch_directory(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.scratch_directory = directory.into();
+        self.options.scratch_directory = directory.into();
         self
     }
 
@@ -164,14 +177,14 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// Default: a learner stays until it is [removed](ReplicatedLog::change_membership), and then
     /// does not rejoin.
     pub fn learner_timeout(mut self, timeout: Duration) -> Self {
-        self.learner_timeout = Some(timeout);
+        self.options.learner_timeout = Some(timeout);
         self
     }
 
     /// Keeps this replica from creating the log: with an empty journal, it waits for an initial
     /// member that has the log, like etcd with `--initial-cluster-state existing`.
     pub fn join_only(mut self) -> Self {
-        self.may_create = false;
+        self.options.may_create = false;
         self
     }
 
@@ -181,7 +194,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     pub fn link_directly(replicas: &mut [Self]) {
         let peers = DirectPeers::default();
         for replica in replicas {
-            replica.transport.direct_peers = Some(Arc::clone(&peers));
+            replica.options.transport.direct_peers = Some(Arc::clone(&peers));
         }
     }
 
@@ -205,6 +218,28 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         system: &System,
         journal: Journal,
     ) -> Result<ReplicatedLog<A>, StartError> {
+        let backend = self.options.start(system, journal, StateType::of::<A>());
+        Ok(ReplicatedLog::new(backend.await?))
+    }
+}
+
+impl ReplicaOptions {
+    /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+    fn start(
+        self,
+        system: &System,
+        journal: Journal,
+        state_type: StateType,
+    ) -> BoxFuture<'_, Result<Arc<dyn AnyBackend>, StartError>> {
+        Box::pin(self.open(system, journal, state_type))
+    }
+
+    async fn open(
+        self,
+        system: &System,
+        journal: Journal,
+        state_type: StateType,
+    ) -> Result<Arc<dyn AnyBackend>, StartError> {
         // Validate first, because bootstrapping can wait indefinitely for peers.
         self.config.validate().map_err(RaftOpenError::from)?;
         let resolver = self.resolver();
@@ -225,11 +260,11 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let store = SnapshotStore {
             journal: journal.clone(),
             scratch_directory: self.scratch_directory.as_path().into(),
+            state_type,
         };
-        let log = self
-            .spawn_replica(system, recovered, store, resolver)
-            .await?;
-        set_backup_barrier(&journal, log.clone());
+        let raft = self.spawn_replica(system, recovered, store, resolver);
+        let log: Arc<dyn AnyBackend> = Arc::new(raft.await?);
+        set_backup_barrier(&journal, Arc::clone(&log));
         Ok(log)
     }
 
@@ -310,9 +345,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         journal: ReplicaJournal,
         store: SnapshotStore,
         resolver: Resolver,
-    ) -> Result<ReplicatedLog<A>, StartError> {
+    ) -> Result<RaftHandle, StartError> {
         let snapshot = journal.state().snapshot.clone();
-        let state_machine: Option<A> = Some(store.clone().load(snapshot.clone(), None).await?);
+        let state_machine = Some(store.clone().load(snapshot.clone(), None).await?);
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
         let state = journal.state().clone();
@@ -341,6 +376,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             publish,
             join_as,
             peers: Peers::new(resolver, group, initial_members, lease_params),
+            state_type: store.state_type,
             state_machine,
             events: events.clone(),
             lease: Arc::clone(&lease),
@@ -365,12 +401,12 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY));
         let driver = driver.restart(RestartType::Temporary).await?;
         system.watch_critical(&driver);
-        Ok(ReplicatedLog::from_backend(RaftHandle {
+        Ok(RaftHandle {
             driver,
             group,
             events,
             lease,
             halted,
-        }))
+        })
     }
 }

@@ -3,12 +3,14 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use greenroom::codec;
 use greenroom::remote::Node;
 use greenroom_machine::NodeName;
@@ -17,7 +19,9 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
+use super::any_backend::{AnyBackend, CustomBackend};
+use super::any_state::{AnyRead, AnyState, AnyValue, downcast, downcast_state};
+use super::backend::{ConsensusBackend, LeaderInfo};
 use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
 use super::leader_lease::Leadership;
@@ -40,9 +44,13 @@ const MAX_ATTEMPTS: u32 = 5;
 /// A handle to the local replica of a log and its state machine `A`. Cheap to clone.
 #[doc(alias = "Raft", alias = "consensus")]
 pub struct ReplicatedLog<A: StateMachine>(
-    pub(super) Arc<dyn ConsensusBackend<A>>,
+    pub(super) Arc<dyn AnyBackend>,
     Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
+    PhantomData<fn() -> A>,
 );
+
+/// A query of the state machine.
+type AnyQuery = Box<dyn FnOnce(&dyn AnyState) -> AnyValue + Send>;
 
 /// The response to a command that was proposed until its outcome was known.
 pub(crate) struct Retried<R> {
@@ -59,13 +67,18 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Creates a log that runs on a custom consensus `backend`.
     pub fn from_backend(backend: impl ConsensusBackend<A>) -> Self {
-        Self(Arc::new(backend), Arc::default())
+        Self::new(Arc::new(CustomBackend::<A>(Box::new(backend))))
+    }
+
+    /// Creates a log on `backend`, whose state machine must be an `A`.
+    pub(super) fn new(backend: Arc<dyn AnyBackend>) -> Self {
+        Self(backend, Arc::default(), PhantomData)
     }
 
     /// Returns the operations specific to the built-in Raft, or `None` if the log uses another
     /// backend.
     #[must_use]
-    pub fn raft_handle(&self) -> Option<&RaftHandle<A>> {
+    pub fn raft_handle(&self) -> Option<&RaftHandle> {
         let backend: &dyn Any = &*self.0;
         backend.downcast_ref()
     }
@@ -83,11 +96,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// If cancelled, the command may or may not be applied.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Response, ProposeError> {
-        self.propose_encoded(&encode::<A>(command)?).await
-    }
-
-    async fn propose_encoded(&self, command: &Bytes) -> Result<A::Response, ProposeError> {
-        retry_until_leader(|| self.0.propose(command.clone())).await
+        let command = encode::<A>(command)?;
+        Ok(downcast(propose_encoded(&*self.0, &command).await?))
     }
 
     /// Proposes an idempotent `command`, and retries it while its outcome is unknown.
@@ -95,49 +105,25 @@ impl<A: StateMachine> ReplicatedLog<A> {
         &self,
         command: &A::Command,
     ) -> impl Future<Output = Result<Retried<A::Response>, ProposeError>> + Send + use<A> {
-        let (log, command) = (self.clone(), encode::<A>(command));
+        let proposal = propose_with_retry(Arc::clone(&self.0), encode::<A>(command));
         async move {
-            let (command, mut is_repeat) = (command?, false);
-            for _ in 0..MAX_ATTEMPTS {
-                match log.propose_encoded(&command).await {
-                    Ok(response) => {
-                        return Ok(Retried {
-                            response,
-                            is_repeat,
-                        });
-                    }
-                    Err(ProposeError::Unknown) => is_repeat = true,
-                    // This attempt was rejected, but an earlier one may still have been applied.
-                    Err(ProposeError::NoLeader | ProposeError::Overloaded) if is_repeat => {}
-                    Err(
-                        error @ (ProposeError::ResponseUnavailable(_) | ProposeError::Halted(_)),
-                    ) => {
-                        return Err(error);
-                    }
-                    Err(_) if is_repeat => break,
-                    Err(error) => return Err(error),
-                }
-            }
-            Err(ProposeError::Unknown)
+            let Retried {
+                response,
+                is_repeat,
+            } = proposal.await?;
+            Ok(Retried {
+                response: downcast(response),
+                is_repeat,
+            })
         }
     }
 
     /// Proposes an idempotent `command` from a destructor, and repeats it during an outage for up
     /// to `limit`. What it frees must also expire by itself, because this process can crash.
     pub(crate) fn propose_in_background(&self, command: &A::Command, limit: Duration) {
-        let (Ok(runtime), Ok(command)) = (Handle::try_current(), encode::<A>(command)) else {
-            return;
-        };
-        let log = self.clone();
-        let propose = async move {
-            while let Some(
-                ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded,
-            ) = log.propose_encoded(&command).map(Result::err).await
-            {
-                sleep(BACKGROUND_RETRY_DELAY).await;
-            }
-        };
-        runtime.spawn(async move { timeout(limit, propose).await });
+        if let Ok(command) = encode::<A>(command) {
+            propose_in_background(Arc::clone(&self.0), command, limit);
+        }
     }
 
     /// Returns what this node has observed about the log over time, which a state machine cannot
@@ -164,18 +150,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
         &self,
         query: impl Fn(&A) -> R + Clone + Send + 'static,
     ) -> Result<R, ProposeError> {
-        retry_until_leader(|| {
-            let (query, rx) = with_result(query.clone());
-            async {
-                match self.0.read(query).await {
-                    Ok(()) => rx.await.map_err(|_| ProposeError::QueryPanicked),
-                    // A read has no effect, so one that got no response is safe to retry.
-                    Err(ProposeError::Unknown) => Err(ProposeError::NoLeader),
-                    Err(error) => Err(error),
-                }
-            }
-        })
-        .await
+        let query = Box::new(move || erase_query(query.clone()));
+        Ok(downcast(read_with_retry(&*self.0, query).await?))
     }
 
     /// Runs `query` on the local state machine as it is, without contacting another node. The read
@@ -196,12 +172,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
         &self,
         query: impl FnOnce(&A) -> R + Send + 'static,
     ) -> Result<R, ProposeError> {
-        let (query, rx) = with_result(query);
-        match self.0.read_local(query).await {
-            Ok(()) => rx.await.map_err(|_| ProposeError::QueryPanicked),
-            Err(ProposeError::Unknown) => Err(ProposeError::Overloaded),
-            Err(error) => Err(error),
-        }
+        Ok(downcast(read_local(&*self.0, erase_query(query)).await?))
     }
 
     /// Returns the leader as last known to this node, which may be out of date. Use it for
@@ -248,17 +219,102 @@ impl<A: StateMachine> ReplicatedLog<A> {
     }
 }
 
+/// Encodes `command`, and verifies that it decodes. A committed one that does not would halt every
+/// replica.
 fn encode<A: StateMachine>(command: &A::Command) -> Result<Bytes, ProposeError> {
     let command = codec::encode(A::VERSION, command);
     Ok(command.map_err(ProposeError::InvalidCommand)?.into())
 }
 
-/// Returns a closure that runs `query`, and the receiver of its result.
-fn with_result<A: 'static, R: Send + 'static>(
+fn erase_query<A: StateMachine, R: Send + 'static>(
     query: impl FnOnce(&A) -> R + Send + 'static,
-) -> (ReadFn<A>, oneshot::Receiver<R>) {
+) -> AnyQuery {
+    Box::new(move |state| Box::new(query(downcast_state(state))))
+}
+
+/// Unlike the futures below, this one is not boxed, which saves an allocation per command.
+async fn propose_encoded(log: &dyn AnyBackend, command: &Bytes) -> Result<AnyValue, ProposeError> {
+    retry_until_leader(|| log.propose(command.clone())).await
+}
+
+fn propose_with_retry(
+    log: Arc<dyn AnyBackend>,
+    command: Result<Bytes, ProposeError>,
+) -> BoxFuture<'static, Result<Retried<AnyValue>, ProposeError>> {
+    Box::pin(async move {
+        let (command, mut is_repeat) = (command?, false);
+        for _ in 0..MAX_ATTEMPTS {
+            match propose_encoded(&*log, &command).await {
+                Ok(response) => {
+                    return Ok(Retried {
+                        response,
+                        is_repeat,
+                    });
+                }
+                Err(ProposeError::Unknown) => is_repeat = true,
+                // This attempt was rejected, but an earlier one may still have been applied.
+                Err(ProposeError::NoLeader | ProposeError::Overloaded) if is_repeat => {}
+                Err(error @ (ProposeError::ResponseUnavailable(_) | ProposeError::Halted(_))) => {
+                    return Err(error);
+                }
+                Err(_) if is_repeat => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(ProposeError::Unknown)
+    })
+}
+
+fn propose_in_background(log: Arc<dyn AnyBackend>, command: Bytes, limit: Duration) {
+    let Ok(runtime) = Handle::try_current() else {
+        return;
+    };
+    let propose = async move {
+        while let Some(ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded) =
+            propose_encoded(&*log, &command).map(Result::err).await
+        {
+            sleep(BACKGROUND_RETRY_DELAY).await;
+        }
+    };
+    runtime.spawn(async move { timeout(limit, propose).await });
+}
+
+/// Runs a linearizable read. `query` returns the query for each attempt.
+pub(super) fn read_with_retry(
+    log: &dyn AnyBackend,
+    query: Box<dyn Fn() -> AnyQuery + Send>,
+) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
+    Box::pin(retry_until_leader(move || {
+        let (query, rx) = with_result(query());
+        async move {
+            match log.read(query).await {
+                Ok(()) => rx.await.map_err(|_| ProposeError::QueryPanicked),
+                // A read has no effect, so one that got no response is safe to retry.
+                Err(ProposeError::Unknown) => Err(ProposeError::NoLeader),
+                Err(error) => Err(error),
+            }
+        }
+    }))
+}
+
+fn read_local(
+    log: &dyn AnyBackend,
+    query: AnyQuery,
+) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
+    let (query, rx) = with_result(query);
+    Box::pin(async move {
+        match log.read_local(query).await {
+            Ok(()) => rx.await.map_err(|_| ProposeError::QueryPanicked),
+            Err(ProposeError::Unknown) => Err(ProposeError::Overloaded),
+            Err(error) => Err(error),
+        }
+    })
+}
+
+/// Returns a closure that runs `query`, and the receiver of its result.
+fn with_result(query: AnyQuery) -> (AnyRead, oneshot::Receiver<AnyValue>) {
     let (tx, rx) = oneshot::channel();
-    let read = Box::new(move |state_machine: &A| {
+    let read = Box::new(move |state_machine: &dyn AnyState| {
         // A panic must not fail the backend. It drops `tx`, so the caller does not hang.
         let result = catch_unwind(AssertUnwindSafe(|| query(state_machine)));
         let _ = result.map(|value| tx.send(value));
@@ -268,7 +324,7 @@ fn with_result<A: 'static, R: Send + 'static>(
 
 /// Retries `attempt` while it returns `NoLeader`, for up to [`LEADER_WAIT_TIMEOUT`].
 async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
-    attempt: impl Fn() -> F,
+    mut attempt: impl FnMut() -> F,
 ) -> Result<R, ProposeError> {
     let mut deadline = None;
     loop {
@@ -285,7 +341,7 @@ async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
 
 impl<A: StateMachine> Clone for ReplicatedLog<A> {
     fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0), Arc::clone(&self.1))
+        Self(Arc::clone(&self.0), Arc::clone(&self.1), PhantomData)
     }
 }
 

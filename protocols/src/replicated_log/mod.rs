@@ -2,6 +2,8 @@
 //!
 #![doc = include_str!("../../docs/replicated_log.md")]
 
+mod any_backend;
+mod any_state;
 mod backend;
 mod bootstrap;
 mod builder;

@@ -4,21 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 
 use greenroom::Reply;
 
+use super::any_state::{AnyState, AnyValue};
 use super::error::ProposeError;
-use super::state_machine::StateMachine;
 
 /// The reply channel of a proposed command.
-pub(super) type ProposeReply<A> = Reply<Result<<A as StateMachine>::Response, ProposeError>>;
+pub(super) type ProposeReply = Reply<Result<AnyValue, ProposeError>>;
 
 /// A callback that receives the state machine, or the error that prevented the read.
-pub(super) type ReadCallback<A> = Box<dyn FnOnce(Result<&A, ProposeError>) + Send>;
+pub(super) type ReadCallback = Box<dyn FnOnce(Result<&dyn AnyState, ProposeError>) + Send>;
 
 /// A request that waits for a result from Raft.
-pub(super) enum PendingRequest<A: StateMachine> {
+pub(super) enum PendingRequest {
     /// A command that waits to be applied.
-    Propose(ProposeReply<A>),
+    Propose(ProposeReply),
     /// A local linearizable read.
-    Read(ReadCallback<A>),
+    Read(ReadCallback),
     /// A follower's request for the read index.
     ReadIndex(Reply<Result<u64, ProposeError>>),
     /// A membership change that waits to be committed.
@@ -26,17 +26,17 @@ pub(super) enum PendingRequest<A: StateMachine> {
 }
 
 /// The pending requests, keyed by the sequential IDs that are passed to the Raft core.
-pub(super) struct PendingRequests<A: StateMachine> {
+pub(super) struct PendingRequests {
     /// The ID of the first pending request in `queue`. The following slots have consecutive IDs.
     first_id: u64,
     /// The client requests that wait for Raft, in ID order; `None` once completed. A queue is used
     /// because most of them complete in arrival order.
-    queue: VecDeque<Option<PendingRequest<A>>>,
+    queue: VecDeque<Option<PendingRequest>>,
     /// The reads that wait for each log index to be applied.
-    reads_by_index: BTreeMap<u64, Vec<ReadCallback<A>>>,
+    reads_by_index: BTreeMap<u64, Vec<ReadCallback>>,
 }
 
-impl<A: StateMachine> PendingRequest<A> {
+impl PendingRequest {
     pub(super) fn reject(self, error: ProposeError) {
         let is_read = matches!(self, Self::Read(_) | Self::ReadIndex(_));
         let error = match error {
@@ -53,7 +53,7 @@ impl<A: StateMachine> PendingRequest<A> {
     }
 }
 
-impl<A: StateMachine> PendingRequests<A> {
+impl PendingRequests {
     pub(super) const fn new() -> Self {
         Self {
             first_id: 0,
@@ -64,12 +64,12 @@ impl<A: StateMachine> PendingRequests<A> {
 
     /// Registers a client request that waits for Raft, and returns the ID that identifies its
     /// result.
-    pub(super) fn add(&mut self, request: PendingRequest<A>) -> u64 {
+    pub(super) fn add(&mut self, request: PendingRequest) -> u64 {
         self.queue.push_back(Some(request));
         self.first_id + self.queue.len() as u64 - 1
     }
 
-    pub(super) fn take(&mut self, id: u64) -> Option<PendingRequest<A>> {
+    pub(super) fn take(&mut self, id: u64) -> Option<PendingRequest> {
         let offset = usize::try_from(id.checked_sub(self.first_id)?).ok()?;
         let request = self.queue.get_mut(offset)?.take();
         while let Some(None) = self.queue.front() {
@@ -80,12 +80,12 @@ impl<A: StateMachine> PendingRequests<A> {
     }
 
     /// Defers `read` until the entry at `index` is applied.
-    pub(super) fn read_when_applied(&mut self, index: u64, read: ReadCallback<A>) {
+    pub(super) fn read_when_applied(&mut self, index: u64, read: ReadCallback) {
         self.reads_by_index.entry(index).or_default().push(read);
     }
 
     /// Runs the reads that were waiting for entries up to `index`.
-    pub(super) fn on_applied(&mut self, index: u64, state_machine: &A) {
+    pub(super) fn on_applied(&mut self, index: u64, state_machine: &dyn AnyState) {
         while let Some(first) = self.reads_by_index.first_entry()
             && *first.key() <= index
         {

@@ -18,19 +18,20 @@ use greenroom_protocols_core::raft::{
 use greenroom_resilience::Deadline;
 use tokio::time::sleep;
 
-use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
+use super::any_backend::AnyBackend;
+use super::any_state::{AnyRead, AnyValue};
+use super::backend::LeaderInfo;
 use super::error::ProposeError;
 use super::leader_lease::LeaderLease;
-use super::replica_clients::validate_command;
+use super::replica_clients::check_size;
 use super::replica_io::{ReplicaHost, ReplicaMsg};
-use super::state_machine::StateMachine;
 use super::stats::ReplicaInfo;
 use crate::driver::DriverMsg;
 
 /// A handle to a replica of the built-in Raft, for its status, events and leadership transfer.
 /// Returned by [`ReplicatedLog::raft_handle`](super::ReplicatedLog::raft_handle).
-pub struct RaftHandle<A: StateMachine> {
-    pub(super) driver: ActorRef<DriverMsg<ReplicaHost<A>>>,
+pub struct RaftHandle {
+    pub(super) driver: ActorRef<DriverMsg<ReplicaHost>>,
     pub(super) group: GroupId,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
@@ -58,7 +59,7 @@ pub struct Status {
 /// How long a forwarded proposal waits for an in-flight response after the leader changes.
 const LEADER_CHANGE_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
-impl<A: StateMachine> RaftHandle<A> {
+impl RaftHandle {
     /// Returns the ID of the Raft group. Logs that were created separately have different IDs, even
     /// if they have the same name.
     #[must_use]
@@ -117,8 +118,8 @@ impl<A: StateMachine> RaftHandle<A> {
         self.driver.ask(request).await
     }
 
-    async fn propose_command(&self, command: Bytes) -> Result<A::Response, ProposeError> {
-        validate_command::<A>(&command)?;
+    async fn propose_command(&self, command: Bytes) -> Result<AnyValue, ProposeError> {
+        check_size(&command)?;
         let response = self.ask(|reply| ReplicaMsg::Propose(command, reply));
         let Some(leader_changed) = self.lease.leader_changed() else {
             return response.await;
@@ -137,7 +138,7 @@ impl<A: StateMachine> RaftHandle<A> {
 
     async fn ask<R: Send + 'static>(
         &self,
-        make_message: impl FnOnce(Reply<Result<R, ProposeError>>) -> ReplicaMsg<A>,
+        make_message: impl FnOnce(Reply<Result<R, ProposeError>>) -> ReplicaMsg,
     ) -> Result<R, ProposeError> {
         let request = self
             .driver
@@ -162,12 +163,12 @@ fn map_ask_error(error: &AskError) -> ProposeError {
     }
 }
 
-impl<A: StateMachine> ConsensusBackend<A> for RaftHandle<A> {
-    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
+impl AnyBackend for RaftHandle {
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
         self.propose_command(command).boxed()
     }
 
-    fn read(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+    fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
         let make_message = |reply: Reply<_>| {
             ReplicaMsg::Read(Box::new(|state_machine| {
                 reply.send(state_machine.map(read))
@@ -176,7 +177,7 @@ impl<A: StateMachine> ConsensusBackend<A> for RaftHandle<A> {
         self.ask(make_message).boxed()
     }
 
-    fn read_local(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+    fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
         let make_message = |reply: Reply<_>| {
             ReplicaMsg::ReadLocal(Box::new(|state_machine| {
                 reply.send(state_machine.map(read))
@@ -209,7 +210,7 @@ impl<A: StateMachine> ConsensusBackend<A> for RaftHandle<A> {
     }
 }
 
-impl<A: StateMachine> fmt::Debug for RaftHandle<A> {
+impl fmt::Debug for RaftHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("RaftHandle")
             .field(&self.driver.path())

@@ -24,10 +24,10 @@ use greenroom_protocols_core::raft::{
 };
 use greenroom_protocols_core::sharding::stable_hash;
 
+use super::any_backend::AnyBackend;
 use super::error::{ProposeError, StartError};
-use super::handle::ReplicatedLog;
+use super::handle::read_with_retry;
 use super::journal::StoredReplica;
-use super::state_machine::StateMachine;
 use crate::journal::{
     Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
 };
@@ -44,11 +44,12 @@ pub(crate) fn is_log_owner(owner: &str) -> bool {
 
 /// Makes each backup wait for a linearizable read of `log`. A replica applies only entries that it
 /// has persisted, so `journal` then has every acknowledged write.
-pub(super) fn set_backup_barrier<A: StateMachine>(journal: &Journal, log: ReplicatedLog<A>) {
+pub(super) fn set_backup_barrier(journal: &Journal, log: Arc<dyn AnyBackend>) {
     journal.set_barrier(Arc::new(move || {
-        let log = log.clone();
+        let log = Arc::clone(&log);
         async move {
-            match log.read(|_: &A| ()).await {
+            let read = read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(()))));
+            match read.await.map(drop) {
                 Ok(()) => Ok(true),
                 Err(ProposeError::Witness) => Ok(false),
                 Err(error) => Err(Failure::from(error)),

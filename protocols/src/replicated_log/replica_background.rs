@@ -9,15 +9,15 @@ use greenroom::{ActorResult, Failure};
 use greenroom_protocols_core::raft::{Input, Output, Raft, SnapshotChunkRequest, SnapshotMeta};
 use tokio::sync::oneshot;
 
+use super::any_state::AnyState;
 use super::entry_loader::LoaderStep;
 use super::error::StartError;
 use super::replica_io::{Background, ReplicaContext, ReplicaHost};
-use super::state_machine::StateMachine;
 use crate::driver::DriverMsg;
 
-impl<A: StateMachine> ReplicaHost<A> {
+impl ReplicaHost {
     /// Moves the state machine to a task that writes a snapshot, if one is due.
-    pub(super) fn snapshot_if_due(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
+    pub(super) fn snapshot_if_due(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         let (index, snapshots) = (self.applied_index, &mut self.snapshots);
         let is_due = snapshots.schedule.is_due()
             && snapshots.save.is_none()
@@ -51,13 +51,13 @@ impl<A: StateMachine> ReplicaHost<A> {
 
     pub(super) fn handle_background(
         &mut self,
-        result: Background<A>,
+        result: Background,
         raft: &Raft<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
         self.snapshots.observe(raft);
         match result {
-            Background::Released(state_machine) => self.resume(*state_machine, ctx)?,
+            Background::Released(state_machine) => self.resume(state_machine, ctx)?,
             Background::Saved(index, Ok(digest)) => {
                 self.snapshots.save = None;
                 self.snapshots.schedule.size = digest.length;
@@ -99,8 +99,12 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     /// Takes `state_machine` back from a background task, and does the work that waited for it.
-    fn resume(&mut self, state_machine: A, ctx: &mut ReplicaContext<A>) -> ActorResult {
-        self.pending.on_applied(self.applied_index, &state_machine);
+    fn resume(
+        &mut self,
+        state_machine: Box<dyn AnyState>,
+        ctx: &mut ReplicaContext,
+    ) -> ActorResult {
+        self.pending.on_applied(self.applied_index, &*state_machine);
         (self.state_machine, self.snapshots.backlog) = (Some(state_machine), 0);
         for output in std::mem::take(&mut self.snapshots.deferred) {
             match output {
@@ -113,7 +117,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     /// Sends the messages whose evicted commands have been read, and starts the next read.
-    pub(super) fn advance_entry_loader(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
+    pub(super) fn advance_entry_loader(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         while let Some(step) = self.entry_loader.next_step() {
             match step {
                 LoaderStep::Send(message) => self.send_raft(message, ctx)?,
@@ -132,7 +136,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn load_snapshot_chunk(
         &self,
         request: SnapshotChunkRequest,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let chunk = self.snapshots.store.clone().read_chunk(request.clone());
         ctx.pipe_to_self(chunk, move |chunk| {
@@ -152,7 +156,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn restore_snapshot(
         &mut self,
         snapshot: Arc<SnapshotMeta>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let snapshots = &mut self.snapshots;
         let Some(previous) = self.state_machine.take() else {

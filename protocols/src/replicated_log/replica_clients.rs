@@ -11,33 +11,31 @@ use super::pending_requests::{PendingRequest, ProposeReply, ReadCallback};
 use super::replica_io::{ReplicaContext, ReplicaHost, ReplicaMsg};
 use super::rpc::{MAX_COMMAND_SIZE, ReplicaRpc};
 use super::snapshot_progress::REQUEST_OVERHEAD;
-use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
 use crate::driver::DriverMsg;
 
-/// Checks that `command` is within the size limit and decodes. This must happen before it is
-/// appended, because a committed command that does not decode halts every replica.
-pub(super) fn validate_command<A: StateMachine>(command: &[u8]) -> Result<(), ProposeError> {
+/// Checks that `command` fits into a remote message.
+pub(super) fn check_size(command: &[u8]) -> Result<(), ProposeError> {
     if command.len() > MAX_COMMAND_SIZE {
         let (bytes, limit) = (command.len() as u64, MAX_COMMAND_SIZE as u64);
         return Err(ProposeError::TooLarge { bytes, limit });
     }
-    decode_command::<A>(command).map_err(ProposeError::InvalidCommand)?;
     Ok(())
 }
 
-impl<A: StateMachine> ReplicaHost<A> {
+impl ReplicaHost {
     /// Proposes a local client's command, forwarding it if another replica is the leader.
     pub(super) fn propose(
         &mut self,
         command: Bytes,
-        reply: ProposeReply<A>,
+        reply: ProposeReply,
         raft: &Raft<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
         let Some(leader) = raft.leader().filter(|_| !raft.is_leader()) else {
             return Ok(self.propose_local(command, reply));
         };
-        let reply = reply.adapt(|response: Result<Bytes, _>| decode_response::<A>(&response?));
+        let decode = self.state_type.decode_response;
+        let reply = reply.adapt(move |response: Result<Bytes, _>| decode(&response?));
         let rpc = ReplicaRpc::Propose(command, reply);
         if let Some(ReplicaRpc::Propose(_, reply)) = self.send(&leader.node, rpc, ctx)? {
             reply.send(Err(ProposeError::NoLeader));
@@ -51,9 +49,14 @@ impl<A: StateMachine> ReplicaHost<A> {
         command: Bytes,
         reply: Reply<Result<Bytes, ProposeError>>,
     ) -> Option<Input<Bytes>> {
-        match validate_command::<A>(&command) {
+        // The follower may run another release, and a committed command that does not decode halts
+        // every replica.
+        let decode =
+            |()| (self.state_type.check_command)(&command).map_err(ProposeError::InvalidCommand);
+        match check_size(&command).and_then(decode) {
             Ok(()) => {
-                let reply = reply.adapt(|response: Result<_, _>| encode_response::<A>(&response?));
+                let encode = self.state_type.encode_response;
+                let reply = reply.adapt(move |response: Result<_, _>| encode(response?));
                 self.propose_local(command, reply)
             }
             Err(error) => {
@@ -65,7 +68,7 @@ impl<A: StateMachine> ReplicaHost<A> {
 
     /// Returns the input that proposes `command`. Raft rejects it unless this replica is the
     /// leader.
-    fn propose_local(&mut self, command: Bytes, reply: ProposeReply<A>) -> Option<Input<Bytes>> {
+    fn propose_local(&mut self, command: Bytes, reply: ProposeReply) -> Option<Input<Bytes>> {
         if self.snapshots.is_backlog_full() {
             reply.send(Err(ProposeError::Overloaded));
             return None;
@@ -81,9 +84,9 @@ impl<A: StateMachine> ReplicaHost<A> {
     /// read index, and serves the read once it has applied that index (Raft thesis, 6.4).
     pub(super) fn read(
         &mut self,
-        read: ReadCallback<A>,
+        read: ReadCallback,
         raft: &Raft<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
         if self.snapshots.is_backlog_full() {
             read(Err(ProposeError::Overloaded));
@@ -109,7 +112,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     /// Runs `read` on the state as it is, once no snapshot task holds the state machine.
-    pub(super) fn read_local(&mut self, read: ReadCallback<A>) {
+    pub(super) fn read_local(&mut self, read: ReadCallback) {
         if self.join_as.0 == MemberKind::Witness {
             return read(Err(ProposeError::Witness));
         }
@@ -126,7 +129,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn request_read_index(
         &mut self,
         raft: &Raft<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         /// The timeout of a `ReadIndex` request. A leader that does not respond in time is presumed
         /// to be deposed.
@@ -135,7 +138,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         let leader = raft.leader();
         let Some(channels) = leader.and_then(|leader| self.peers.get(&leader.node)) else {
             // No lookup is needed here: responding to the leader's messages schedules one.
-            let reject = |read: ReadCallback<A>| read(Err(ProposeError::NoLeader));
+            let reject = |read: ReadCallback| read(Err(ProposeError::NoLeader));
             reads.into_iter().for_each(reject);
             return Ok(());
         };
@@ -162,7 +165,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn on_read_index(
         &mut self,
         index: &Result<u64, ProposeError>,
-        reads: Vec<ReadCallback<A>>,
+        reads: Vec<ReadCallback>,
     ) {
         for read in reads {
             match index {
@@ -173,8 +176,8 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     /// Runs `read` once the state machine is present and has applied the entry at `index`.
-    pub(super) fn read_at(&mut self, index: u64, read: ReadCallback<A>) {
-        match &self.state_machine {
+    pub(super) fn read_at(&mut self, index: u64, read: ReadCallback) {
+        match self.state_machine.as_deref() {
             Some(state_machine) if index <= self.applied_index => read(Ok(state_machine)),
             _ => self.pending.read_when_applied(index, read),
         }

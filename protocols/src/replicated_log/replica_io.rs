@@ -17,6 +17,7 @@ use greenroom_protocols_core::raft::{
     SnapshotDigest, StorageWrite,
 };
 
+use super::any_state::{AnyState, StateType};
 use super::entry_loader::EntryLoader;
 use super::error::{ProposeError, StartError};
 use super::event_logging::ReplicaLogger;
@@ -28,7 +29,6 @@ use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::snapshot_progress::{MAX_BACKLOG, REQUEST_OVERHEAD, Snapshots};
 use super::stale_journal::StaleJournalDetector;
-use super::state_machine::{StateMachine, apply_command};
 use super::stats::{ReplicaInfo, ReplicaStats};
 use super::transport::{Peers, Resolution};
 use crate::compact_encoding::Opaque;
@@ -38,16 +38,16 @@ use crate::journal::WriteCompleted;
 
 /// A message for the replica's I/O side ([`ReplicaHost`]), as opposed to an input for the Raft
 /// core.
-pub(super) enum ReplicaMsg<A: StateMachine> {
+pub(super) enum ReplicaMsg {
     Rpc(ReplicaRpc),
-    /// A command from a local client. It has already passed `validate_command`.
-    Propose(Bytes, ProposeReply<A>),
+    /// A command from a local client. It is known to decode, and to be within the size limit.
+    Propose(Bytes, ProposeReply),
     /// A linearizable read from a local client.
-    Read(ReadCallback<A>),
+    Read(ReadCallback),
     /// A read of the state as it is, from a local client.
-    ReadLocal(ReadCallback<A>),
+    ReadLocal(ReadCallback),
     /// The leader's response to a `ReadIndex` request, and the reads that wait for it.
-    ReadIndexReceived(Result<u64, ProposeError>, Vec<ReadCallback<A>>),
+    ReadIndexReceived(Result<u64, ProposeError>, Vec<ReadCallback>),
     /// A request to reconfigure the log to these members.
     ChangeMembership(
         BTreeMap<NodeName, MemberKind>,
@@ -62,24 +62,24 @@ pub(super) enum ReplicaMsg<A: StateMachine> {
     /// The local actor system has had a fatal error, so this replica must not remain the leader.
     SystemFailed,
     /// The result of a background task that reads or writes the journal.
-    Background(Box<Background<A>>),
+    Background(Box<Background>),
 }
 
 /// The result of a task that a replica runs off its actor.
-pub(super) enum Background<A> {
+pub(super) enum Background {
     /// The state machine returns, usually because a snapshot no longer needs it.
-    Released(Box<A>),
+    Released(Box<dyn AnyState>),
     /// The snapshot at this index is durable, or could not be encoded.
     Saved(u64, Result<SnapshotDigest, CodecError>),
     /// The leader's snapshot at this index has been decoded.
-    Restored(u64, Result<A, StartError>),
+    Restored(u64, Result<Box<dyn AnyState>, StartError>),
     /// The entries around this index have been read for a follower.
     EntriesRead(u64, Vec<Arc<Entry<Bytes>>>),
     Failed(Failure),
 }
 
-impl<A: StateMachine> Background<A> {
-    pub(super) fn into_message(result: Result<Self, Failure>) -> DriverMsg<ReplicaHost<A>> {
+impl Background {
+    pub(super) fn into_message(result: Result<Self, Failure>) -> DriverMsg<ReplicaHost> {
         let result = result.unwrap_or_else(Self::Failed);
         DriverMsg::Host(ReplicaMsg::Background(Box::new(result)))
     }
@@ -92,7 +92,7 @@ type PublishFn = Box<dyn Fn(&ActorRef<ReplicaRpc>) + Send>;
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Executes the outputs of a Raft replica and serves its clients.
-pub(super) struct ReplicaHost<A: StateMachine> {
+pub(super) struct ReplicaHost {
     pub(super) journal: ReplicaJournal,
     /// The recipient of journal write results. Set when the actor starts.
     pub(super) write_completions: Option<ActorRef<WriteCompleted>>,
@@ -101,8 +101,9 @@ pub(super) struct ReplicaHost<A: StateMachine> {
     /// and the peers that it sends the request to.
     pub(super) join_as: (MemberKind, Vec<NodeName>),
     pub(super) peers: Peers,
+    pub(super) state_type: StateType,
     /// `None` while a background task takes or restores a snapshot.
-    pub(super) state_machine: Option<A>,
+    pub(super) state_machine: Option<Box<dyn AnyState>>,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
@@ -113,10 +114,10 @@ pub(super) struct ReplicaHost<A: StateMachine> {
     pub(super) committed_index: u64,
     pub(super) snapshots: Snapshots,
     pub(super) entry_loader: EntryLoader,
-    pub(super) pending: PendingRequests<A>,
+    pub(super) pending: PendingRequests,
     /// Follower reads that wait for the next `ReadIndex` request. Only one request is in flight at
     /// a time.
-    pub(super) queued_reads: Vec<ReadCallback<A>>,
+    pub(super) queued_reads: Vec<ReadCallback>,
     pub(super) read_index_in_flight: bool,
     pub(super) disk_watchdog: DiskWatchdog,
     pub(super) replacement: StaleJournalDetector,
@@ -155,15 +156,15 @@ impl DiskWatchdog {
     }
 }
 
-pub(super) type ReplicaContext<A> = Context<Driver<ReplicaHost<A>>>;
+pub(super) type ReplicaContext = Context<Driver<ReplicaHost>>;
 
-impl<A: StateMachine> ReplicaHost<A> {
+impl ReplicaHost {
     /// Sends `rpc` to the replica on node `to`. Returns the RPC if it could not be sent.
     pub(super) fn send(
         &mut self,
         to: &NodeName,
         rpc: ReplicaRpc,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> Result<Option<ReplicaRpc>, Failure> {
         let unsent = self.peers.send(to, rpc).err().flatten();
         self.spawn_resolves(ctx)?;
@@ -173,7 +174,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn send_raft(
         &mut self,
         message: Message<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let to = message.to.node.clone();
         // Raft tolerates message loss and retransmits.
@@ -182,7 +183,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     /// Starts a lookup for each initial member that is not yet resolved.
-    fn resolve_initial_members(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
+    fn resolve_initial_members(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         self.join_as
             .1
             .iter()
@@ -210,7 +211,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     /// Spawns a task for each scheduled peer lookup.
-    fn spawn_resolves(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
+    fn spawn_resolves(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         while let Some((name, resolve)) = self.peers.next_resolve() {
             ctx.pipe_to_self(resolve, |resolution| {
                 DriverMsg::Host(ReplicaMsg::PeerResolved(
@@ -241,7 +242,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn apply(
         &mut self,
         mut committed: CommittedEntries<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         if self.state_machine.is_some()
             && let Some(rest) = split_long_batch(&mut committed)
@@ -249,14 +250,14 @@ impl<A: StateMachine> ReplicaHost<A> {
             self.apply(committed, ctx)?;
             // Sending the state machine through the mailbox lets heartbeats pass.
             if let Some(state_machine) = self.state_machine.take() {
-                let released = Background::Released(Box::new(state_machine));
+                let released = Background::Released(state_machine);
                 ctx.pipe_to_self(ready(released), Background::into_message)?;
             }
             return self.apply(rest, ctx);
         }
         let entries = committed.entries.iter();
         let bytes = entries.map(|entry| u64::from(entry.command_size)).sum();
-        let Some(state_machine) = &mut self.state_machine else {
+        let Some(state_machine) = self.state_machine.as_deref_mut() else {
             self.snapshots.backlog += bytes + committed.entries.len() as u64 * REQUEST_OVERHEAD;
             self.snapshots.deferred.push_back(Output::Apply(committed));
             return Ok(());
@@ -268,7 +269,7 @@ impl<A: StateMachine> ReplicaHost<A> {
             let request = proposal.and_then(|(_, id)| self.pending.take(id));
             let response = match &entry.payload {
                 Payload::Command(command) if self.join_as.0 != MemberKind::Witness => {
-                    let response = match apply_command(state_machine, command) {
+                    let response = match state_machine.apply(command, request.is_some()) {
                         Ok(response) => response,
                         Err(error) => {
                             let entry = format!("log {:?}: entry {index}", self.logger.group);
@@ -276,7 +277,7 @@ impl<A: StateMachine> ReplicaHost<A> {
                         }
                     };
                     state_machine.check()?;
-                    Some(response)
+                    response
                 }
                 Payload::Configuration(configuration) => {
                     self.logger.membership_changed(entry.id, configuration);
@@ -309,7 +310,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     fn handle_sync_output(
         &mut self,
         output: Output<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         match output {
             Output::Send(message) if !self.entry_loader.would_overtake(&message) => {
@@ -438,17 +439,17 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 }
 
-impl<A: StateMachine> Drop for ReplicaHost<A> {
+impl Drop for ReplicaHost {
     fn drop(&mut self) {
         self.lease.close();
     }
 }
 
-impl<A: StateMachine> Host for ReplicaHost<A> {
+impl Host for ReplicaHost {
     type Machine = Raft<Bytes>;
-    type Message = ReplicaMsg<A>;
+    type Message = ReplicaMsg;
 
-    async fn started(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
+    async fn started(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
         (self.publish)(&ctx.adapt(|rpc| DriverMsg::Host(ReplicaMsg::Rpc(rpc)))?);
         let events = self.events.clone();
         let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
@@ -470,9 +471,9 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
 
     async fn handle_message(
         &mut self,
-        message: ReplicaMsg<A>,
+        message: ReplicaMsg,
         raft: &Raft<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
         match message {
             ReplicaMsg::Rpc(rpc) => return Ok(self.handle_rpc(rpc, raft)),
@@ -503,7 +504,9 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
             }
             ReplicaMsg::Tick => {
                 self.replacement.check(raft)?;
-                self.state_machine.as_ref().map_or(Ok(()), A::check)?;
+                self.state_machine
+                    .as_deref()
+                    .map_or(Ok(()), AnyState::check)?;
                 self.entry_loader.shrink();
                 // Connect to all members in advance: the leader may not know this node's address,
                 // and an election needs all connections at once.
@@ -533,7 +536,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
     fn handle_output(
         &mut self,
         output: Output<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> impl Future<Output = ActorResult> + Send {
         let future = match output {
             Output::Persist(write) => self.persist(write).boxed(),

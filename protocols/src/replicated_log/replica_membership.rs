@@ -11,10 +11,9 @@ use super::error::ProposeError;
 use super::pending_requests::PendingRequest;
 use super::replica_io::{ReplicaContext, ReplicaHost};
 use super::rpc::ReplicaRpc;
-use super::state_machine::StateMachine;
 use crate::compact_encoding::Opaque;
 
-impl<A: StateMachine> ReplicaHost<A> {
+impl ReplicaHost {
     /// Proposes a configuration that retains only `members`. New nodes are added by
     /// [`handle_join`](Self::handle_join) instead.
     pub(super) fn change_membership(
@@ -89,7 +88,7 @@ impl<A: StateMachine> ReplicaHost<A> {
     pub(super) fn request_join(
         &mut self,
         raft: &Raft<Bytes>,
-        ctx: &mut ReplicaContext<A>,
+        ctx: &mut ReplicaContext,
     ) -> ActorResult {
         // A voter that was demoted can expire too, and must then rejoin as a learner.
         if raft.configuration().kind_of(raft.id()) == Some(MemberKind::Learner) {

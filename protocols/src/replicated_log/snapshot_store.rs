@@ -24,9 +24,9 @@ use tokio::sync::mpsc::error::{TryRecvError, TrySendError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
+use super::any_state::{AnyState, StateType};
 use super::error::StartError;
 use super::journal::{CHUNK_SIZE, SNAPSHOTS_KEYSPACE, chunk_index};
-use super::state_machine::{StateMachine, read_state, write_state};
 use crate::journal::{Journal, JournalError, WriteBatch};
 
 /// The number of chunks per journal write, which is 4 MiB. Smaller writes delay log appends less,
@@ -41,6 +41,7 @@ const QUEUED_BLOCKS: usize = 4;
 pub(super) struct SnapshotStore {
     pub(super) journal: Journal,
     pub(super) scratch_directory: Arc<Path>,
+    pub(super) state_type: StateType,
 }
 
 impl SnapshotStore {
@@ -68,10 +69,10 @@ impl SnapshotStore {
 
     /// Writes `state` as the snapshot at `index`, and passes it to `release` as soon as it is no
     /// longer needed. First deletes what is left of attempts after the snapshot at `latest`.
-    pub(super) async fn save<A: StateMachine>(
+    pub(super) async fn save(
         self,
-        state: A,
-        release: oneshot::Sender<Box<A>>,
+        state: Box<dyn AnyState>,
+        release: oneshot::Sender<Box<dyn AnyState>>,
         (latest, index): (u64, u64),
     ) -> Result<Result<SnapshotDigest, CodecError>, JournalError> {
         let (blocks, receiver) = self.channel();
@@ -84,11 +85,11 @@ impl SnapshotStore {
                 .ok_or_else(|| CodecError::new("the snapshot was abandoned"))
             };
             if let Some(fork) = state.fork() {
-                drop(release.send(Box::new(state)));
-                return write_state(&fork, &mut send);
+                drop(release.send(state));
+                return fork.write(&mut send);
             }
-            let result = write_state(&state, &mut send);
-            drop(release.send(Box::new(state)));
+            let result = state.write(&mut send);
+            drop(release.send(state));
             result
         });
         let mut cleanup = WriteBatch::default();
@@ -143,17 +144,17 @@ impl SnapshotStore {
 
     /// Drops `previous`, and then decodes `snapshot`. Returns a new state if there is no snapshot
     /// or, as on a witness, it has no data.
-    pub(super) async fn load<A: StateMachine>(
+    pub(super) async fn load(
         self,
         snapshot: Option<Arc<SnapshotMeta>>,
-        previous: Option<A>,
-    ) -> Result<A, StartError> {
+        previous: Option<Box<dyn AnyState>>,
+    ) -> Result<Box<dyn AnyState>, StartError> {
         let snapshot = snapshot.and_then(|it| Some((it.last_included.index, it.digest?)));
         let Some((index, expected)) = snapshot else {
-            return Ok(A::create(&self.scratch_directory));
+            return Ok((self.state_type.create)(&self.scratch_directory));
         };
         let (pages, receiver) = self.channel();
-        let directory = Arc::clone(&self.scratch_directory);
+        let (directory, read_state) = (Arc::clone(&self.scratch_directory), self.state_type.read);
         let decode = self.run(move || {
             drop(previous);
             let mut source = ChunkReader {

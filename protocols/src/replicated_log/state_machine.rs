@@ -242,18 +242,8 @@ pub(super) fn read_state<A: StateMachine>(
         .map_err(|error| error.in_record(format_args!("snapshot at entry {index}")))
 }
 
-/// Encodes a snapshot of `state` into one buffer.
-pub(super) fn encode_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecError> {
-    let mut snapshot = Vec::new();
-    write_state(state, &mut |block| {
-        snapshot.extend(block);
-        Ok(())
-    })?;
-    Ok(snapshot)
-}
-
-/// Like [`encode_state`], but the bytes do not depend on the iteration order of maps and sets. The
-/// caller must check that they decode.
+/// Encodes a snapshot of `state` into one buffer, whose bytes do not depend on the iteration order
+/// of maps and sets. The caller must check that they decode.
 pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecError> {
     let mut snapshot = Vec::new();
     let mut sink = |block| {

@@ -1,4 +1,4 @@
-//! The [`ConsensusBackend`] that passes requests to the replica of an external log.
+//! The backend that passes requests to the replica of an external log.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -14,10 +14,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::replica::{LocalRead, MAX_BATCH_SIZE, Replica, Reply, Request};
 use super::store::LogStore;
-use crate::replicated_log::state_machine::decode_command;
+use crate::replicated_log::any_backend::AnyBackend;
+use crate::replicated_log::any_state::{AnyRead, AnyValue, StateType};
 use crate::replicated_log::{
-    ConsensusBackend, LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReadFn,
-    ReplicatedLog, StateMachine,
+    LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReplicatedLog, StateMachine,
 };
 
 /// The number of queued requests above which callers wait, and the most requests in one batch.
@@ -32,10 +32,10 @@ pub trait Election: Debug + Send + Sync + 'static {
     fn leader(&self) -> Option<LeaderInfo>;
 }
 
-struct Backend<A: StateMachine> {
+struct Backend {
     name: String,
-    requests: mpsc::Sender<Request<A>>,
-    local_reads: mpsc::Sender<LocalRead<A>>,
+    requests: mpsc::Sender<Request>,
+    local_reads: mpsc::Sender<LocalRead>,
     election: Box<dyn Election>,
     /// The error that stopped the replica, if it is more specific than `Stopped`.
     halted: Arc<OnceLock<ProposeError>>,
@@ -63,11 +63,34 @@ impl<A: StateMachine> ReplicatedLog<A> {
         election: impl Election,
         token_floor: u64,
     ) -> Self {
+        let (store, election) = (Arc::new(store), Box::new(election));
+        let state_type = StateType::of::<A>();
+        let backend = Backend::start(system, name, store, election, token_floor, state_type);
+        Self::new(Arc::new(backend))
+    }
+}
+
+impl Backend {
+    fn start(
+        system: &System,
+        name: &str,
+        store: Arc<dyn LogStore>,
+        election: Box<dyn Election>,
+        token_floor: u64,
+        state_type: StateType,
+    ) -> Self {
         let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
         let (local_reads, read_queue) = mpsc::channel(QUEUE_CAPACITY);
         let (lease, halted) = (Arc::clone(election.lease()), Arc::default());
-        let store = Arc::new(store);
-        let replica = Replica::<A>::new(system, name, store, &lease, token_floor, read_queue);
+        let replica = Replica::new(
+            system,
+            name,
+            store,
+            &lease,
+            token_floor,
+            read_queue,
+            state_type,
+        );
         let mut task = tokio::spawn(replica.run(queue, Arc::clone(&halted)));
         let system = system.clone();
         tokio::spawn(async move {
@@ -80,17 +103,15 @@ impl<A: StateMachine> ReplicatedLog<A> {
             task.abort();
             lease.close();
         });
-        Self::from_backend(Backend {
+        Self {
             name: name.to_owned(),
             requests,
             local_reads,
-            election: Box::new(election),
+            election,
             halted,
-        })
+        }
     }
-}
 
-impl<A: StateMachine> Backend<A> {
     async fn request<T, R>(
         &self,
         queue: &mpsc::Sender<R>,
@@ -107,25 +128,24 @@ impl<A: StateMachine> Backend<A> {
     }
 }
 
-impl<A: StateMachine> ConsensusBackend<A> for Backend<A> {
-    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
+impl AnyBackend for Backend {
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
         Box::pin(async move {
             if command.len() > MAX_BATCH_SIZE {
                 let (bytes, limit) = (command.len() as u64, MAX_BATCH_SIZE as u64);
                 return Err(ProposeError::TooLarge { bytes, limit });
             }
-            decode_command::<A>(&command).map_err(ProposeError::InvalidCommand)?;
             self.request(&self.requests, |reply| Request::Propose(command, reply))
                 .await
         })
     }
 
-    fn read(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+    fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
         self.request(&self.requests, |reply| Request::Read(read, reply))
             .boxed()
     }
 
-    fn read_local(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+    fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
         self.request(&self.local_reads, |reply| (read, reply))
             .boxed()
     }
@@ -150,7 +170,7 @@ impl<A: StateMachine> ConsensusBackend<A> for Backend<A> {
     }
 }
 
-impl<A: StateMachine> Debug for Backend<A> {
+impl Debug for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ExternalLog")
             .field("name", &self.name)

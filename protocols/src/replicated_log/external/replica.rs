@@ -16,8 +16,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::replicated_log::state_machine::{apply_command, decode_state, encode_state};
-use crate::replicated_log::{LeaderLease, ProposeError, ReadFn, StateMachine};
+use crate::replicated_log::any_state::{AnyRead, AnyState, AnyValue, StateType};
+use crate::replicated_log::{LeaderLease, ProposeError};
 
 /// The most bytes of commands in one entry. etcd accepts requests of up to 1.5 MiB.
 pub(super) const MAX_BATCH_SIZE: usize = 1 << 20;
@@ -43,11 +43,11 @@ const FORMAT_VERSION: u32 = 1;
 pub(super) type Reply<T> = oneshot::Sender<Result<T, ProposeError>>;
 
 /// A read of the state as it is. These have their own queue, so that they never wait for the store.
-pub(super) type LocalRead<A> = (ReadFn<A>, Reply<()>);
+pub(super) type LocalRead = (AnyRead, Reply<()>);
 
-pub(super) enum Request<A: StateMachine> {
-    Propose(Bytes, Reply<A::Response>),
-    Read(ReadFn<A>, Reply<()>),
+pub(super) enum Request {
+    Propose(Bytes, Reply<AnyValue>),
+    Read(AnyRead, Reply<()>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -74,10 +74,10 @@ struct Snapshot {
 }
 
 /// The requests that share one round trip to the store.
-struct Batch<A: StateMachine> {
+struct Batch {
     commands: Vec<Bytes>,
-    replies: Vec<Reply<A::Response>>,
-    reads: Vec<(ReadFn<A>, Reply<()>)>,
+    replies: Vec<Reply<AnyValue>>,
+    reads: Vec<(AnyRead, Reply<()>)>,
     /// The index of the entry with the commands, once it is known.
     index: Option<u64>,
     may_be_appended: bool,
@@ -88,14 +88,15 @@ enum Error {
     Codec(CodecError),
 }
 
-pub(super) struct Replica<A: StateMachine> {
+pub(super) struct Replica {
     system: System,
     name: String,
     store: Arc<dyn LogStore>,
     lease: Arc<LeaderLease>,
     token_floor: u64,
-    local_reads: mpsc::Receiver<LocalRead<A>>,
-    state: A,
+    local_reads: mpsc::Receiver<LocalRead>,
+    state_type: StateType,
+    state: Box<dyn AnyState>,
     applied: Applied,
     snapshot_index: u64,
     /// The size of the last snapshot that this replica has read or written.
@@ -106,14 +107,15 @@ pub(super) struct Replica<A: StateMachine> {
     warned_at: Option<Instant>,
 }
 
-impl<A: StateMachine> Replica<A> {
+impl Replica {
     pub(super) fn new(
         system: &System,
         name: &str,
         store: Arc<dyn LogStore>,
         lease: &Arc<LeaderLease>,
         token_floor: u64,
-        local_reads: mpsc::Receiver<LocalRead<A>>,
+        local_reads: mpsc::Receiver<LocalRead>,
+        state_type: StateType,
     ) -> Self {
         Self {
             system: system.clone(),
@@ -122,7 +124,8 @@ impl<A: StateMachine> Replica<A> {
             lease: Arc::clone(lease),
             token_floor,
             local_reads,
-            state: A::create(&std::env::temp_dir()),
+            state_type,
+            state: (state_type.create)(&std::env::temp_dir()),
             applied: Applied::default(),
             snapshot_index: 0,
             snapshot_size: 0,
@@ -135,7 +138,7 @@ impl<A: StateMachine> Replica<A> {
     /// Serves `queue` until it is closed or there is a fatal error.
     pub(super) async fn run(
         mut self,
-        mut queue: mpsc::Receiver<Request<A>>,
+        mut queue: mpsc::Receiver<Request>,
         halted: Arc<OnceLock<ProposeError>>,
     ) {
         let mut next = None;
@@ -186,7 +189,7 @@ impl<A: StateMachine> Replica<A> {
             let queue = &mut self.local_reads;
             let queued = (0..queue.len()).filter_map(|_| queue.try_recv().ok());
             for (read, reply) in next.into_iter().chain(queued) {
-                read(&self.state);
+                read(&*self.state);
                 let _ = reply.send(Ok(()));
             }
             next = match select(&mut future, pin!(self.local_reads.recv())).await {
@@ -209,7 +212,7 @@ impl<A: StateMachine> Replica<A> {
     }
 
     /// Appends the commands of `batch`, catches up, and answers all of its requests.
-    async fn serve(&mut self, batch: &mut Batch<A>) -> Result<(), Error> {
+    async fn serve(&mut self, batch: &mut Batch) -> Result<(), Error> {
         let mut entry = None;
         // Reads also depend on the floor after a restore, so it must not wait for a command.
         let raises_floor =
@@ -245,7 +248,7 @@ impl<A: StateMachine> Replica<A> {
             }
         }
         for (read, reply) in take(&mut batch.reads) {
-            read(&self.state);
+            read(&*self.state);
             let _ = reply.send(Ok(()));
         }
         // Replies remain only if a snapshot has replaced their entry.
@@ -253,7 +256,7 @@ impl<A: StateMachine> Replica<A> {
         Ok(())
     }
 
-    async fn apply_page(&mut self, page: Page, batch: &mut Batch<A>) -> Result<(), Error> {
+    async fn apply_page(&mut self, page: Page, batch: &mut Batch) -> Result<(), Error> {
         let (known, last) = (self.applied.position.index, page.last_index);
         if last < known.max(batch.index.unwrap_or(0)) {
             return Err(self.lost(&format!("ends at entry {last}, but had at least {known}")));
@@ -284,10 +287,11 @@ impl<A: StateMachine> Replica<A> {
                 self.state.raise_tokens(entry.token_floor);
             }
             for command in entry.commands {
-                let response = apply_command(&mut self.state, &command).map_err(in_entry)?;
+                let is_awaited = batch.index == Some(index);
+                let response = self.state.apply(&command, is_awaited).map_err(in_entry)?;
                 let checked = self.state.check();
                 checked.map_err(|error| in_entry(CodecError::new(error.to_string())))?;
-                if let Some(reply) = replies.next() {
+                if let Some((reply, response)) = replies.next().zip(response) {
                     let _ = reply.send(Ok(response));
                 }
             }
@@ -311,7 +315,8 @@ impl<A: StateMachine> Replica<A> {
         if index <= self.applied.position.index {
             return Err(self.lost(&format!("lacks the entries after its snapshot at {index}")));
         }
-        self.state = decode_state(&state, index)?;
+        let (length, directory) = (state.len() as u64, std::env::temp_dir());
+        self.state = (self.state_type.read)(&mut &state[..], length, &directory, index)?;
         (self.applied, self.snapshot_size) = (applied, record.len());
         tracing::info!(
             log = self.name,
@@ -333,7 +338,12 @@ impl<A: StateMachine> Replica<A> {
             return;
         }
         self.bytes_since_snapshot = 0;
-        let snapshot = encode_state(&self.state).and_then(|state| {
+        let mut state = Vec::new();
+        let written = self.state.write(&mut |block| {
+            state.extend(block);
+            Ok(())
+        });
+        let snapshot = written.and_then(|()| {
             let (applied, state) = (self.applied, state.into());
             encode(&Snapshot { applied, state })
         });
@@ -355,9 +365,9 @@ impl<A: StateMachine> Replica<A> {
     }
 }
 
-impl<A: StateMachine> Batch<A> {
+impl Batch {
     /// Takes `next` and the queued requests. The first one that does not fit is left in `next`.
-    fn collect(next: &mut Option<Request<A>>, queue: &mut mpsc::Receiver<Request<A>>) -> Self {
+    fn collect(next: &mut Option<Request>, queue: &mut mpsc::Receiver<Request>) -> Self {
         let mut batch = Self {
             commands: Vec::new(),
             replies: Vec::new(),
@@ -399,7 +409,7 @@ impl<A: StateMachine> Batch<A> {
     }
 }
 
-impl<A: StateMachine> Request<A> {
+impl Request {
     fn fail(self) {
         match self {
             Self::Propose(_, reply) => drop(reply.send(Err(ProposeError::NoLeader))),

@@ -1,0 +1,76 @@
+//! [`AnyBackend`]: a [`ConsensusBackend`] without the type of its state machine.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::fmt::{self, Debug};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::raft::MemberKind;
+
+use super::any_state::{AnyRead, AnyValue};
+use super::backend::{ConsensusBackend, LeaderInfo};
+use super::error::ProposeError;
+use super::leader_lease::LeaderLease;
+use super::state_machine::StateMachine;
+
+/// The methods of a [`ConsensusBackend`]. The built-in backends implement only this trait, so that
+/// they are compiled once.
+pub(super) trait AnyBackend: Any + Debug + Send + Sync {
+    /// The caller has verified that `command` decodes.
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>>;
+
+    fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>>;
+
+    fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>>;
+
+    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>>;
+
+    fn lease(&self) -> &Arc<LeaderLease>;
+
+    fn change_membership(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>>;
+}
+
+/// A backend that the application has implemented.
+pub(super) struct CustomBackend<A: StateMachine>(pub(super) Box<dyn ConsensusBackend<A>>);
+
+impl<A: StateMachine> AnyBackend for CustomBackend<A> {
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
+        let response = self.0.propose(command);
+        Box::pin(async move { Ok(Box::new(response.await?) as AnyValue) })
+    }
+
+    fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
+        self.0.read(Box::new(move |state: &A| read(state)))
+    }
+
+    fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
+        self.0.read_local(Box::new(move |state: &A| read(state)))
+    }
+
+    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
+        self.0.leader()
+    }
+
+    fn lease(&self) -> &Arc<LeaderLease> {
+        self.0.lease()
+    }
+
+    fn change_membership(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        self.0.change_membership(members)
+    }
+}
+
+impl<A: StateMachine> Debug for CustomBackend<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
