@@ -22,6 +22,7 @@ use super::error::StartError;
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::transport::Resolver;
 use crate::compact_encoding::Opaque;
+use crate::host::WarningLimiter;
 
 /// The delay between two rounds of querying the other initial members.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,9 +30,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long bootstrap waits before it first warns about missing initial members. Members that are
 /// started together find each other within this time.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
-
-/// The time between further warnings about missing members.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// An actor that answers peers' `Identify` requests with the local replica's ID during bootstrap,
 /// before the replica itself is running.
@@ -73,7 +71,7 @@ pub(super) async fn bootstrap(
         .collect();
     let creator = members.iter().find(|(_, kind)| kind.is_voting());
     let creator = creator.map(|(name, _)| name);
-    let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
+    let (started_at, mut warnings) = (Instant::now(), WarningLimiter::default());
     loop {
         let states = others
             .iter()
@@ -109,8 +107,7 @@ pub(super) async fn bootstrap(
                 members,
             ));
         }
-        if Instant::now() >= next_warning {
-            next_warning = Instant::now() + WARNING_INTERVAL;
+        if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
             if !may_create {
                 missing.push("a member that has the log, such as a restored node".to_owned());
             } else if missing.is_empty() {

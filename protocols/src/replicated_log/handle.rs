@@ -4,12 +4,12 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::codec;
 use greenroom::remote::Node;
@@ -17,7 +17,7 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::MemberKind;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::any_backend::{AnyBackend, CustomBackend};
 use super::any_state::{AnyRead, AnyState, AnyValue, downcast, downcast_state};
@@ -27,6 +27,7 @@ use super::error::ProposeError;
 use super::leader_lease::Leadership;
 use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
+use crate::host::Retry;
 
 /// How long a request waits for a leader. Long enough for several elections.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,8 +35,9 @@ const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// The delay between attempts of a proposal in the background.
-const BACKGROUND_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The delays between attempts of a proposal in the background.
+const BACKGROUND_RETRY_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(250)..=Duration::from_secs(1);
 
 /// The maximum number of attempts with an unknown outcome, after which the log is presumed to have
 /// no quorum.
@@ -270,11 +272,9 @@ fn propose_in_background(log: Arc<dyn AnyBackend>, command: Bytes, limit: Durati
         return;
     };
     let propose = async move {
-        while let Some(ProposeError::Unknown | ProposeError::NoLeader | ProposeError::Overloaded) =
-            propose_encoded(&*log, &command).map(Result::err).await
-        {
-            sleep(BACKGROUND_RETRY_DELAY).await;
-        }
+        let attempt = || propose_encoded(&*log, &command);
+        let retry = Retry::new(BACKGROUND_RETRY_DELAYS);
+        let _ = retry.run(attempt, ProposeError::is_transient).await;
     };
     runtime.spawn(async move { timeout(limit, propose).await });
 }
@@ -326,16 +326,18 @@ fn with_result(query: AnyQuery) -> (AnyRead, oneshot::Receiver<AnyValue>) {
 async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
     mut attempt: impl FnMut() -> F,
 ) -> Result<R, ProposeError> {
-    let mut deadline = None;
+    // The time starts at the first failure, and the last attempt follows the timeout.
+    let (mut retry, limit) = (None, LEADER_WAIT_TIMEOUT + RETRY_DELAY);
     loop {
         let result = attempt().await;
-        if !matches!(result, Err(ProposeError::NoLeader))
-            || *deadline.get_or_insert_with(|| Instant::now() + LEADER_WAIT_TIMEOUT)
-                < Instant::now()
-        {
+        if !matches!(result, Err(ProposeError::NoLeader)) {
             return result;
         }
-        sleep(RETRY_DELAY).await;
+        let retry = retry.get_or_insert_with(|| Retry::fixed(RETRY_DELAY).limit(limit));
+        if retry.is_expired() {
+            return result;
+        }
+        retry.wait().await;
     }
 }
 

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::rpc::{BootstrapState, LeaseParams, ReplicaRpc};
+use crate::host::WarningLimiter;
 
 /// The actor references through which messages are sent to one peer replica.
 #[derive(Debug, Clone)]
@@ -120,9 +121,8 @@ pub(super) struct Peers {
     pub(super) lease_params: LeaseParams,
     /// The peers that belong to a different Raft group with the same log name.
     pub(super) group_mismatches: BTreeSet<NodeName>,
-    /// The peers whose leader lease settings differ from this replica's and have already been
-    /// logged.
-    lease_mismatches: BTreeSet<NodeName>,
+    /// The peers whose leader lease settings differ from this replica's.
+    lease_mismatches: WarningLimiter<NodeName>,
     /// The channels to each peer, or `None` while its lookup is in progress.
     channels: BTreeMap<NodeName, Option<PeerChannels>>,
     /// The peers whose lookups are scheduled but not started.
@@ -130,7 +130,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) const fn new(
+    pub(super) fn new(
         resolver: Resolver,
         group: GroupId,
         initial_members: Configuration,
@@ -142,7 +142,7 @@ impl Peers {
             initial_members,
             lease_params,
             group_mismatches: BTreeSet::new(),
-            lease_mismatches: BTreeSet::new(),
+            lease_mismatches: WarningLimiter::default(),
             channels: BTreeMap::new(),
             unresolved: Vec::new(),
         }
@@ -229,15 +229,12 @@ impl Peers {
         self.group_mismatches.remove(&name);
         self.channels.remove(&name);
         match resolution {
-            Resolution::Resolved(channels) => {
-                self.lease_mismatches.remove(&name);
-                self.channels.insert(name, Some(channels));
-            }
+            Resolution::Resolved(channels) => drop(self.channels.insert(name, Some(channels))),
             Resolution::Unreachable => {}
             Resolution::GroupMismatch => drop(self.group_mismatches.insert(name)),
             Resolution::LeaseParamsMismatch(theirs) => {
                 let ours = self.lease_params;
-                if self.lease_mismatches.insert(name.clone()) {
+                if self.lease_mismatches.admit_key(name.clone()).is_some() {
                     tracing::error!(
                         %name, ?theirs, ?ours,
                         "excluding a Raft peer: `election_timeout_min` and `max_clock_drift_ppm` \

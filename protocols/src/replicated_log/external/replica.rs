@@ -13,9 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::store::{LogStore, Page, Position, StoreError};
+use crate::host::{Retry, WarningLimiter};
 use crate::replicated_log::any_state::{AnyRead, AnyState, AnyValue, StateType};
 use crate::replicated_log::{LeaderLease, ProposeError};
 
@@ -27,9 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay after a failed request to the store.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The time between the warnings about one outage.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A snapshot is due once the entries after the previous one are larger than it and than this.
 const SNAPSHOT_THRESHOLD_BYTES: usize = 1 << 20;
@@ -103,8 +101,9 @@ pub(super) struct Replica {
     snapshot_size: usize,
     bytes_since_snapshot: usize,
     upload: Option<JoinHandle<()>>,
-    /// When the current outage was last logged, or `None` if the store is available.
-    warned_at: Option<Instant>,
+    /// Whether the last request to the store failed.
+    is_failing: bool,
+    warnings: WarningLimiter,
 }
 
 impl Replica {
@@ -131,7 +130,8 @@ impl Replica {
             snapshot_size: 0,
             bytes_since_snapshot: 0,
             upload: None,
-            warned_at: None,
+            is_failing: false,
+            warnings: WarningLimiter::default(),
         }
     }
 
@@ -141,12 +141,13 @@ impl Replica {
         mut queue: mpsc::Receiver<Request>,
         halted: Arc<OnceLock<ProposeError>>,
     ) {
-        let mut next = None;
+        let (mut next, mut retry) = (None, Retry::fixed(RETRY_DELAY));
         loop {
             let mut batch = Batch::collect(&mut next, &mut queue);
             match self.serve(&mut batch).await {
                 Ok(()) => {
-                    if self.warned_at.take().is_some() {
+                    if take(&mut self.is_failing) {
+                        self.warnings.reset();
                         tracing::info!(log = self.name, "the store of the log is available again");
                     }
                     self.snapshot_if_due();
@@ -168,7 +169,7 @@ impl Replica {
                         .into_iter()
                         .chain(queued)
                         .for_each(Request::fail);
-                    self.serve_local_reads_during(sleep(RETRY_DELAY)).await;
+                    self.serve_local_reads_during(retry.wait()).await;
                 }
             }
             if next.is_none() {
@@ -203,12 +204,10 @@ impl Replica {
     }
 
     fn warn(&mut self, error: &StoreError) {
-        self.warned_at
-            .take_if(|time| time.elapsed() >= WARNING_INTERVAL);
-        self.warned_at.get_or_insert_with(|| {
+        self.is_failing = true;
+        if self.warnings.admit().is_some() {
             tracing::warn!(log = self.name, %error, "a request to the store of the log failed");
-            Instant::now()
-        });
+        }
     }
 
     /// Appends the commands of `batch`, catches up, and answers all of its requests.
@@ -225,7 +224,7 @@ impl Replica {
             })?);
         }
         // After a failure, a read goes first: unlike that of an append, its failure is definite.
-        let mut may_append = self.warned_at.is_none();
+        let mut may_append = !self.is_failing;
         let mut target = None;
         let store = Arc::clone(&self.store);
         loop {
