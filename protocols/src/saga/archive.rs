@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use tokio::time::Instant;
 
-use super::definition::SagaDefinition;
+use super::any_definition::AnyDefinition;
 use super::history::HistoryEvent;
 use super::orchestrator_handle::SagaError;
 use crate::journal::{Journal, WriteBatch};
@@ -155,11 +155,11 @@ impl Retained {
 
     /// Like [`outcome`](Self::outcome), but hashes the stored inputs again, because a change of
     /// the input type changes their digests.
-    pub(super) async fn outcome_by_input<I: Serialize + DeserializeOwned>(
+    pub(super) async fn outcome_by_input(
         sagas: Vec<Self>,
         id: &str,
         digest: u64,
-        definition: &SagaDefinition<I>,
+        definition: &AnyDefinition,
     ) -> Result<SagaOutcome, SagaError> {
         for saga in sagas {
             let Some(details) = saga.details().await? else {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::marker::PhantomData;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::remote::{Node, ShareError};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, SlowSubscriber, System, Topic};
@@ -11,6 +13,7 @@ use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::any_definition::AnyDefinition;
 use super::archive::Archive;
 use super::choreography_service::{
     ChoreographyService, ProgressMessage, STEP_INDEX_BITS, ServiceMsg, recover,
@@ -64,9 +67,10 @@ use crate::journal::Journal;
 /// });
 /// ```
 pub struct Choreography<I> {
-    service: ActorRef<ServiceMsg<I>>,
+    service: ActorRef<ServiceMsg>,
     topic: Topic<ProgressMessage>,
     version: u32,
+    input: PhantomData<fn(I)>,
 }
 
 /// The progress of a choreographed saga, as known to one service.
@@ -113,7 +117,52 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         };
         let own_steps: BTreeSet<usize> =
             steps.into_iter().map(index_of).collect::<Result<_, _>>()?;
-        let (name, version) = (definition.graph.name(), definition.version);
+        let (version, definition) = (definition.version, definition.into_current_version());
+        let (service, topic) = spawn_service(system, definition, own_steps, journal).await?;
+        Ok(Self {
+            service,
+            topic,
+            version,
+            input: PhantomData,
+        })
+    }
+
+    /// Starts the saga `id` with `input` and waits for its outcome.
+    ///
+    /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
+    /// See also [`Orchestrator::run`](super::Orchestrator::run).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Stopped`] if this service has stopped, [`SagaError::DuplicateId`] if
+    /// `id` was used with a different input, or [`SagaError::Input`] if `input` cannot be encoded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the saga keeps running.
+    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
+        let id = id.into();
+        let (record, input) = SagaInput::encode(&id, self.version, &input)?;
+        let run = self
+            .service
+            .ask(|reply| ServiceMsg::Run(id, input, record.into(), reply));
+        let outcome = run.timeout(Duration::MAX).await;
+        outcome.map_err(|error| SagaError::unanswered(&error))?
+    }
+}
+
+/// A service's actor and its progress topic.
+type SpawnedService = (ActorRef<ServiceMsg>, Topic<ProgressMessage>);
+
+/// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+fn spawn_service(
+    system: &System,
+    definition: AnyDefinition,
+    own_steps: BTreeSet<usize>,
+    journal: Journal,
+) -> BoxFuture<'_, Result<SpawnedService, SagaError>> {
+    Box::pin(async move {
+        let name = definition.graph.name();
         let journal = journal.claim(&format!("choreography {name:?}")).await?;
         let recovered = recover(&journal, &definition.graph).await?;
         let next_number = recovered
@@ -140,35 +189,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         );
         let service = system.spawn(name, once(service));
         let service = service.restart(RestartType::Temporary).await?;
-        Ok(Self {
-            service,
-            topic,
-            version,
-        })
-    }
-
-    /// Starts the saga `id` with `input` and waits for its outcome.
-    ///
-    /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
-    /// See also [`Orchestrator::run`](super::Orchestrator::run).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SagaError::Stopped`] if this service has stopped, [`SagaError::DuplicateId`] if
-    /// `id` was used with a different input, or [`SagaError::Input`] if `input` cannot be encoded.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the saga keeps running.
-    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
-        let id = id.into();
-        let (record, input) = SagaInput::encode(&id, self.version, &input)?;
-        let run = self
-            .service
-            .ask(|reply| ServiceMsg::Run(id, input, record.into(), reply));
-        let outcome = run.timeout(Duration::MAX).await;
-        outcome.map_err(|error| SagaError::unanswered(&error))?
-    }
+        Ok((service, topic))
+    })
 }
 
 impl<I: Send + 'static> Choreography<I> {
@@ -204,6 +226,7 @@ impl<I> Clone for Choreography<I> {
             service: self.service.clone(),
             topic: self.topic.clone(),
             version: self.version,
+            input: PhantomData,
         }
     }
 }

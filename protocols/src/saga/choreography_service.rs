@@ -14,16 +14,15 @@ use greenroom_protocols_core::exponential_backoff;
 use greenroom_protocols_core::saga::{
     IdempotencyKey, Progress, SagaOutcome, StepAction, StepGraph, StepKind, StepStatus,
 };
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
+use super::any_definition::AnyDefinition;
 use super::archive::{Archive, Details, FinishedSaga, RECORDS_KEYSPACE, Retained, SAGAS_KEYSPACE};
 use super::choreography::SagaStatus;
-use super::definition::SagaDefinition;
 use super::idempotency_keys::Executor;
-use super::input::SagaInput;
+use super::input::{AnyInput, SagaInput};
 use super::orchestrator_handle::SagaError;
 use super::retention::{Retention, repeat_outcome};
 use super::step_context::{StepContext, StepError, StepWrites};
@@ -40,14 +39,14 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 type OutcomeReply = Reply<Result<SagaOutcome, SagaError>>;
 
 /// A request that starts a saga, unless that has finished before.
-enum Request<I> {
-    Run(SagaInput<I>, Bytes, OutcomeReply),
+enum Request {
+    Run(SagaInput, Bytes, OutcomeReply),
     Progress(ProgressUpdate),
 }
 
 /// A message to the [`ChoreographyService`].
-pub(super) enum ServiceMsg<I> {
-    Run(String, SagaInput<I>, Bytes, OutcomeReply),
+pub(super) enum ServiceMsg {
+    Run(String, SagaInput, Bytes, OutcomeReply),
     Progress(ProgressMessage),
     /// The start of the saga with this ID, including its input, is durable in the journal.
     StartPersisted(String),
@@ -91,9 +90,9 @@ impl SagaHeader {
 }
 
 /// This service's in-memory state for one saga.
-struct SagaEntry<I> {
+struct SagaEntry {
     number: u64,
-    input: Arc<I>,
+    input: Arc<AnyInput>,
     digest: u64,
     header: SagaHeader,
     /// This service's steps that are running or waiting for a retry.
@@ -111,17 +110,17 @@ struct SagaEntry<I> {
     waiters: Vec<OutcomeReply>,
 }
 
-pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
-    definition: Arc<SagaDefinition<I>>,
+pub(super) struct ChoreographyService {
+    definition: Arc<AnyDefinition>,
     own_steps: BTreeSet<usize>,
     executor: Arc<Executor>,
     journal: Journal,
     topic: Topic<ProgressMessage>,
     recovered: BTreeMap<u64, SagaHeader>,
     /// The sagas whose outcome some service has not acknowledged.
-    sagas: BTreeMap<String, SagaEntry<I>>,
+    sagas: BTreeMap<String, SagaEntry>,
     /// All other sagas, by their caller-supplied IDs.
-    retention: Retention<Request<I>>,
+    retention: Retention<Request>,
     /// The number of running step attempts across all sagas.
     steps_in_flight: usize,
     retries: Timers<(String, usize)>,
@@ -131,9 +130,9 @@ pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
     sync_cursor: String,
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
+impl ChoreographyService {
     pub(super) fn new(
-        definition: SagaDefinition<I>,
+        definition: AnyDefinition,
         own_steps: BTreeSet<usize>,
         executor: Arc<Executor>,
         journal: Journal,
@@ -161,12 +160,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         &mut self,
         number: u64,
         header: SagaHeader,
-        input: SagaInput<I>,
+        input: SagaInput,
         is_persisted: bool,
     ) {
         let entry = SagaEntry {
             number,
-            input: Arc::new(input.value),
+            input: input.value,
             digest: input.digest,
             steps_in_flight: BTreeSet::new(),
             attempts: 0,
@@ -186,7 +185,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         &mut self,
         id: &str,
         encoded_input: Bytes,
-        input: SagaInput<I>,
+        input: SagaInput,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         let header = SagaHeader {
@@ -209,7 +208,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
 
     /// Returns the sagas in memory with the caller-supplied ID `name`, by internal ID. That
     /// includes the input's digest, so that concurrent starts with different inputs stay separate.
-    fn sagas_named(&self, name: &str) -> impl Iterator<Item = (&String, &SagaEntry<I>)> {
+    fn sagas_named(&self, name: &str) -> impl Iterator<Item = (&String, &SagaEntry)> {
         let prefix = format!("{name}#");
         let sagas = self.sagas.range(prefix.clone()..);
         let sagas = sagas.take_while(move |(id, _)| id.starts_with(&prefix));
@@ -220,7 +219,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
     async fn serve(
         &mut self,
         name: String,
-        request: Request<I>,
+        request: Request,
         finished: Option<Vec<Retained>>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
@@ -267,7 +266,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
     fn run(
         &mut self,
         name: &str,
-        input: SagaInput<I>,
+        input: SagaInput,
         encoded_input: Bytes,
         reply: OutcomeReply,
         ctx: &mut Context<Self>,
@@ -320,7 +319,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
             .sagas
             .iter()
             .filter(|(_, entry)| !entry.header.is_finished);
-        let status_of = |(id, entry): (&String, &SagaEntry<I>)| {
+        let status_of = |(id, entry): (&String, &SagaEntry)| {
             let steps_where = |predicate: fn(Option<&StepStatus<Bytes>>) -> bool| {
                 let steps = self.definition.graph.steps().enumerate();
                 let steps = steps.filter(|(step, _)| predicate(entry.header.progress.get(*step)));
@@ -338,11 +337,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
 }
 
 /// Writes `batch`, and sends `on_persisted` to the service once it is durable.
-fn persist<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
+fn persist(
     journal: &Journal,
     batch: WriteBatch,
-    on_persisted: ServiceMsg<I>,
-    ctx: &mut Context<ChoreographyService<I>>,
+    on_persisted: ServiceMsg,
+    ctx: &mut Context<ChoreographyService>,
 ) -> ActorResult {
     let journal = journal.clone();
     let write = async move { journal.write(batch).await };
@@ -354,8 +353,8 @@ fn persist<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     Ok(())
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for ChoreographyService<I> {
-    type Msg = ServiceMsg<I>;
+impl Actor for ChoreographyService {
+    type Msg = ServiceMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.topic
@@ -382,7 +381,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
         self.retention.start(ctx, ServiceMsg::JournalFailed)
     }
 
-    async fn handle(&mut self, message: ServiceMsg<I>, ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: ServiceMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             ServiceMsg::Run(name, input, encoded_input, reply) => {
                 let request = Request::Run(input, encoded_input, reply);
@@ -484,7 +483,7 @@ pub(super) async fn recover(
 /// The maximum number of concurrent step attempts in one service. Further steps are started later.
 const MAX_STEPS_IN_FLIGHT: usize = 2_000;
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
+impl ChoreographyService {
     /// Starts the steps and compensations that are ready, or persists the outcome if there is one.
     fn advance(&mut self, id: &str, ctx: &mut Context<Self>) -> ActorResult {
         let Some(entry) = self.sagas.get_mut(id) else {
@@ -591,12 +590,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
 }
 
 /// Runs one attempt to execute or compensate a step of this service.
-fn spawn_step<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
-    definition: &SagaDefinition<I>,
-    entry: &SagaEntry<I>,
+fn spawn_step(
+    definition: &AnyDefinition,
+    entry: &SagaEntry,
     key: IdempotencyKey,
     (step, action): (usize, StepAction),
-    ctx: &mut Context<ChoreographyService<I>>,
+    ctx: &mut Context<ChoreographyService>,
 ) -> ActorResult {
     let (names, progress) = (definition.graph.steps().enumerate(), &entry.header.progress);
     let output_of = |(step, name): (usize, &str)| match progress.get(step) {
@@ -666,7 +665,7 @@ struct ProgressUpdate {
     wants_reply: bool,
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
+impl ChoreographyService {
     async fn publish_progress(&self, id: &str, wants_reply: bool) {
         let Some(entry) = self.sagas.get(id) else {
             return;

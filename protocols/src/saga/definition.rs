@@ -20,14 +20,14 @@ use greenroom_protocols_core::saga::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::input::{MigrateFn, SagaInput};
+use super::input::MigrateFn;
 use super::step_context::{StepContext, StepError};
 
 pub(super) type StepFn<I, R> =
     Box<dyn Fn(StepContext<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
 
 /// The handlers of one step.
-pub(super) struct StepHandlers<I> {
+pub(super) struct StepHandlers<I: ?Sized> {
     pub(super) execute: StepFn<I, Bytes>,
     /// The handler for a pivot step (the saga's point of no return) whose outcome is unknown. It
     /// returns the step's result if the step took effect, and otherwise rejects it permanently.
@@ -40,7 +40,7 @@ pub struct SagaDefinition<I> {
     pub(super) graph: Arc<StepGraph>,
     pub(super) config: SagaConfig,
     pub(super) version: u32,
-    migrate: MigrateFn<I>,
+    pub(super) migrate: MigrateFn<I>,
     pub(super) steps: Vec<StepHandlers<I>>,
     /// Earlier definitions that unfinished sagas may still use.
     pub(super) previous_versions: Vec<Self>,
@@ -94,16 +94,6 @@ fn encode_output<R: Serialize + DeserializeOwned>(
     record.unwrap_or_default().into()
 }
 
-impl<I: Serialize + DeserializeOwned> SagaDefinition<I> {
-    pub(super) fn decode_input(
-        &self,
-        saga: &str,
-        record: &[u8],
-    ) -> Result<SagaInput<I>, CodecError> {
-        SagaInput::decode(saga, record, self.version, self.migrate)
-    }
-}
-
 impl<I: Send + Sync + 'static> SagaDefinition<I> {
     /// Returns a builder for a definition named `name`. Changing the name or the order of the steps
     /// makes it a different definition.
@@ -124,18 +114,6 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
     pub fn with_previous_version(mut self, previous: Self) -> Self {
         self.previous_versions.push(previous);
         self
-    }
-
-    /// Returns this definition, followed by all previous versions.
-    pub(super) fn into_all_versions(self) -> Vec<Arc<Self>> {
-        let mut definitions = vec![self];
-        let mut next = 0;
-        while let Some(definition) = definitions.get_mut(next) {
-            let previous = std::mem::take(&mut definition.previous_versions);
-            definitions.extend(previous);
-            next += 1;
-        }
-        definitions.into_iter().map(Arc::new).collect()
     }
 }
 

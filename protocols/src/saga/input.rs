@@ -1,5 +1,8 @@
 //! Encoding and comparison of saga inputs.
 
+use std::any::Any;
+use std::sync::Arc;
+
 use greenroom::codec::{self, CodecError, Stored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,18 +11,21 @@ use siphasher::sip::SipHasher13;
 /// A hook that converts a stored saga input of another schema version to the current type.
 pub(super) type MigrateFn<I> = fn(Stored<'_>) -> Result<I, CodecError>;
 
+/// A saga input of any type.
+pub(super) type AnyInput = dyn Any + Send + Sync;
+
 /// A saga input as decoded from its stored record, so that it is the same after a restart.
-pub(super) struct SagaInput<I> {
-    pub(super) value: I,
+pub(super) struct SagaInput {
+    pub(super) value: Arc<AnyInput>,
     /// A hash of `value`, used to compare inputs. It is computed after decoding, so that it follows
     /// changes of the input type.
     pub(super) digest: u64,
 }
 
-impl<I: Serialize + DeserializeOwned> SagaInput<I> {
+impl SagaInput {
     /// Encodes a saga's `input` for storage. Also returns the input decoded from those bytes, so
     /// that steps see the same value before and after a restart.
-    pub(super) fn encode(
+    pub(super) fn encode<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
         saga: &str,
         version: u32,
         input: &I,
@@ -29,7 +35,7 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
         Ok((record, Self::new(value)?))
     }
 
-    pub(super) fn decode(
+    pub(super) fn decode<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
         saga: &str,
         record: &[u8],
         version: u32,
@@ -40,8 +46,9 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
         Self::new(value)
     }
 
-    fn new(value: I) -> Result<Self, CodecError> {
+    fn new<I: Serialize + Send + Sync + 'static>(value: I) -> Result<Self, CodecError> {
         let digest = SipHasher13::new().hash(&codec::canonical(&value)?);
+        let value = Arc::new(value);
         Ok(Self { value, digest })
     }
 }

@@ -3,6 +3,7 @@
 #![doc = include_str!("../../docs/saga.md")]
 
 mod admission;
+mod any_definition;
 mod archive;
 mod choreography;
 mod choreography_service;

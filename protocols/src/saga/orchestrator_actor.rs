@@ -9,12 +9,11 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::saga::{Saga, SagaOutcome};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::any_definition::AnyDefinition;
 use super::archive::{Archive, Details, FinishedSaga, RECORDS_KEYSPACE, Retained, SAGAS_KEYSPACE};
-use super::definition::SagaDefinition;
 use super::history::{self, HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
@@ -26,14 +25,14 @@ use crate::driver::{Driver, DriverMsg};
 use crate::journal::{Journal, LeaseCheck};
 
 /// A request about one saga.
-pub(super) enum Request<I: Send + Sync + 'static> {
+pub(super) enum Request {
     /// Runs the saga and replies with its outcome. Carries the input both decoded and encoded.
-    Run(SagaInput<I>, Vec<u8>, OutcomeReply),
+    Run(SagaInput, Vec<u8>, OutcomeReply),
     /// Like `Run`, but replies with the saga's actor instead of waiting for its outcome.
-    Start(SagaInput<I>, Vec<u8>, HostReply<I>),
+    Start(SagaInput, Vec<u8>, HostReply),
     /// Requests the actor of a running saga. Callers send to it themselves: it waits for capacity
     /// in this actor's mailbox, so this actor must not wait for capacity in the saga's.
-    Host(HostReply<I>),
+    Host(HostReply),
     /// Replies once the saga has finished.
     Outcome(OutcomeReply),
     Status(Reply<Option<SagaState>>),
@@ -41,8 +40,8 @@ pub(super) enum Request<I: Send + Sync + 'static> {
 }
 
 /// A message to the [`OrchestratorActor`]. The first `String` is the ID of a saga.
-pub(super) enum OrchestratorMsg<I: Send + Sync + 'static> {
-    Request(String, Request<I>),
+pub(super) enum OrchestratorMsg {
+    Request(String, Request),
     /// Lists the unfinished sagas.
     InFlight(Reply<Vec<ActiveSaga>>),
     /// The saga's outcome is durable.
@@ -65,10 +64,10 @@ pub(super) type OutcomeReply = Reply<Result<Option<SagaOutcome>, SagaError>>;
 type HistoryReply = Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>;
 
 /// The actor that runs one saga.
-pub(super) type HostRef<I> = ActorRef<DriverMsg<SagaHost<I>>>;
+pub(super) type HostRef = ActorRef<DriverMsg<SagaHost>>;
 
 /// The reply channel for a saga's actor. It receives `None` if the saga is not running.
-pub(super) type HostReply<I> = Reply<Result<Option<HostRef<I>>, SagaError>>;
+pub(super) type HostReply = Reply<Result<Option<HostRef>, SagaError>>;
 
 /// An orchestrated saga that has not finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,38 +112,38 @@ pub(super) struct Hosting {
 pub(super) type RecoveredSaga = (u64, SagaHeader, Vec<RecordBatch>);
 
 /// Spawns one child actor per saga ID and tracks the outcomes.
-pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
+pub(super) struct OrchestratorActor {
     /// The current saga definition, which new sagas use, followed by its previous versions.
-    definitions: Vec<Arc<SagaDefinition<I>>>,
+    definitions: Vec<Arc<AnyDefinition>>,
     executor: Arc<Executor>,
     journal: Journal,
     /// The sagas read from the journal, held until the actor's `started` hook restores them.
     recovered: Vec<RecoveredSaga>,
     /// The unfinished sagas.
-    sagas: BTreeMap<String, SagaEntry<I>>,
-    retention: Retention<Request<I>>,
+    sagas: BTreeMap<String, SagaEntry>,
+    retention: Retention<Request>,
     hosting: Hosting,
 }
 
-struct SagaEntry<I: Send + Sync + 'static> {
+struct SagaEntry {
     number: u64,
     /// The definition that the saga was started with, unless that is not registered.
-    definition: Option<Arc<SagaDefinition<I>>>,
+    definition: Option<Arc<AnyDefinition>>,
     /// A hash of the saga's input, to detect reuse of the saga ID with a different input. `None` if
     /// the saga is suspended.
     input_digest: Option<u64>,
-    state: State<I>,
+    state: State,
     waiters: Vec<OutcomeReply>,
     failed_compensations: BTreeSet<String>,
 }
 
-enum State<I: Send + Sync + 'static> {
-    Running(HostRef<I>),
+enum State {
+    Running(HostRef),
     /// This process cannot resume the saga, for the given reason. Its records stay unchanged.
     Suspended(String),
 }
 
-impl<I: Send + Sync + 'static> SagaEntry<I> {
+impl SagaEntry {
     fn status(&self, id: &str) -> ActiveSaga {
         ActiveSaga {
             id: id.to_owned(),
@@ -164,9 +163,9 @@ fn suspended(id: &str, reason: &str) -> SagaError {
     }
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<I> {
+impl OrchestratorActor {
     pub(super) fn new(
-        definitions: Vec<Arc<SagaDefinition<I>>>,
+        definitions: Vec<Arc<AnyDefinition>>,
         executor: Arc<Executor>,
         journal: Journal,
         recovered: Vec<RecoveredSaga>,
@@ -186,10 +185,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
 
     /// Returns the registered definition that the saga in `header` was started with, if there is
     /// one.
-    fn definition_for(&self, header: &SagaHeader) -> Option<Arc<SagaDefinition<I>>> {
-        let has_fingerprint = |definition: &&Arc<SagaDefinition<I>>| {
-            definition.graph.fingerprint() == header.fingerprint
-        };
+    fn definition_for(&self, header: &SagaHeader) -> Option<Arc<AnyDefinition>> {
+        let has_fingerprint =
+            |definition: &&Arc<AnyDefinition>| definition.graph.fingerprint() == header.fingerprint;
         self.definitions.iter().find(has_fingerprint).cloned()
     }
 
@@ -197,7 +195,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
     async fn start(
         &mut self,
         (number, header, log): RecoveredSaga,
-        input: SagaInput<I>,
+        input: SagaInput,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         let age =
@@ -217,7 +215,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             orchestrator: ctx.myself(),
             number,
             header,
-            input: Arc::new(input.value),
+            input: input.value,
             // Every write holds at least one record, so this write number is unused.
             next_record: saved_records.len() as u64,
             outputs: Arc::default(),
@@ -258,7 +256,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
     async fn ensure_started(
         &mut self,
         id: &str,
-        (input, encoded_input): (SagaInput<I>, Vec<u8>),
+        (input, encoded_input): (SagaInput, Vec<u8>),
         ctx: &mut Context<Self>,
     ) -> Result<bool, Failure> {
         if let Some(entry) = self.sagas.get(id) {
@@ -292,7 +290,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         }
     }
 
-    fn host(&self, id: &str) -> Result<Option<HostRef<I>>, SagaError> {
+    fn host(&self, id: &str) -> Result<Option<HostRef>, SagaError> {
         match self.sagas.get(id).map(|entry| &entry.state) {
             Some(State::Running(host)) => Ok(Some(host.clone())),
             Some(State::Suspended(reason)) => Err(suspended(id, reason)),
@@ -343,7 +341,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
     async fn serve(
         &mut self,
         id: String,
-        request: Request<I>,
+        request: Request,
         finished: Option<Vec<Retained>>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
@@ -383,7 +381,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
     fn serve_finished(
         &self,
         id: String,
-        request: Request<I>,
+        request: Request,
         mut sagas: Vec<Retained>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
@@ -419,8 +417,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
     }
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for OrchestratorActor<I> {
-    type Msg = OrchestratorMsg<I>;
+impl Actor for OrchestratorActor {
+    type Msg = OrchestratorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         for (number, header, log) in std::mem::take(&mut self.recovered) {
@@ -461,11 +459,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
         self.retention.start(ctx, OrchestratorMsg::ArchiveFailed)
     }
 
-    async fn handle(
-        &mut self,
-        message: OrchestratorMsg<I>,
-        ctx: &mut Context<Self>,
-    ) -> ActorResult {
+    async fn handle(&mut self, message: OrchestratorMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             OrchestratorMsg::Request(id, request) => self.serve(id, request, None, ctx).await?,
             OrchestratorMsg::LookedUp(Ok(())) => self.serve_resolved(ctx).await?,
@@ -502,7 +496,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
     }
 }
 
-fn events<I>(log: Vec<RecordBatch>, definition: &SagaDefinition<I>) -> Vec<HistoryEvent> {
+fn events(log: Vec<RecordBatch>, definition: &AnyDefinition) -> Vec<HistoryEvent> {
     let events = |batch: RecordBatch| batch.into_events(&definition.graph);
     log.into_iter().flat_map(events).collect()
 }

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, AskError, Reply, SpawnError, StopReason, System, TopicError};
@@ -14,11 +16,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::any_definition::AnyDefinition;
 use super::archive::Archive;
 use super::definition::SagaDefinition;
 use super::history::HistoryEvent;
 use super::idempotency_keys::Executor;
-use super::input::SagaInput;
+use super::input::{AnyInput, SagaInput};
 use super::orchestrator_actor::{
     ActiveSaga, HostReply, Hosting, OrchestratorActor, OrchestratorMsg, OutcomeCounts, Request,
     SagaState, recover,
@@ -30,10 +33,11 @@ use crate::journal::{Journal, JournalError};
 
 /// A handle to the orchestrator that runs the sagas of one [`SagaDefinition`]. Cheap to clone.
 #[doc(alias = "process manager")]
-pub struct Orchestrator<I: Send + Sync + 'static> {
-    pub(super) actor: ActorRef<OrchestratorMsg<I>>,
+pub struct Orchestrator<I: ?Sized + Send + Sync + 'static> {
+    pub(super) actor: ActorRef<OrchestratorMsg>,
     pub(super) version: u32,
     pub(crate) counts: Arc<OutcomeCounts>,
+    pub(super) input: PhantomData<fn(&I)>,
 }
 
 /// An error from an [`Orchestrator`], [`Sagas`](super::Sagas) or a
@@ -143,25 +147,67 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         definition: SagaDefinition<I>,
         journal: Journal,
     ) -> Result<Self, SagaError> {
-        let (version, hosting) = (definition.version, Hosting::default());
-        let name = format!("sagas-{}", definition.graph.name());
-        let (definitions, counts) = (definition.into_all_versions(), Arc::clone(&hosting.counts));
-        let actor = Self::recover(system, definitions, journal, hosting).await?;
-        let spawn = system.spawn(name, once(actor));
+        let opened = Orchestrator::spawn(system, definition.into_all_versions(), journal).await?;
         Ok(Self {
-            actor: spawn.restart(RestartType::Temporary).await?,
-            version,
-            counts,
+            actor: opened.actor,
+            version: opened.version,
+            counts: opened.counts,
+            input: PhantomData,
+        })
+    }
+
+    /// Runs the saga `id` with `input` and waits for its outcome.
+    ///
+    /// The call is idempotent: repeating it waits for the same saga or returns its recorded
+    /// outcome. This holds until the saga has been finished for the
+    /// [retention period](super#retention), 24 hours by default. The ID then starts a new saga.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped, [`SagaError::DuplicateId`]
+    /// if `id` was used with a different input, or [`SagaError::Input`] if `input` cannot be
+    /// encoded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the saga keeps running.
+    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
+        let id = id.into();
+        let (record, input) = SagaInput::encode(&id, self.version, &input)?;
+        let run = |reply| Request::Run(input, record, reply);
+        self.request(id, run).await??.ok_or(SagaError::Stopped)
+    }
+}
+
+impl Orchestrator<AnyInput> {
+    /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+    fn spawn(
+        system: &System,
+        definitions: Vec<Arc<AnyDefinition>>,
+        journal: Journal,
+    ) -> BoxFuture<'_, Result<Self, SagaError>> {
+        Box::pin(async move {
+            let (version, hosting) = (definitions[0].version, Hosting::default());
+            let name = format!("sagas-{}", definitions[0].graph.name());
+            let counts = Arc::clone(&hosting.counts);
+            let actor = Self::recover(system, definitions, journal, hosting).await?;
+            let spawn = system.spawn(name, once(actor));
+            Ok(Self {
+                actor: spawn.restart(RestartType::Temporary).await?,
+                version,
+                counts,
+                input: PhantomData,
+            })
         })
     }
 
     /// Claims `journal`, and returns the actor that resumes its sagas.
     pub(super) async fn recover(
         system: &System,
-        definitions: Vec<Arc<SagaDefinition<I>>>,
+        definitions: Vec<Arc<AnyDefinition>>,
         journal: Journal,
         hosting: Hosting,
-    ) -> Result<OrchestratorActor<I>, SagaError> {
+    ) -> Result<OrchestratorActor, SagaError> {
         let definition_name = definitions[0].graph.name().to_owned();
         let owners = definitions
             .iter()
@@ -206,34 +252,14 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
             hosting,
         ))
     }
+}
 
-    /// Runs the saga `id` with `input` and waits for its outcome.
-    ///
-    /// The call is idempotent: repeating it waits for the same saga or returns its recorded
-    /// outcome. This holds until the saga has been finished for the
-    /// [retention period](super#retention), 24 hours by default. The ID then starts a new saga.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped, [`SagaError::DuplicateId`]
-    /// if `id` was used with a different input, or [`SagaError::Input`] if `input` cannot be
-    /// encoded.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the saga keeps running.
-    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
-        let id = id.into();
-        let (record, input) = SagaInput::encode(&id, self.version, &input)?;
-        let run = |reply| Request::Run(input, record, reply);
-        self.request(id, run).await??.ok_or(SagaError::Stopped)
-    }
-
+impl<I: ?Sized + Send + Sync + 'static> Orchestrator<I> {
     /// Starts the saga `id` unless it exists, and waits until it is durable.
     pub(super) async fn start(
         &self,
         id: String,
-        input: SagaInput<I>,
+        input: SagaInput,
         record: Vec<u8>,
     ) -> Result<(), SagaError> {
         let start = |reply| Request::Start(input, record, reply);
@@ -257,9 +283,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         let sagas = self.actor.ask(OrchestratorMsg::InFlight).await;
         sagas.map_err(|error| SagaError::unanswered(&error))
     }
-}
 
-impl<I: Send + Sync + 'static> Orchestrator<I> {
     /// Requests compensation of the saga `id`, unless its outcome is already decided, and waits
     /// until the request is durable. Returns `false` if the saga is not running.
     ///
@@ -315,7 +339,7 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
     async fn request<T: Send + 'static>(
         &self,
         id: String,
-        request: impl FnOnce(Reply<T>) -> Request<I>,
+        request: impl FnOnce(Reply<T>) -> Request,
     ) -> Result<T, SagaError> {
         let message = |reply| OrchestratorMsg::Request(id, request(reply));
         let response = self.actor.ask(message).timeout(Duration::MAX).await;
@@ -327,7 +351,7 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
     async fn control(
         &self,
         id: String,
-        find: impl FnOnce(HostReply<I>) -> Request<I>,
+        find: impl FnOnce(HostReply) -> Request,
         input: Option<Input<Bytes>>,
     ) -> Result<bool, SagaError> {
         let Some(host) = self.request(id, find).await?? else {
@@ -366,17 +390,18 @@ impl<I: Send + Sync + 'static> Orchestrator<I> {
     }
 }
 
-impl<I: Send + Sync + 'static> Clone for Orchestrator<I> {
+impl<I: ?Sized + Send + Sync + 'static> Clone for Orchestrator<I> {
     fn clone(&self) -> Self {
         Self {
             actor: self.actor.clone(),
             version: self.version,
             counts: Arc::clone(&self.counts),
+            input: PhantomData,
         }
     }
 }
 
-impl<I: Send + Sync + 'static> fmt::Debug for Orchestrator<I> {
+impl<I: ?Sized + Send + Sync + 'static> fmt::Debug for Orchestrator<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Orchestrator")
     }

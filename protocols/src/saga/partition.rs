@@ -1,5 +1,6 @@
 //! [`Partition`]: the sharded entity that runs one orchestrator on the node that holds its lease.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +10,12 @@ use greenroom::prelude::*;
 use greenroom::remote::RemoteMessage;
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::saga::SagaOutcome;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::definition::SagaDefinition;
+use super::any_definition::AnyDefinition;
 use super::history::HistoryEvent;
+use super::input::AnyInput;
 use super::orchestrator_actor::{
     ActiveSaga, Hosting, OrchestratorMsg, OutcomeCounts, OutcomeReply, Request, SagaState,
 };
@@ -88,23 +89,23 @@ pub(super) fn journal_name(name: &str, partition: u32) -> String {
     format!("greenroom/sagas/{name}/{partition}")
 }
 
-pub(super) struct Partition<I: Send + Sync + 'static> {
+pub(super) struct Partition {
     journal_name: String,
-    definitions: Vec<Arc<SagaDefinition<I>>>,
+    definitions: Vec<Arc<AnyDefinition>>,
     store: SagaStore,
     counts: Arc<OutcomeCounts>,
     has_lease: LeaseCheck,
     journal: Option<Journal>,
     /// The orchestrator, or the reason why it did not open.
-    orchestrator: Result<Orchestrator<I>, String>,
+    orchestrator: Result<Orchestrator<AnyInput>, String>,
     /// The number of attempts to open the orchestrator, and the earliest time of the next one.
     attempts: (u64, Instant),
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
+impl Partition {
     pub(super) fn new(
         journal_name: String,
-        definitions: Vec<Arc<SagaDefinition<I>>>,
+        definitions: Vec<Arc<AnyDefinition>>,
         store: SagaStore,
         counts: Arc<OutcomeCounts>,
         lease: ShardLease,
@@ -139,7 +140,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
         self.attempts = (self.attempts.0 + 1, Instant::now() + REOPEN_DELAY);
     }
 
-    async fn open(&mut self, ctx: &mut Context<Self>) -> Result<Orchestrator<I>, SagaError> {
+    async fn open(&mut self, ctx: &mut Context<Self>) -> Result<Orchestrator<AnyInput>, SagaError> {
         if let Some(journal) = self.journal.take() {
             journal.close();
         }
@@ -159,6 +160,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
             actor: actor.restart(RestartType::Temporary).await?,
             version: self.definitions[0].version,
             counts: Arc::clone(&self.counts),
+            input: PhantomData,
         })
     }
 
@@ -167,7 +169,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
         &mut self,
         id: String,
         reply: Response<Option<SagaOutcome>>,
-        request: impl FnOnce(OutcomeReply) -> Request<I>,
+        request: impl FnOnce(OutcomeReply) -> Request,
     ) {
         if let Ok(orchestrator) = &self.orchestrator {
             let reply = reply.adapt(|it: Result<_, SagaError>| it.map_err(Refusal::from));
@@ -182,7 +184,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
         &self,
         ctx: &mut Context<Self>,
         reply: Response<T>,
-        request: impl FnOnce(Orchestrator<I>) -> F,
+        request: impl FnOnce(Orchestrator<AnyInput>) -> F,
     ) {
         match self.orchestrator.clone().map(request) {
             // With too many tasks, the reply is dropped and the caller retries.
@@ -194,7 +196,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Partition<I> {
     }
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Partition<I> {
+impl Actor for Partition {
     type Msg = PartitionMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {

@@ -18,13 +18,11 @@ use std::time::Duration;
 use greenroom::{Actor, ActorResult, Context, Failure};
 use greenroom_protocols_core::saga::SagaOutcome;
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::any_definition::AnyDefinition;
 use super::archive::{Archive, BATCH_LEN, FinishedSaga, Retained, Table};
-use super::definition::SagaDefinition;
 use super::orchestrator_handle::SagaError;
 
 /// How long a finished saga waits for others to share a write to the archive. No caller waits for
@@ -277,11 +275,11 @@ impl<R> Retention<R> {
 }
 
 /// Answers a request that repeats the ID of the finished `sagas`, with an input that has `digest`.
-pub(super) fn repeat_outcome<I: Serialize + DeserializeOwned + 'static, A: Actor>(
+pub(super) fn repeat_outcome<A: Actor>(
     sagas: Vec<Retained>,
     id: String,
     digest: u64,
-    definition: &Arc<SagaDefinition<I>>,
+    definition: &Arc<AnyDefinition>,
     ctx: &mut Context<A>,
     reply: impl FnOnce(Result<SagaOutcome, SagaError>) + Send + 'static,
 ) -> ActorResult {

@@ -13,10 +13,11 @@ use greenroom_protocols_core::saga::{
 use serde::{Deserialize, Serialize};
 use tokio::time::{Timeout, timeout};
 
+use super::any_definition::AnyDefinition;
 use super::archive::{Details, RECORDS_KEYSPACE, SAGAS_KEYSPACE};
-use super::definition::SagaDefinition;
 use super::history::{HistoryEvent, RecordBatch};
 use super::idempotency_keys::Executor;
+use super::input::AnyInput;
 use super::orchestrator_actor::OrchestratorMsg;
 use super::step_context::{StepContext, StepError, StepWrites};
 use crate::driver::{Driver, DriverMsg, Host};
@@ -51,14 +52,14 @@ pub(super) struct SagaHeader {
 
 /// Writes the log and runs the step handlers of one orchestrated saga, on behalf of its state
 /// machine.
-pub(super) struct SagaHost<I: Send + Sync + 'static> {
-    pub(super) definition: Arc<SagaDefinition<I>>,
+pub(super) struct SagaHost {
+    pub(super) definition: Arc<AnyDefinition>,
     pub(super) executor: Arc<Executor>,
     pub(super) journal: Journal,
-    pub(super) orchestrator: ActorRef<OrchestratorMsg<I>>,
+    pub(super) orchestrator: ActorRef<OrchestratorMsg>,
     pub(super) number: u64,
     pub(super) header: SagaHeader,
-    pub(super) input: Arc<I>,
+    pub(super) input: Arc<AnyInput>,
     /// The sequence number of this saga's next write to its log.
     pub(super) next_record: u64,
     pub(super) outputs: Arc<BTreeMap<String, Bytes>>,
@@ -73,9 +74,9 @@ pub(super) struct SagaHost<I: Send + Sync + 'static> {
     pub(super) awaiting_write: Vec<Reply<()>>,
 }
 
-impl<I: Send + Sync + 'static> SagaHost<I> {
+impl SagaHost {
     /// Limits the duration of an attempt, and keeps it from starting without the lease.
-    fn guard<F: Future>(&self, attempt: F) -> Timeout<impl Future<Output = F::Output> + use<I, F>> {
+    fn guard<F: Future>(&self, attempt: F) -> Timeout<impl Future<Output = F::Output> + use<F>> {
         let has_lease = self.has_lease.clone();
         timeout(self.definition.config.attempt_timeout, async move {
             // Checked within the task, which a paused process may start much later.
@@ -141,7 +142,7 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
         Ok(())
     }
 
-    fn step_context(&self, step: usize, writes: &StepWrites) -> StepContext<I> {
+    fn step_context(&self, step: usize, writes: &StepWrites) -> StepContext<AnyInput> {
         let name = self.definition.graph.name_of(step);
         let key = Arc::new(self.executor.idempotency_key(self.number, name));
         let (input, outputs) = (Arc::clone(&self.input), Arc::clone(&self.outputs));
@@ -218,7 +219,7 @@ pub(super) enum SagaHostMsg {
     JournalFailed(Failure),
 }
 
-impl<I: Send + Sync + 'static> Host for SagaHost<I> {
+impl Host for SagaHost {
     type Machine = Saga<Bytes>;
     type Message = SagaHostMsg;
 

@@ -18,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{Either, select, try_join_all};
+use futures::future::{BoxFuture, Either, select, try_join_all};
 use greenroom::Entities;
 use greenroom::codec::CodecError;
 use greenroom::prelude::*;
@@ -30,6 +30,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
+use super::any_definition::AnyDefinition;
 use super::definition::SagaDefinition;
 use super::history::HistoryEvent;
 use super::input::SagaInput;
@@ -98,6 +99,45 @@ struct Shared {
     activator: OnceLock<ActorRef<ActivatorMsg>>,
 }
 
+impl Shared {
+    /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+    fn open<'a>(
+        system: &'a System,
+        name: &'a str,
+        definitions: Vec<Arc<AnyDefinition>>,
+        sharding: &'a Sharding,
+        store: &'a SagaStore,
+    ) -> BoxFuture<'a, Result<Arc<Self>, SagaError>> {
+        Box::pin(async move {
+            let version = definitions[0].version;
+            let counts = Arc::<OutcomeCounts>::default();
+            let factory = {
+                let (name, store, counts) = (name.to_owned(), store.clone(), Arc::clone(&counts));
+                move |partition: &u32, lease| {
+                    let (journal, counts) = (journal_name(&name, *partition), Arc::clone(&counts));
+                    Partition::new(journal, definitions.clone(), store.clone(), counts, lease)
+                }
+            };
+            let entity_type = format!("greenroom.sagas.{name}");
+            let shared = Arc::new(Self {
+                name: name.to_owned(),
+                version,
+                sharding: sharding.clone(),
+                partitions: sharding.entities(&entity_type, factory).await?,
+                store: store.clone(),
+                counts,
+                admission: Admission::new(),
+                activator: OnceLock::new(),
+            });
+            let activated = Arc::clone(&shared);
+            let activator = move || Activator(Arc::clone(&activated));
+            let activator = system.spawn(entity_type + "-activator", activator).await?;
+            shared.activator.get_or_init(|| activator);
+            Ok(shared)
+        })
+    }
+}
+
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     /// Starts this node's part of the sagas `name`, which are kept in `store`. Call it on every
     /// node that hosts shards of `sharding`. Unfinished sagas resume in the background.
@@ -116,30 +156,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
         sharding: &Sharding,
         store: &SagaStore,
     ) -> Result<Self, SagaError> {
-        let (version, definitions) = (definition.version, definition.into_all_versions());
-        let counts = Arc::<OutcomeCounts>::default();
-        let factory = {
-            let (name, store, counts) = (name.to_owned(), store.clone(), Arc::clone(&counts));
-            move |partition: &u32, lease| {
-                let (journal, counts) = (journal_name(&name, *partition), Arc::clone(&counts));
-                Partition::new(journal, definitions.clone(), store.clone(), counts, lease)
-            }
-        };
-        let entity_type = format!("greenroom.sagas.{name}");
-        let shared = Arc::new(Shared {
-            name: name.to_owned(),
-            version,
-            sharding: sharding.clone(),
-            partitions: sharding.entities(&entity_type, factory).await?,
-            store: store.clone(),
-            counts,
-            admission: Admission::new(),
-            activator: OnceLock::new(),
-        });
-        let activated = Arc::clone(&shared);
-        let activator = move || Activator(Arc::clone(&activated));
-        let activator = system.spawn(entity_type + "-activator", activator).await?;
-        shared.activator.get_or_init(|| activator);
+        let definitions = definition.into_all_versions();
+        let shared = Shared::open(system, name, definitions, sharding, store).await?;
         Ok(Self {
             shared,
             input: PhantomData,

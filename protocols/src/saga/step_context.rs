@@ -13,11 +13,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::input::AnyInput;
 use crate::journal::WriteBatch;
 
 /// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
 /// results of completed steps.
-pub struct StepContext<I> {
+pub struct StepContext<I: ?Sized> {
     input: Arc<I>,
     pub(super) key: Arc<IdempotencyKey>,
     outputs: Arc<BTreeMap<String, Bytes>>,
@@ -65,9 +66,9 @@ impl From<AskError> for StepError {
     }
 }
 
-impl<I> StepContext<I> {
+impl StepContext<AnyInput> {
     pub(super) const fn new(
-        input: Arc<I>,
+        input: Arc<AnyInput>,
         key: Arc<IdempotencyKey>,
         outputs: Arc<BTreeMap<String, Bytes>>,
         writes: StepWrites,
@@ -83,6 +84,20 @@ impl<I> StepContext<I> {
         }
     }
 
+    pub(super) fn downcast<I: Send + Sync + 'static>(self) -> StepContext<I> {
+        let input = self.input.downcast();
+        StepContext {
+            input: input.expect("all versions of a definition have the same input type"),
+            key: self.key,
+            outputs: self.outputs,
+            prefix: self.prefix,
+            writes: self.writes,
+            version: self.version,
+        }
+    }
+}
+
+impl<I> StepContext<I> {
     /// Returns the context for a step of `subsaga` (a saga nested in this one), which has its own
     /// `input` and step names.
     pub(super) fn for_subsaga<J>(self, subsaga: &str, input: J) -> StepContext<J> {
