@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
-use greenroom::{ActorRef, AskError, codec};
+use greenroom::{ActorRef, AskError, SpawnError, System, codec};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::pbft::{
     Client, Config, Crypto, Digest, Event, InvokeError, MemberId, Output, Record, Replica, Status,
@@ -17,7 +18,7 @@ use greenroom_protocols_core::pbft::{
 use super::config::{Group, PbftConfig};
 use super::error::{PbftError, StartError};
 use super::host::{Counters, Member, MemberHost, MemberInput};
-use super::service::{Application, decode_result};
+use super::service::{AnyApplication, Application, decode_result};
 use crate::actor_factory::once;
 use crate::driver::{Driver, DriverMsg};
 use crate::inspect::{Sample, Statistics};
@@ -35,10 +36,11 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A handle to this node's member of a [PBFT group](super). Cheap to clone. The member runs until
 /// its system shuts down.
 pub struct Pbft<A: StateMachine> {
-    actor: ActorRef<DriverMsg<MemberHost<A>>>,
+    actor: ActorRef<DriverMsg<MemberHost>>,
     counters: Arc<Counters>,
     max_command_size: usize,
     timeout: Duration,
+    state: PhantomData<fn(A)>,
 }
 
 impl<A: StateMachine> Pbft<A> {
@@ -73,8 +75,8 @@ impl<A: StateMachine> Pbft<A> {
         let counters = Arc::<Counters>::default();
         let mut replica = None;
         if id.0 < protocol.replicas {
-            let service = Application::new(name, protocol.max_operation_size, &counters);
-            let service = service.map_err(StartError::InitialState)?;
+            let service = Application::<A>::new(name, protocol.max_operation_size, &counters);
+            let service = AnyApplication::new(service.map_err(StartError::InitialState)?);
             replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
         }
         let host = MemberHost {
@@ -84,17 +86,15 @@ impl<A: StateMachine> Pbft<A> {
             peers: PeerGroup::new(membership, format!("greenroom/pbft/{name}")),
             journal,
             counters: Arc::clone(&counters),
-            state: PhantomData,
         };
-        let driver = once(Driver::new(Member { client, replica }, host));
-        let spawn = membership.system.spawn(format!("pbft-{name}"), driver);
-        let actor = spawn.restart(RestartType::Temporary).await?;
+        let actor = spawn(&membership.system, Member { client, replica }, host).await?;
         membership.system.watch_critical(&actor);
         Ok(Self {
             actor,
             counters,
             max_command_size: protocol.max_operation_size,
             timeout: protocol.request_timeout + GRACE_PERIOD,
+            state: PhantomData,
         })
     }
 
@@ -136,7 +136,7 @@ impl<A: StateMachine> Pbft<A> {
         query: impl FnOnce(&A) -> R + Send + 'static,
     ) -> Result<R, PbftError> {
         let result = self.query(|replica| {
-            catch_unwind(AssertUnwindSafe(|| query(&replica.service().state))).ok()
+            catch_unwind(AssertUnwindSafe(|| query(replica.service().state()))).ok()
         });
         result.await?.ok_or(PbftError::QueryPanicked)
     }
@@ -156,9 +156,9 @@ impl<A: StateMachine> Pbft<A> {
 
     async fn query<R: Send + 'static>(
         &self,
-        query: impl FnOnce(&Replica<Application<A>>) -> R + Send + 'static,
+        query: impl FnOnce(&Replica<AnyApplication>) -> R + Send + 'static,
     ) -> Result<R, PbftError> {
-        let query = DriverMsg::query(|member: &Member<A>, _| member.replica.as_ref().map(query));
+        let query = DriverMsg::query(|member: &Member, _| member.replica.as_ref().map(query));
         match self.actor.ask(query).timeout(self.timeout).await {
             Ok(result) => result.ok_or(PbftError::NotAReplica),
             Err(_) if self.actor.is_stopped() => Err(PbftError::Stopped),
@@ -190,18 +190,29 @@ async fn begin_session(
     Ok(session)
 }
 
+/// The future is boxed so that the actor is compiled in this crate, and not in each caller's.
+fn spawn(
+    system: &System,
+    member: Member,
+    host: MemberHost,
+) -> BoxFuture<'_, Result<ActorRef<DriverMsg<MemberHost>>, SpawnError>> {
+    let name = format!("pbft-{}", host.name);
+    let spawn = system.spawn(name, once(Driver::new(member, host)));
+    Box::pin(spawn.restart(RestartType::Temporary).into_future())
+}
+
 fn undecodable(error: impl fmt::Display) -> StartError {
     StartError::Recovery(error.to_string())
 }
 
-async fn recover<A: StateMachine>(
+async fn recover(
     journal: &Journal,
     id: MemberId,
     config: Config,
     keys: Arc<dyn Crypto>,
     session: u64,
-    service: Application<A>,
-) -> Result<Replica<Application<A>>, StartError> {
+    service: AnyApplication,
+) -> Result<Replica<AnyApplication>, StartError> {
     let mut records = Vec::<Record>::new();
     for keyspace in Record::KEYSPACES {
         for (_, record) in journal.read_all(keyspace).await? {

@@ -1,6 +1,5 @@
 //! The actor of one member: its client and replica, with the network and the journal.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,11 +15,10 @@ use greenroom_protocols_core::pbft::{
 use serde::{Deserialize, Serialize};
 use tracing::{debug, error, info, warn};
 
-use super::service::Application;
+use super::service::AnyApplication;
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::journal::{Journal, WriteBatch};
 use crate::peer_group::PeerGroup;
-use crate::replicated_log::StateMachine;
 
 type Caller = Reply<Result<Arc<[u8]>, InvokeError>>;
 
@@ -34,9 +32,9 @@ impl RemoteMessage for Packet {
 }
 
 /// The state machines of one node.
-pub(super) struct Member<A> {
+pub(super) struct Member {
     pub(super) client: Client<Caller>,
-    pub(super) replica: Option<Replica<Application<A>>>,
+    pub(super) replica: Option<Replica<AnyApplication>>,
 }
 
 pub(super) enum MemberInput {
@@ -50,7 +48,7 @@ pub(super) enum MemberOutput {
     Replica(Output),
 }
 
-impl<A: StateMachine> Machine for Member<A> {
+impl Machine for Member {
     type Input = MemberInput;
     type Output = MemberOutput;
 
@@ -108,7 +106,7 @@ pub(super) enum HostMsg {
     WriteFailed(Failure),
 }
 
-pub(super) struct MemberHost<A> {
+pub(super) struct MemberHost {
     pub(super) name: String,
     pub(super) id: MemberId,
     /// The node of each member, by its ID.
@@ -116,10 +114,9 @@ pub(super) struct MemberHost<A> {
     pub(super) peers: PeerGroup<Packet>,
     pub(super) journal: Journal,
     pub(super) counters: Arc<Counters>,
-    pub(super) state: PhantomData<fn(A)>,
 }
 
-impl<A: StateMachine> MemberHost<A> {
+impl MemberHost {
     fn send(&self, to: MemberId, message: Message, ctx: &Context<Driver<Self>>) -> ActorResult {
         if to == self.id {
             // Like any other message, it is sent again if it is lost.
@@ -194,8 +191,8 @@ impl<A: StateMachine> MemberHost<A> {
     }
 }
 
-impl<A: StateMachine> Host for MemberHost<A> {
-    type Machine = Member<A>;
+impl Host for MemberHost {
+    type Machine = Member;
     type Message = HostMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
@@ -208,7 +205,7 @@ impl<A: StateMachine> Host for MemberHost<A> {
     fn handle_message(
         &mut self,
         message: HostMsg,
-        _: &Member<A>,
+        _: &Member,
         _: &mut Context<Driver<Self>>,
     ) -> impl Future<Output = Result<Option<MemberInput>, Failure>> + Send {
         // Not an `async fn`, whose future would borrow a state that need not be `Sync`.

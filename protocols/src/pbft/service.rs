@@ -6,6 +6,7 @@
 //! the command that made the state unencodable, and those that saw its effect, would already have
 //! been acknowledged. The encoding also serves to undo the next command, and as the checkpoint.
 
+use std::any::Any;
 use std::mem::replace;
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ const PANICKED: u8 = 3;
 const UNENCODABLE: u8 = 4;
 
 pub(super) struct Application<A> {
-    pub(super) state: A,
+    state: A,
     /// The encoding of `state`.
     snapshot: Vec<u8>,
     max_response_size: usize,
@@ -141,5 +142,38 @@ pub(super) fn decode_result<A: StateMachine>(result: &[u8]) -> Result<A::Respons
         _ => Err(PbftError::ResponseUnavailable(CodecError::new(
             "it exceeds `max_command_size`",
         ))),
+    }
+}
+
+/// An [`Application`] without the type of its state, so that the replica is compiled once.
+pub(super) struct AnyApplication(Box<dyn AnyService>);
+
+trait AnyService: Service + Any + Send {}
+
+impl<A: StateMachine> AnyService for Application<A> {}
+
+impl AnyApplication {
+    pub(super) fn new<A: StateMachine>(application: Application<A>) -> Self {
+        Self(Box::new(application))
+    }
+
+    pub(super) fn state<A: StateMachine>(&self) -> &A {
+        let service: &dyn Any = &*self.0;
+        let application = service.downcast_ref::<Application<A>>();
+        &application.expect("a group has one type of state").state
+    }
+}
+
+impl Service for AnyApplication {
+    fn execute(&mut self, operation: &[u8]) -> Result<Vec<u8>, String> {
+        self.0.execute(operation)
+    }
+
+    fn snapshot(&self) -> Result<Vec<u8>, String> {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, seq: u64, snapshot: &[u8]) -> Result<(), String> {
+        self.0.restore(seq, snapshot)
     }
 }
