@@ -47,7 +47,8 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// Returns [`LockError`] if the lock could not be acquired, or was lost and `task` cancelled.
+    /// Returns [`LockError`] if `ttl` is out of range, if the lock could not be acquired, or if it
+    /// was lost and `task` cancelled.
     ///
     /// # Cancel safety
     ///

@@ -223,7 +223,7 @@ impl LockLease {
 ///
 /// # Errors
 ///
-/// Returns [`LockError`] if `ttl` is out of range, or if the lock could not be acquired or was lost.
+/// Returns [`LockError`] if `ttl` is out of range, or the lock could not be acquired or was lost.
 ///
 /// # Cancel safety
 ///

@@ -17,9 +17,8 @@ use tokio::sync::SetOnce;
 
 use super::error::StartError;
 use crate::compact_encoding::Opaque;
-use crate::host::PeerGroup;
+use crate::host::{Driver, DriverMsg, Host, PeerGroup};
 use crate::journal::{Journal, WriteBatch};
-use crate::{Driver, DriverMsg, Host};
 
 /// The keyspace and the index of the only record, which each write replaces.
 const STATE_KEYSPACE: u8 = 0;

@@ -12,7 +12,7 @@ use super::handle::ReplicatedLog;
 use super::idle_tracker::{IDLE_TIMEOUT, IdleTracker};
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
-use crate::inspect::Sample;
+use crate::inspect::{Sample, samples};
 
 /// The default maximum number of sessions.
 const DEFAULT_LIMIT: u64 = 10_000;
@@ -283,23 +283,14 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
     fn samples(&self) -> Vec<Sample> {
         let SessionTable { clients, usage } = &self.table;
         let mut samples = self.state_machine.samples();
-        samples.extend([
-            Sample::new(
-                "greenroom_sessions",
-                "Client sessions of the log, including idle ones.",
-                clients.len() as u64,
-            ),
-            Sample::new(
-                "greenroom_sessions_limit",
-                "The maximum number of client sessions of the log.",
-                usage.limit,
-            ),
-            Sample::new(
-                "greenroom_sessions_refused_total",
-                "Client sessions that were refused because the log was at its limit.",
-                usage.refused,
-            ),
-        ]);
+        samples.extend(samples! {
+            /// Client sessions of the log, including idle ones.
+            "greenroom_sessions" => clients.len(),
+            /// The maximum number of client sessions of the log.
+            "greenroom_sessions_limit" => usage.limit,
+            /// Client sessions that were refused because the log was at its limit.
+            "greenroom_sessions_refused_total" => usage.refused,
+        });
         samples
     }
 
