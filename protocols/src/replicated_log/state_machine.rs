@@ -259,6 +259,7 @@ pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u
 }
 
 /// Decodes the `snapshot` taken at log index `index`.
+#[cfg(feature = "pbft")]
 pub(crate) fn decode_state<A: StateMachine>(
     mut snapshot: &[u8],
     index: u64,
