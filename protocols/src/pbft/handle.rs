@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
-use greenroom::{ActorRef, AskError, codec};
+use greenroom::{ActorRef, AskError, SpawnError, System, codec};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::pbft::{
     Client, Config, Crypto, Digest, Event, InvokeError, MemberId, Output, Record, Replica, Status,
@@ -17,13 +18,12 @@ use greenroom_protocols_core::pbft::{
 use super::config::{Group, PbftConfig};
 use super::error::{PbftError, StartError};
 use super::host::{Counters, Member, MemberHost, MemberInput};
-use super::service::{Application, decode_result};
+use super::service::{AnyApplication, Application, decode_result};
 use crate::actor_factory::once;
-use crate::driver::{Driver, DriverMsg};
-use crate::inspect::{Sample, Statistics};
+use crate::host::{Driver, DriverMsg, PeerGroup, WarningLimiter};
+use crate::inspect::{Sample, Statistics, samples};
 use crate::journal::{Journal, WriteBatch};
 use crate::membership::Membership;
-use crate::peer_group::PeerGroup;
 use crate::replicated_log::StateMachine;
 
 /// The keyspace of the record that holds the member's identity and its last session.
@@ -35,10 +35,11 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A handle to this node's member of a [PBFT group](super). Cheap to clone. The member runs until
 /// its system shuts down.
 pub struct Pbft<A: StateMachine> {
-    actor: ActorRef<DriverMsg<MemberHost<A>>>,
+    actor: ActorRef<DriverMsg<MemberHost>>,
     counters: Arc<Counters>,
     max_command_size: usize,
     timeout: Duration,
+    state: PhantomData<fn(A)>,
 }
 
 impl<A: StateMachine> Pbft<A> {
@@ -73,8 +74,8 @@ impl<A: StateMachine> Pbft<A> {
         let counters = Arc::<Counters>::default();
         let mut replica = None;
         if id.0 < protocol.replicas {
-            let service = Application::new(name, protocol.max_operation_size, &counters);
-            let service = service.map_err(StartError::InitialState)?;
+            let service = Application::<A>::new(name, protocol.max_operation_size, &counters);
+            let service = AnyApplication::new(service.map_err(StartError::InitialState)?);
             replica = Some(recover(&journal, id, protocol.clone(), keys, session, service).await?);
         }
         let host = MemberHost {
@@ -84,17 +85,16 @@ impl<A: StateMachine> Pbft<A> {
             peers: PeerGroup::new(membership, format!("greenroom/pbft/{name}")),
             journal,
             counters: Arc::clone(&counters),
-            state: PhantomData,
+            warnings: WarningLimiter::default(),
         };
-        let driver = once(Driver::new(Member { client, replica }, host));
-        let spawn = membership.system.spawn(format!("pbft-{name}"), driver);
-        let actor = spawn.restart(RestartType::Temporary).await?;
+        let actor = spawn(&membership.system, Member { client, replica }, host).await?;
         membership.system.watch_critical(&actor);
         Ok(Self {
             actor,
             counters,
             max_command_size: protocol.max_operation_size,
             timeout: protocol.request_timeout + GRACE_PERIOD,
+            state: PhantomData,
         })
     }
 
@@ -136,7 +136,7 @@ impl<A: StateMachine> Pbft<A> {
         query: impl FnOnce(&A) -> R + Send + 'static,
     ) -> Result<R, PbftError> {
         let result = self.query(|replica| {
-            catch_unwind(AssertUnwindSafe(|| query(&replica.service().state))).ok()
+            catch_unwind(AssertUnwindSafe(|| query(replica.service().state()))).ok()
         });
         result.await?.ok_or(PbftError::QueryPanicked)
     }
@@ -156,9 +156,9 @@ impl<A: StateMachine> Pbft<A> {
 
     async fn query<R: Send + 'static>(
         &self,
-        query: impl FnOnce(&Replica<Application<A>>) -> R + Send + 'static,
+        query: impl FnOnce(&Replica<AnyApplication>) -> R + Send + 'static,
     ) -> Result<R, PbftError> {
-        let query = DriverMsg::query(|member: &Member<A>, _| member.replica.as_ref().map(query));
+        let query = DriverMsg::query(|member: &Member, _| member.replica.as_ref().map(query));
         match self.actor.ask(query).timeout(self.timeout).await {
             Ok(result) => result.ok_or(PbftError::NotAReplica),
             Err(_) if self.actor.is_stopped() => Err(PbftError::Stopped),
@@ -190,18 +190,29 @@ async fn begin_session(
     Ok(session)
 }
 
+/// The future is boxed so that the actor is compiled in this crate, and not in each caller's.
+fn spawn(
+    system: &System,
+    member: Member,
+    host: MemberHost,
+) -> BoxFuture<'_, Result<ActorRef<DriverMsg<MemberHost>>, SpawnError>> {
+    let name = format!("pbft-{}", host.name);
+    let spawn = system.spawn(name, once(Driver::new(member, host)));
+    Box::pin(spawn.restart(RestartType::Temporary).into_future())
+}
+
 fn undecodable(error: impl fmt::Display) -> StartError {
     StartError::Recovery(error.to_string())
 }
 
-async fn recover<A: StateMachine>(
+async fn recover(
     journal: &Journal,
     id: MemberId,
     config: Config,
     keys: Arc<dyn Crypto>,
     session: u64,
-    service: Application<A>,
-) -> Result<Replica<Application<A>>, StartError> {
+    service: AnyApplication,
+) -> Result<Replica<AnyApplication>, StartError> {
     let mut records = Vec::<Record>::new();
     for keyspace in Record::KEYSPACES {
         for (_, record) in journal.read_all(keyspace).await? {
@@ -223,56 +234,34 @@ impl<A: StateMachine> Statistics for Pbft<A> {
     const KIND: &'static str = "pbft_groups";
 
     async fn samples(&self) -> Option<Vec<Sample>> {
-        let counter =
-            |name, help, value: &AtomicU64| Sample::new(name, help, value.load(Ordering::Relaxed));
-        let rejected = counter(
-            "greenroom_pbft_rejected_messages_total",
-            "Messages that were malformed or forged, or violated the protocol.",
-            &self.counters.rejected,
-        );
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let mut samples = samples! {
+            /// Messages that were malformed or forged, or violated the protocol.
+            "greenroom_pbft_rejected_messages_total" => load(&self.counters.rejected),
+        };
         let status = match self.status().await {
             Ok(status) => status,
-            Err(error) => return (error == PbftError::NotAReplica).then(|| vec![rejected]),
+            Err(error) => return (error == PbftError::NotAReplica).then_some(samples),
         };
-        Some(vec![
-            rejected,
-            Sample::new("greenroom_pbft_view", "The current view.", status.view),
-            Sample::new(
-                "greenroom_pbft_executed_sequence",
-                "The sequence number of the last executed request.",
-                status.executed,
-            ),
-            Sample::new(
-                "greenroom_pbft_stable_sequence",
-                "The sequence number of the last stable checkpoint.",
-                status.stable_checkpoint,
-            ),
-            Sample::new(
-                "greenroom_pbft_pending_requests",
-                "Requests that wait for execution.",
-                status.pending_requests as u64,
-            ),
-            counter(
-                "greenroom_pbft_view_changes_total",
-                "View changes that this replica has started or joined.",
-                &self.counters.view_changes,
-            ),
-            counter(
-                "greenroom_pbft_state_transfers_total",
-                "Snapshots that this replica has installed from its peers.",
-                &self.counters.state_transfers,
-            ),
-            counter(
-                "greenroom_pbft_rejected_commands_total",
-                "Commands that were undecodable, panicked, or had a result that cannot be encoded.",
-                &self.counters.rejected_commands,
-            ),
-            counter(
-                "greenroom_pbft_divergences_total",
-                "Times that this replica's state was found to differ from that of its peers.",
-                &self.counters.divergences,
-            ),
-        ])
+        samples.extend(samples! {
+            /// The current view.
+            "greenroom_pbft_view" => status.view,
+            /// The sequence number of the last executed request.
+            "greenroom_pbft_executed_sequence" => status.executed,
+            /// The sequence number of the last stable checkpoint.
+            "greenroom_pbft_stable_sequence" => status.stable_checkpoint,
+            /// Requests that wait for execution.
+            "greenroom_pbft_pending_requests" => status.pending_requests,
+            /// View changes that this replica has started or joined.
+            "greenroom_pbft_view_changes_total" => load(&self.counters.view_changes),
+            /// Snapshots that this replica has installed from its peers.
+            "greenroom_pbft_state_transfers_total" => load(&self.counters.state_transfers),
+            /// Commands that were undecodable, panicked, or had a result that cannot be encoded.
+            "greenroom_pbft_rejected_commands_total" => load(&self.counters.rejected_commands),
+            /// Times that this replica's state was found to differ from that of its peers.
+            "greenroom_pbft_divergences_total" => load(&self.counters.divergences),
+        });
+        Some(samples)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The actor of one member: its client and replica, with the network and the journal.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,11 +15,9 @@ use greenroom_protocols_core::pbft::{
 use serde::{Deserialize, Serialize};
 use tracing::{debug, error, info, warn};
 
-use super::service::Application;
-use crate::driver::{Driver, DriverMsg, Host};
+use super::service::AnyApplication;
+use crate::host::{Driver, DriverMsg, Host, PeerGroup, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
-use crate::peer_group::PeerGroup;
-use crate::replicated_log::StateMachine;
 
 type Caller = Reply<Result<Arc<[u8]>, InvokeError>>;
 
@@ -34,9 +31,9 @@ impl RemoteMessage for Packet {
 }
 
 /// The state machines of one node.
-pub(super) struct Member<A> {
+pub(super) struct Member {
     pub(super) client: Client<Caller>,
-    pub(super) replica: Option<Replica<Application<A>>>,
+    pub(super) replica: Option<Replica<AnyApplication>>,
 }
 
 pub(super) enum MemberInput {
@@ -50,7 +47,7 @@ pub(super) enum MemberOutput {
     Replica(Output),
 }
 
-impl<A: StateMachine> Machine for Member<A> {
+impl Machine for Member {
     type Input = MemberInput;
     type Output = MemberOutput;
 
@@ -108,7 +105,7 @@ pub(super) enum HostMsg {
     WriteFailed(Failure),
 }
 
-pub(super) struct MemberHost<A> {
+pub(super) struct MemberHost {
     pub(super) name: String,
     pub(super) id: MemberId,
     /// The node of each member, by its ID.
@@ -116,10 +113,10 @@ pub(super) struct MemberHost<A> {
     pub(super) peers: PeerGroup<Packet>,
     pub(super) journal: Journal,
     pub(super) counters: Arc<Counters>,
-    pub(super) state: PhantomData<fn(A)>,
+    pub(super) warnings: WarningLimiter<&'static str>,
 }
 
-impl<A: StateMachine> MemberHost<A> {
+impl MemberHost {
     fn send(&self, to: MemberId, message: Message, ctx: &Context<Driver<Self>>) -> ActorResult {
         if to == self.id {
             // Like any other message, it is sent again if it is lost.
@@ -151,10 +148,10 @@ impl<A: StateMachine> MemberHost<A> {
         Ok(())
     }
 
-    fn reject(&self, reason: &str) {
+    fn reject(&mut self, reason: &'static str) {
         let total = increment(&self.counters.rejected);
         // A faulty peer must not be able to flood the log.
-        if total.is_power_of_two() {
+        if self.warnings.admit_key(reason).is_some() {
             warn!(
                 group = self.name,
                 reason, total, "rejected a PBFT message; a member is faulty or misconfigured"
@@ -162,7 +159,7 @@ impl<A: StateMachine> MemberHost<A> {
         }
     }
 
-    fn report(&self, event: Event) -> ActorResult {
+    fn report(&mut self, event: Event) -> ActorResult {
         let group = self.name.as_str();
         match event {
             Event::Executed(..) => {}
@@ -194,8 +191,8 @@ impl<A: StateMachine> MemberHost<A> {
     }
 }
 
-impl<A: StateMachine> Host for MemberHost<A> {
-    type Machine = Member<A>;
+impl Host for MemberHost {
+    type Machine = Member;
     type Message = HostMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
@@ -208,7 +205,7 @@ impl<A: StateMachine> Host for MemberHost<A> {
     fn handle_message(
         &mut self,
         message: HostMsg,
-        _: &Member<A>,
+        _: &Member,
         _: &mut Context<Driver<Self>>,
     ) -> impl Future<Output = Result<Option<MemberInput>, Failure>> + Send {
         // Not an `async fn`, whose future would borrow a state that need not be `Sync`.

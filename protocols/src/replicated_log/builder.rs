@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use greenroom::System;
+use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
@@ -21,6 +22,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::time::Instant;
 
+use super::any_backend::AnyBackend;
+use super::any_state::StateType;
 use super::bootstrap::{BootstrapResponder, bootstrap};
 use super::entry_loader::EntryLoader;
 use super::error::StartError;
@@ -40,19 +43,25 @@ use super::snapshot_store::SnapshotStore;
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
 use super::stats::ReplicaStats;
-use super::transport::{Peers, Resolver, Transport};
+use super::transport::{DirectPeers, Peers, Resolver, Transport};
 use crate::actor_factory::once;
-use crate::driver::Driver;
+use crate::host::Driver;
 use crate::journal::Journal;
 
-/// The capacity of a replica's mailbox. When it is full, clients wait. Messages from in-process
-/// peers are dropped instead, and retransmitted after a heartbeat.
+/// The capacity of a replica's mailbox. When it is full, clients wait.
 const MAILBOX_CAPACITY: usize = 16 << 10;
 
 /// A builder for one replica of a [`ReplicatedLog`]. Created by [`ReplicatedLog::builder`].
 #[derive(Debug)]
 #[must_use = "the replica does not run until `start` is called"]
 pub struct ReplicatedLogBuilder<A> {
+    options: ReplicaOptions,
+    state_machine: PhantomData<fn() -> A>,
+}
+
+/// The part of the builder that does not depend on the state machine.
+#[derive(Debug)]
+struct ReplicaOptions {
     transport: Transport,
     name: String,
     initial_members: Vec<(NodeName, MemberKind, String)>,
@@ -62,7 +71,6 @@ pub struct ReplicatedLogBuilder<A> {
     scratch_directory: PathBuf,
     learner_timeout: Option<Duration>,
     may_create: bool,
-    state_machine: PhantomData<fn() -> A>,
 }
 
 type LookupFn = dyn Fn(&NodeName) -> Option<String> + Send + Sync;
@@ -77,9 +85,12 @@ impl fmt::Debug for AddressLookup {
 }
 
 impl<A: StateMachine> ReplicatedLogBuilder<A> {
-    pub(super) fn new(transport: Transport, name: &str) -> Self {
-        Self {
-            transport,
+    pub(super) fn new(node: &Node, name: &str) -> Self {
+        let options = ReplicaOptions {
+            transport: Transport {
+                node: node.clone(),
+                direct_peers: None,
+            },
             name: name.to_owned(),
             initial_members: Vec::new(),
             address_lookup: AddressLookup(Arc::new(|_| None)),
@@ -88,6 +99,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             scratch_directory: std::env::temp_dir(),
             learner_timeout: None,
             may_create: true,
+        };
+        Self {
+            options,
             state_machine: PhantomData,
         }
     }
@@ -106,7 +120,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         kind: MemberKind,
         address: impl Into<String>,
     ) -> Self {
-        self.initial_members.push((node, kind, address.into()));
+        self.options
+            .initial_members
+            .push((node, kind, address.into()));
         self
     }
 
@@ -119,16 +135,16 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         mut self,
         lookup: impl Fn(&NodeName) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.address_lookup = AddressLookup(Arc::new(lookup));
+        self.options.address_lookup = AddressLookup(Arc::new(lookup));
         self
     }
 
     /// Sets the Raft timeouts and limits. `max_command_size` is capped at 3 MiB and
     /// `max_size_per_msg` at 2 MiB, so that they fit into a remote message.
-    pub fn config(mut self, config: RaftConfig) -> Self {
-        self.config = config;
-        self.config.max_command_size = self.config.max_command_size.min(MAX_COMMAND_SIZE as u32);
-        self.config.max_size_per_msg = self.config.max_size_per_msg.min(2 << 20);
+    pub fn config(mut self, mut config: RaftConfig) -> Self {
+        config.max_command_size = config.max_command_size.min(MAX_COMMAND_SIZE as u32);
+        config.max_size_per_msg = config.max_size_per_msg.min(2 << 20);
+        self.options.config = config;
         self
     }
 
@@ -139,7 +155,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// the size of that snapshot. It takes one later if the state is large: after no fewer commands
     /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
-        self.snapshot_every = commands.max(1);
+        self.options.snapshot_every = commands.max(1);
         self
     }
 
@@ -150,7 +166,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// The replica sends no heartbeats while a command or a read waits for these files, so a disk
     /// that stalls for longer than [`RaftConfig::election_timeout_min`] can cause an election.
     pub fn scratch_directory(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.scratch_directory = directory.into();
+        self.options.scratch_directory = directory.into();
         self
     }
 
@@ -161,15 +177,25 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// Default: a learner stays until it is [removed](ReplicatedLog::change_membership), and then
     /// does not rejoin.
     pub fn learner_timeout(mut self, timeout: Duration) -> Self {
-        self.learner_timeout = Some(timeout);
+        self.options.learner_timeout = Some(timeout);
         self
     }
 
     /// Keeps this replica from creating the log: with an empty journal, it waits for an initial
     /// member that has the log, like etcd with `--initial-cluster-state existing`.
     pub fn join_only(mut self) -> Self {
-        self.may_create = false;
+        self.options.may_create = false;
         self
+    }
+
+    /// Makes `replicas` of one log pass their messages as values instead of through their nodes,
+    /// for a comparison with Raft libraries that have no network layer.
+    #[doc(hidden)]
+    pub fn link_directly(replicas: &mut [Self]) {
+        let peers = DirectPeers::default();
+        for replica in replicas {
+            replica.options.transport.direct_peers = Some(Arc::clone(&peers));
+        }
     }
 
     /// Starts the replica, recovering its state from `journal`.
@@ -192,6 +218,28 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         system: &System,
         journal: Journal,
     ) -> Result<ReplicatedLog<A>, StartError> {
+        let backend = self.options.start(system, journal, StateType::of::<A>());
+        Ok(ReplicatedLog::new(backend.await?))
+    }
+}
+
+impl ReplicaOptions {
+    /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+    fn start(
+        self,
+        system: &System,
+        journal: Journal,
+        state_type: StateType,
+    ) -> BoxFuture<'_, Result<Arc<dyn AnyBackend>, StartError>> {
+        Box::pin(self.open(system, journal, state_type))
+    }
+
+    async fn open(
+        self,
+        system: &System,
+        journal: Journal,
+        state_type: StateType,
+    ) -> Result<Arc<dyn AnyBackend>, StartError> {
         // Validate first, because bootstrapping can wait indefinitely for peers.
         self.config.validate().map_err(RaftOpenError::from)?;
         let resolver = self.resolver();
@@ -202,7 +250,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             None => {
                 // A system with a fixed seed draws the same number after each restart, so mix in
                 // the node's generation.
-                let journal_id = system.random() ^ self.transport.generation();
+                let journal_id = system.random() ^ self.transport.node.generation().number();
                 let local = ReplicaJournal::load_or_create_id(&journal, node, journal_id).await?;
                 let state = self.bootstrap(system, local, &resolver).await?;
                 ReplicaJournal::create(journal.clone(), &self.name, state).await?
@@ -212,11 +260,11 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let store = SnapshotStore {
             journal: journal.clone(),
             scratch_directory: self.scratch_directory.as_path().into(),
+            state_type,
         };
-        let log = self
-            .spawn_replica(system, recovered, store, resolver)
-            .await?;
-        set_backup_barrier(&journal, log.clone());
+        let raft = self.spawn_replica(system, recovered, store, resolver);
+        let log: Arc<dyn AnyBackend> = Arc::new(raft.await?);
+        set_backup_barrier(&journal, Arc::clone(&log));
         Ok(log)
     }
 
@@ -297,9 +345,9 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         journal: ReplicaJournal,
         store: SnapshotStore,
         resolver: Resolver,
-    ) -> Result<ReplicatedLog<A>, StartError> {
+    ) -> Result<RaftHandle, StartError> {
         let snapshot = journal.state().snapshot.clone();
-        let state_machine: Option<A> = Some(store.clone().load(snapshot.clone(), None).await?);
+        let state_machine = Some(store.clone().load(snapshot.clone(), None).await?);
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
         let state = journal.state().clone();
@@ -328,6 +376,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             publish,
             join_as,
             peers: Peers::new(resolver, group, initial_members, lease_params),
+            state_type: store.state_type,
             state_machine,
             events: events.clone(),
             lease: Arc::clone(&lease),
@@ -352,12 +401,12 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY));
         let driver = driver.restart(RestartType::Temporary).await?;
         system.watch_critical(&driver);
-        Ok(ReplicatedLog::from_backend(RaftHandle {
+        Ok(RaftHandle {
             driver,
             group,
             events,
             lease,
             halted,
-        }))
+        })
     }
 }

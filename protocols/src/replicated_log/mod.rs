@@ -2,6 +2,8 @@
 //!
 #![doc = include_str!("../../docs/replicated_log.md")]
 
+mod any_backend;
+mod any_state;
 mod backend;
 mod bootstrap;
 mod builder;
@@ -17,8 +19,6 @@ mod kv;
 mod leader_lease;
 mod leader_tasks;
 mod learner_expiry;
-#[cfg(feature = "openraft")]
-pub mod openraft;
 mod pending_requests;
 mod raft_handle;
 mod recovery;
@@ -54,10 +54,11 @@ pub(crate) use leader_tasks::KillOnDrop;
 pub use raft_handle::{RaftHandle, Status};
 pub(crate) use recovery::{StoppedReplica, is_log_owner};
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
+#[cfg(feature = "pbft")]
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};
 pub use state_machine::StateMachine;
+#[cfg(feature = "pbft")]
 pub(crate) use state_machine::{
     catch_codec_panic, decode_command, decode_state, encode_canonical_state,
 };
-pub use transport::InProcessNetwork;

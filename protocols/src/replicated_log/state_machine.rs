@@ -23,7 +23,7 @@ use crate::inspect::Sample;
 /// It also must not panic: every replica of a log would halt at the same command, until it is
 /// [restarted with a corrected `apply`](super#a-command-that-panics). Report an invalid command in
 /// the response instead. A panic while the state is written to or read from a snapshot stops the
-/// replica too. A [PBFT group](crate::pbft#faulty-commands) rejects such a command.
+/// replica too. A PBFT group (feature `pbft`) rejects such a command.
 ///
 /// The state is periodically serialized with serde as a snapshot, which replaces the commands
 /// before it. A new log starts from [`Default::default`].
@@ -105,7 +105,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     }
 
     /// Creates the state of a new log. A state that keeps data on disk can create its files in
-    /// `scratch_directory`, which is [`std::env::temp_dir`] on openraft and in an external log.
+    /// `scratch_directory`, which is [`std::env::temp_dir`] in an external log.
     /// Default: [`Default::default`].
     #[must_use]
     fn create(scratch_directory: &Path) -> Self {
@@ -242,18 +242,9 @@ pub(super) fn read_state<A: StateMachine>(
         .map_err(|error| error.in_record(format_args!("snapshot at entry {index}")))
 }
 
-/// Encodes a snapshot of `state` into one buffer.
-pub(super) fn encode_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecError> {
-    let mut snapshot = Vec::new();
-    write_state(state, &mut |block| {
-        snapshot.extend(block);
-        Ok(())
-    })?;
-    Ok(snapshot)
-}
-
-/// Like [`encode_state`], but the bytes do not depend on the iteration order of maps and sets. The
-/// caller must check that they decode.
+/// Encodes a snapshot of `state` into one buffer, whose bytes do not depend on the iteration order
+/// of maps and sets. The caller must check that they decode.
+#[cfg(feature = "pbft")]
 pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u8>, CodecError> {
     let mut snapshot = Vec::new();
     let mut sink = |block| {
@@ -268,6 +259,7 @@ pub(crate) fn encode_canonical_state<A: StateMachine>(state: &A) -> Result<Vec<u
 }
 
 /// Decodes the `snapshot` taken at log index `index`.
+#[cfg(feature = "pbft")]
 pub(crate) fn decode_state<A: StateMachine>(
     mut snapshot: &[u8],
     index: u64,
