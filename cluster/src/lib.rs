@@ -12,7 +12,6 @@ extern crate greenroom_actor as greenroom;
 
 #[cfg(feature = "axum")]
 pub mod admin;
-mod admin_config;
 mod background_log;
 pub mod backup;
 mod bootstrap;
@@ -22,7 +21,6 @@ mod cache;
 mod cluster;
 mod components;
 mod config;
-mod config_sources;
 mod consistency;
 #[cfg(feature = "axum")]
 mod dashboard;
@@ -36,7 +34,6 @@ mod embedded;
 mod error;
 #[cfg(feature = "etcd")]
 mod etcd;
-mod etcd_config;
 mod health;
 mod kubernetes;
 mod lock;

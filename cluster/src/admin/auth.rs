@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq;
 use tokio::time::{Instant, timeout};
 
 use super::error::ApiError;
-use crate::admin_config::AdminConfig;
+use crate::config::AdminConfig;
 use crate::error::ClusterError;
 
 /// The shortest token. 32 random hexadecimal digits have 128 bits.

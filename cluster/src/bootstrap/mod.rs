@@ -12,9 +12,7 @@
 //! initial members from a linearizable read of it, so that no stale list can create a second log.
 
 mod agreement;
-mod expected_voters;
 mod survey;
 mod voter_tracker;
 
-pub(crate) use expected_voters::ExpectedVoters;
 pub(crate) use voter_tracker::VoterTracker;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::agreement::{Acceptor, Proposal, Voters};
-use super::expected_voters::ExpectedVoters;
+use crate::config::ExpectedVoters;
 
 /// The name under which each node publishes the actor that answers a [`Request`].
 pub(super) const PUBLISHED_NAME: &str = "greenroom/bootstrap";

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::agreement::{self, Acceptor, Proposal, Voters};
-use super::expected_voters::ExpectedVoters;
 use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
+use crate::config::ExpectedVoters;
 use crate::discovery::Discovery;
 use crate::embedded::Replicas;
 use crate::error::ClusterError;

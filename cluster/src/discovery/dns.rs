@@ -11,8 +11,8 @@ use hickory_resolver::config::{NameServerConfig, ResolverConfig};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 
-use super::config::DiscoveryConfig;
 use super::source::{Answer, Source};
+use crate::config::DiscoveryConfig;
 use crate::error::ClusterError;
 
 /// How many SRV targets are resolved at a time, to stay below the limits of small name servers.

@@ -1,6 +1,5 @@
 //! Finds the addresses of the other nodes.
 
-mod config;
 #[cfg(feature = "dns")]
 mod dns;
 #[cfg(feature = "kubernetes")]
@@ -8,5 +7,4 @@ mod pods;
 mod poller;
 mod source;
 
-pub(crate) use config::DiscoveryConfig;
 pub(crate) use poller::Discovery;

@@ -14,8 +14,8 @@ use greenroom_protocols::replicated_log::external::StoreError;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use crate::config::EtcdConfig;
 use crate::error::ClusterError;
-use crate::etcd_config::EtcdConfig;
 
 /// How long a request or a login may take. It outlasts an election in etcd.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);

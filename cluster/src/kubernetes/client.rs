@@ -22,7 +22,7 @@ use rustls::{ClientConfig, RootCertStore};
 use secrecy::ExposeSecret;
 use tower::{BoxError, ServiceBuilder};
 
-use super::config::KubernetesConfig;
+use crate::config::KubernetesConfig;
 use crate::error::ClusterError;
 
 impl KubernetesConfig {

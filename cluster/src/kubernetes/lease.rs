@@ -33,7 +33,7 @@ use kube::{Api, ResourceExt};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::config::KubernetesConfig;
+use crate::config::KubernetesConfig;
 use crate::election::Election;
 use crate::embedded::Replicas;
 use crate::error::ClusterError;

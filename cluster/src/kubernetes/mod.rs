@@ -2,8 +2,5 @@
 
 #[cfg(feature = "kubernetes")]
 mod client;
-mod config;
 #[cfg(feature = "kubernetes")]
 mod lease;
-
-pub(crate) use config::KubernetesConfig;

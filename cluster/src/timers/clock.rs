@@ -1,16 +1,13 @@
-//! [`Clock`]: the wall clock, in milliseconds since the Unix epoch.
+//! Reads the [`Clock`], in milliseconds since the Unix epoch.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::builder::ClusterBuilder;
+use crate::config::Clock;
 
 /// The end of the year 9999, which `SystemTime` can represent on every platform.
 pub(super) const MAX_MILLIS: u64 = 253_402_300_799_999;
-
-#[derive(Clone)]
-pub(crate) struct Clock(Arc<dyn Fn() -> SystemTime + Send + Sync>);
 
 impl ClusterBuilder {
     /// Replaces the wall clock of the [durable timers](crate::timers#testing), for tests in virtual
@@ -24,22 +21,6 @@ impl ClusterBuilder {
 impl Clock {
     pub(super) fn now(&self) -> u64 {
         unix_millis(self.0()).min(MAX_MILLIS)
-    }
-}
-
-impl Default for Clock {
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "only the wall clock continues across restarts"
-    )]
-    fn default() -> Self {
-        Self(Arc::new(SystemTime::now))
-    }
-}
-
-impl fmt::Debug for Clock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clock").finish_non_exhaustive()
     }
 }
 

@@ -13,10 +13,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::clock::{Clock, MAX_MILLIS, millis, system_time, unix_millis};
+use super::clock::{MAX_MILLIS, millis, system_time, unix_millis};
 use super::table::{Address, Command, Refusal, Timer, TimerTable};
 use super::table::{MAX_TABLE_SIZE, MAX_TIMERS_PER_ENTITY};
 use crate::cluster::Cluster;
+use crate::config::Clock;
 use crate::error::ClusterError;
 use crate::registry::validate_name;
 

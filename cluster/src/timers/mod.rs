@@ -7,7 +7,6 @@ mod delivery;
 mod handle;
 mod table;
 
-pub(crate) use clock::Clock;
 pub use delivery::Tick;
 pub use handle::{DurableTimers, Schedule, TimerError, TimerInfo};
 pub(crate) use table::TimerTable;

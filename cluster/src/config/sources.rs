@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 
 use toml::de::{DeTable, DeValue};
 
-use crate::config::{Config, KEYS, Value};
+use super::settings::{Config, KEYS, Value};
 use crate::error::ClusterError;
 
 /// The prefix of the environment variables. Two underscores keep them apart from the variables

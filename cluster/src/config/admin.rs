@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::config::Value;
+use super::settings::Value;
 
 /// The settings of the admin API, not yet validated.
 #[derive(Default)]

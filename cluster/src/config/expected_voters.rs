@@ -7,8 +7,9 @@ use greenroom::remote::Node;
 use greenroom_protocols::replicated_log::NodeName;
 use serde::{Deserialize, Serialize};
 
-use super::agreement::Voters;
-use crate::config::Value;
+use super::settings::Value;
+
+type Voters = BTreeSet<NodeName>;
 
 /// The voters with which a new cluster starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +44,7 @@ impl ExpectedVoters {
     }
 
     /// Returns the voters for a new cluster of `nodes`, or what is missing.
-    pub(super) fn choose(&self, nodes: &BTreeSet<NodeName>) -> Result<Voters, String> {
+    pub(crate) fn choose(&self, nodes: &BTreeSet<NodeName>) -> Result<Voters, String> {
         match self {
             Self::Count(count) if nodes.len() < *count => Err(format!(
                 "found {} of {count} expected voters; start the others",

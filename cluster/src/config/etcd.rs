@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{Config, Value};
+use super::settings::{Config, Value};
 use crate::error::ClusterError;
 
 const ENDPOINTS: &str = "etcd.endpoints";

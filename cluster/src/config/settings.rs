@@ -10,22 +10,22 @@ use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
 
-use crate::admin_config::AdminConfig;
-use crate::bootstrap::ExpectedVoters;
-use crate::discovery::DiscoveryConfig;
+use super::admin::AdminConfig;
+use super::clock::Clock;
+use super::discovery::DiscoveryConfig;
+use super::etcd::EtcdConfig;
+use super::expected_voters::ExpectedVoters;
+use super::kubernetes::KubernetesConfig;
 use crate::error::ClusterError;
-use crate::etcd_config::EtcdConfig;
-use crate::kubernetes::KubernetesConfig;
-use crate::timers::Clock;
 
 /// The most shards: four for each node of the largest cluster.
 const MAX_SHARDS: u32 = 4_096;
 
 /// The shortest lease. Renewals would otherwise keep the nodes busy.
-pub(crate) const MIN_LEASE: Duration = Duration::from_millis(100);
+const MIN_LEASE: Duration = Duration::from_millis(100);
 
 /// The longest lease, which keeps deadlines from overflowing.
-pub(crate) const MAX_LEASE: Duration = Duration::from_hours(24);
+const MAX_LEASE: Duration = Duration::from_hours(24);
 
 /// All settings of a node, not yet validated.
 #[derive(Debug)]
@@ -299,6 +299,12 @@ impl Config {
         return self.postgres.is_some();
         #[cfg(not(feature = "postgres"))]
         false
+    }
+
+    /// Returns whether the node has a Kubernetes Lease, but nowhere to keep shared state.
+    pub(crate) fn is_election_only(&self) -> bool {
+        let has_voters = !self.voters.is_empty() || self.expected_voters.is_some();
+        self.kubernetes.lease.is_some() && !has_voters && !self.etcd.is_enabled()
     }
 
     /// Checks the settings that concern neither addresses nor files.
