@@ -179,7 +179,7 @@ impl ClusterBuilder {
     #[cfg(feature = "etcd")]
     pub fn etcd(self, endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let endpoints: Vec<String> = endpoints.into_iter().map(Into::into).collect();
-        let endpoints = crate::config::Value::String(endpoints.join(","));
+        let endpoints = endpoints.join(",");
         self.apply(|config| config.set("etcd.endpoints", &endpoints, "`ClusterBuilder::etcd`"))
     }
 
@@ -187,7 +187,7 @@ impl ClusterBuilder {
     /// journals. Default: none.
     #[cfg(feature = "postgres")]
     pub fn postgres(self, url: impl Into<String>) -> Self {
-        let url = crate::config::Value::String(url.into());
+        let url: String = url.into();
         self.apply(|config| config.set("postgres.url", &url, "`ClusterBuilder::postgres`"))
     }
 

@@ -1,6 +1,6 @@
 //! [`DiscoveryConfig`]: the keys of the `discovery` section.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::error::ClusterError;
@@ -42,17 +42,6 @@ impl DiscoveryConfig {
         ];
         let sources = sources.into_iter().filter(|(_, is_set)| *is_set);
         sources.map(|(key, _)| key)
-    }
-
-    /// Sets the name servers from IP addresses with optional ports.
-    pub(crate) fn set_name_servers(&mut self, servers: &[String]) -> Result<(), String> {
-        let servers = servers.iter().map(|text| {
-            let without_port = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
-            let address = without_port.or_else(|_| text.parse());
-            address.map_err(|_| format!("expected IP or IP:PORT, found {text:?}"))
-        });
-        self.name_servers = servers.collect::<Result<_, _>>()?;
-        Ok(())
     }
 
     /// Refuses missing features, values that are out of range, and keys that would be ignored.

@@ -4,7 +4,9 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::settings::{Config, Value};
+use serde::Deserialize;
+
+use super::settings::Config;
 use crate::error::ClusterError;
 
 const ENDPOINTS: &str = "etcd.endpoints";
@@ -32,6 +34,50 @@ pub(crate) struct EtcdConfig {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Password(pub(crate) String);
 
+/// The value of `etcd.endpoints`, not yet validated.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected an array of URLs")]
+pub(super) enum Endpoints {
+    Joined(String),
+    List(Vec<String>),
+}
+
+impl Endpoints {
+    pub(super) fn check(self) -> Result<Vec<String>, String> {
+        if !cfg!(feature = "etcd") {
+            return Err("enable the `etcd` feature of greenroom-cluster".to_owned());
+        }
+        let text = match self {
+            Self::Joined(text) => text,
+            Self::List(urls) => urls.join(","),
+        };
+        if text.contains('@') {
+            return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
+        }
+        let urls = text.split(',').map(|url| {
+            let url = url.trim().trim_end_matches('/');
+            let address = url.strip_prefix("http://");
+            let address = address.or_else(|| url.strip_prefix("https://"));
+            match address.and_then(|address| address.rsplit_once(':')) {
+                Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
+                    Ok(url.to_owned())
+                }
+                _ => Err(format!(
+                    "expected a URL such as \"https://etcd-1:2379\", found {url:?}"
+                )),
+            }
+        });
+        urls.collect()
+    }
+}
+
+pub(super) fn lease_ttl(ttl: Duration) -> Result<Duration, String> {
+    if !(MIN_LEASE_TTL..=MAX_LEASE_TTL).contains(&ttl) || ttl.subsec_nanos() != 0 {
+        return Err("use a whole number of seconds from 2 to 60".to_owned());
+    }
+    Ok(ttl)
+}
+
 impl Default for EtcdConfig {
     fn default() -> Self {
         Self {
@@ -50,50 +96,6 @@ impl Default for EtcdConfig {
 impl EtcdConfig {
     pub(crate) fn is_enabled(&self) -> bool {
         !self.endpoints.is_empty()
-    }
-
-    pub(crate) fn set_endpoints(&mut self, value: &Value) -> Result<(), String> {
-        if !cfg!(feature = "etcd") {
-            return Err("enable the `etcd` feature of greenroom-cluster".to_owned());
-        }
-        let text = value
-            .string()
-            .or_else(|_| value.strings().map(|urls| urls.join(",")))?;
-        if text.contains('@') {
-            return Err("move the credentials to `etcd.user` and `etcd.password`".to_owned());
-        }
-        let urls = text.split(',').map(|url| {
-            let url = url.trim().trim_end_matches('/');
-            let address = url.strip_prefix("http://");
-            let address = address.or_else(|| url.strip_prefix("https://"));
-            match address.and_then(|address| address.rsplit_once(':')) {
-                Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
-                    Ok(url.to_owned())
-                }
-                _ => Err(format!(
-                    "expected a URL such as \"https://etcd-1:2379\", found {url:?}"
-                )),
-            }
-        });
-        self.endpoints = urls.collect::<Result<_, _>>()?;
-        Ok(())
-    }
-
-    pub(crate) fn set_lease_ttl(&mut self, value: &Value) -> Result<(), String> {
-        let ttl = value.duration()?;
-        if !(MIN_LEASE_TTL..=MAX_LEASE_TTL).contains(&ttl) || ttl.subsec_nanos() != 0 {
-            return Err("use a whole number of seconds from 2 to 60".to_owned());
-        }
-        self.lease_ttl = ttl;
-        Ok(())
-    }
-
-    pub(crate) fn set_password(&mut self, value: &Value) -> Result<(), String> {
-        // The usual error would show the value.
-        let password = value.string();
-        let password = password.map_err(|_| "expected a string that is not empty")?;
-        self.password = Some(Password(password));
-        Ok(())
     }
 
     /// Refuses keys that contradict each other or the rest of `config`.

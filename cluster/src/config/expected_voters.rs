@@ -7,8 +7,6 @@ use greenroom::remote::Node;
 use greenroom_protocols::replicated_log::NodeName;
 use serde::{Deserialize, Serialize};
 
-use super::settings::Value;
-
 type Voters = BTreeSet<NodeName>;
 
 /// The voters with which a new cluster starts.
@@ -19,20 +17,27 @@ pub(crate) enum ExpectedVoters {
     Names(Voters),
 }
 
-impl ExpectedVoters {
-    pub(crate) fn parse(value: &Value) -> Result<Self, String> {
-        let (count, expected) = match (value.integer(), value.strings()) {
-            (Ok(count), _) => (count as usize, Self::Count(count as usize)),
-            (_, Ok(list)) => {
+/// The value as an operator writes it. [`ExpectedVoters`] has another form, which nodes exchange.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a number or an array of node names")]
+pub(super) enum CountOrNames {
+    Count(usize),
+    Names(Vec<String>),
+}
+
+impl CountOrNames {
+    pub(super) fn check(self) -> Result<ExpectedVoters, String> {
+        let (count, expected) = match self {
+            Self::Count(count) => (count, ExpectedVoters::Count(count)),
+            Self::Names(list) => {
                 let names = list.iter().map(|name| name.parse::<NodeName>());
                 let names: Result<Voters, _> = names.collect();
                 let names = names.map_err(|error| error.to_string())?;
                 if names.len() < list.len() {
                     return Err("a name is listed twice; list each voter once".to_owned());
                 }
-                (names.len(), Self::Names(names))
+                (names.len(), ExpectedVoters::Names(names))
             }
-            _ => return Err(value.mismatch("a number or an array of node names")),
         };
         if count.is_multiple_of(2) || count > Node::MAX_PEERS {
             return Err(format!(
@@ -42,7 +47,9 @@ impl ExpectedVoters {
         }
         Ok(expected)
     }
+}
 
+impl ExpectedVoters {
     /// Returns the voters for a new cluster of `nodes`, or what is missing.
     pub(crate) fn choose(&self, nodes: &BTreeSet<NodeName>) -> Result<Voters, String> {
         match self {

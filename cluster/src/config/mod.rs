@@ -1,13 +1,20 @@
 //! The settings of a node, and how files and environment variables set them.
+//!
+//! # Design
+//!
+//! serde reads each source into a `Document` of optional keys, which then overrides the [`Config`].
+//! The builder's methods write to the same `Config`, so all sources apply in call order.
 
 mod admin;
 mod clock;
 mod discovery;
+mod document;
 mod etcd;
 mod expected_voters;
 mod kubernetes;
 mod settings;
 mod sources;
+mod untyped;
 
 #[cfg(feature = "axum")]
 pub(crate) use admin::AdminConfig;
@@ -19,4 +26,4 @@ pub(crate) use etcd::EtcdConfig;
 pub(crate) use expected_voters::ExpectedVoters;
 #[cfg(feature = "kubernetes")]
 pub(crate) use kubernetes::KubernetesConfig;
-pub(crate) use settings::{Config, TlsConfig, Value};
+pub(crate) use settings::{Config, TlsConfig};

@@ -1,10 +1,15 @@
 //! Reads settings from TOML and from environment variables.
 
 use std::ffi::OsStr;
+use std::iter::once;
 
-use toml::de::{DeTable, DeValue};
+use serde::Deserialize;
+use serde::de::value::MapDeserializer;
+use toml::de::{DeTable, Deserializer};
 
-use super::settings::{Config, KEYS, Value};
+use super::document::{Document, KEYS};
+use super::settings::Config;
+use super::untyped::Untyped;
 use crate::error::ClusterError;
 
 /// The prefix of the environment variables. Two underscores keep them apart from the variables
@@ -18,33 +23,36 @@ impl Config {
             let newlines = text.bytes().take(offset).filter(|byte| *byte == b'\n');
             format!("{source}, line {}", newlines.count() + 1)
         };
+        // The `Display` of a TOML error quotes the line, which may contain a secret.
         let root = DeTable::parse(text).map_err(|error| ClusterError::Read {
             location: location(error.span().map_or(text.len(), |span| span.start)),
             reason: error.message().to_owned(),
         })?;
-        for (section, entries) in root.get_ref() {
-            let DeValue::Table(entries) = entries.get_ref() else {
-                let origin = location(section.span().start);
-                self.set(section.get_ref(), &to_value(entries.get_ref()), &origin)?;
-                continue;
-            };
-            for (name, value) in entries {
-                let key = format!("{}.{}", section.get_ref(), name.get_ref());
-                self.set(
-                    &key,
-                    &to_value(value.get_ref()),
-                    &location(name.span().start),
-                )?;
-            }
+        let sections = root.get_ref();
+        let refuse = |key: &str, reason: &str| {
+            let mut parts = key.split(['.', '[']);
+            let section = parts.next().and_then(|section| sections.get(section));
+            let name = parts.next().unwrap_or_default();
+            let value = section.map(|section| section.get_ref().get(name).unwrap_or(section));
+            let origin = value.map_or_else(|| source.to_owned(), |at| location(at.span().start));
+            invalid(key, reason, &origin)
+        };
+        // serde would quote the value, as in `postgres = "URL"`, and take an array for a section.
+        if let Some((key, _)) = sections.iter().find(|(_, v)| !v.get_ref().is_table()) {
+            let reason = "not a section; put each key in its section, such as `name` in `[node]`";
+            return Err(refuse(key.get_ref(), reason));
         }
-        Ok(())
+        let document: Document = serde_path_to_error::deserialize(Deserializer::from(root.clone()))
+            .map_err(|error| refuse(&error.path().to_string(), error.inner().message()))?;
+        let applied = document.apply(self);
+        applied.map_err(|(key, reason)| refuse(key, &reason))
     }
 
     /// Applies the environment variable `name`, unless it belongs to something else.
     pub(crate) fn apply_env(&mut self, name: &OsStr, value: &OsStr) -> Result<(), ClusterError> {
         let name = name.to_string_lossy();
         let Some(key) = name.strip_prefix(ENV_PREFIX) else {
-            let mut variables = KEYS.iter().map(|(key, _)| variable_of(key));
+            let mut variables = KEYS.iter().copied().map(variable_of);
             // Ignoring a misspelled `cluster.voters` would start a separate cluster.
             let collapse = |name: &str| name.replace("__", "_");
             return match variables.find(|variable| collapse(variable) == collapse(&name)) {
@@ -55,38 +63,29 @@ impl Config {
                 None => Ok(()),
             };
         };
-        let value = value.to_str().map(|text| Value::Untyped(text.to_owned()));
-        self.set(
-            &key.to_lowercase().replace("__", "."),
-            &value.unwrap_or(Value::Other("text that is not UTF-8")),
-            &format!("the environment variable {name}"),
-        )
+        let key = key.to_lowercase().replace("__", ".");
+        let origin = format!("the environment variable {name}");
+        match value.to_str() {
+            Some(text) => self.set(&key, text, &origin),
+            None => Err(invalid(&key, "expected UTF-8 text", &origin)),
+        }
     }
+
+    /// Sets `key` from `text`, in the syntax of a variable. `origin` names the source in errors.
+    pub(crate) fn set(&mut self, key: &str, text: &str, origin: &str) -> Result<(), ClusterError> {
+        let (section, name) = key.split_once('.').unwrap_or((key, ""));
+        let entries = MapDeserializer::new(once((name, Untyped(text))));
+        let document = Document::deserialize(MapDeserializer::new(once((section, entries))))
+            .map_err(|error| invalid(key, &error.to_string(), origin))?;
+        let applied = document.apply(self);
+        applied.map_err(|(key, reason)| invalid(key, &reason, origin))
+    }
+}
+
+fn invalid(key: &str, reason: &str, origin: &str) -> ClusterError {
+    ClusterError::config(key, format!("{reason} (in {origin})"))
 }
 
 fn variable_of(key: &str) -> String {
     format!("{ENV_PREFIX}{}", key.to_uppercase().replace('.', "__"))
-}
-
-fn to_value(value: &DeValue<'_>) -> Value {
-    match value {
-        DeValue::String(text) => Value::String(text.to_string()),
-        DeValue::Boolean(flag) => Value::Bool(*flag),
-        DeValue::Integer(integer) => i128::from_str_radix(integer.as_str(), integer.radix())
-            .map_or(Value::Other("a larger number"), Value::Integer),
-        DeValue::Table(table) => {
-            let entries = table.iter();
-            let entries =
-                entries.map(|(key, value)| (key.get_ref().to_string(), to_value(value.get_ref())));
-            Value::Table(entries.collect())
-        }
-        DeValue::Float(_) => Value::Other("a floating-point number"),
-        DeValue::Datetime(_) => Value::Other("a date or time"),
-        DeValue::Array(values) => Value::Array(
-            values
-                .iter()
-                .map(|value| to_value(value.get_ref()))
-                .collect(),
-        ),
-    }
 }

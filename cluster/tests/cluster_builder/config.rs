@@ -39,15 +39,15 @@ async fn later_sources_override_earlier_ones() {
 const BAD_TOML: &[(&str, &[&str])] = &[
     (
         "[node]\n\nlisen = 'x'",
-        &["`node.lisen`: unknown key", "node.listen", "line 3"],
+        &["`node.lisen`: unknown field", "`listen`", "line 3"],
     ),
     (
         "name = 'n1'",
-        &["`name`: unknown key", "cluster.name", "node.name"],
+        &["`name`: not a section", "`[node]`", "line 1"],
     ),
     (
         "[nodes]\nname = 'n1'",
-        &["`nodes.name`: unknown key", "node.name"],
+        &["`nodes`: unknown field", "`node`", "line 1"],
     ),
     (
         "[node]\nname = 'a'\nname = 'b'",
@@ -55,11 +55,19 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "node.listen = 7000",
-        &["`node.listen`: expected a string", "found 7000"],
+        &["`node.listen`", "integer `7000`, expected a string"],
     ),
     (
         "node.insecure = 'yes'",
-        &["`node.insecure`: expected true or false"],
+        &["`node.insecure`", "expected a boolean"],
+    ),
+    (
+        "[cluster]\n\nid = 256",
+        &["`cluster.id`", "0 to 255", "line 3"],
+    ),
+    (
+        "[discovery]\n\naddresses = ['a:1', 2]",
+        &["`discovery.addresses[1]`", "line 3"],
     ),
     ("node.data_dir = ''", &["`node.data_dir`", "not empty"]),
     ("node.name = 'Shop'", &["`node.name`", "lowercase"]),
@@ -75,7 +83,10 @@ const BAD_TOML: &[(&str, &[&str])] = &[
         "raft.election_timeout_min = '2s'",
         &["`raft`", "`election_timeout_max` (1s) must"],
     ),
-    ("sharding.weight = -1", &["`sharding.weight`", "found -1"]),
+    (
+        "sharding.weight = -1",
+        &["`sharding.weight`", "`-1`, expected u32"],
+    ),
     (
         "sharding.shard_count = 0",
         &["`sharding.shard_count`", "from 1 to 4096"],
@@ -86,7 +97,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "cluster.voters = ['a:1']",
-        &["`cluster.voters`: expected a table", "an array"],
+        &["`cluster.voters`", "sequence, expected a map"],
     ),
     (
         "[cluster.voters]\nn1.eu = 'a:1'",
@@ -143,7 +154,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "discovery.addresses = 'a:1'",
-        &["expected an array of strings"],
+        &["`discovery.addresses`", "expected a sequence"],
     ),
     (
         "discovery = {dns = 'a', pod_selector = 'b'}",
@@ -208,7 +219,7 @@ async fn bad_toml_is_refused_with_the_key_and_the_remedy() {
 #[tokio::test]
 async fn bad_environment_is_refused_with_the_variable() {
     for (name, value, expected) in [
-        ("GREENROOM__NODE__NAM", "n1", "`node.nam`: unknown key"),
+        ("GREENROOM__NODE__NAM", "n1", "`node.nam`: unknown field"),
         ("GREENROOM__NODE__NAME", "", "not empty"),
         ("GREENROOM__NODE__INSECURE", "1", "expected true or false"),
         ("GREENROOM__CLUSTER__VOTERS", "a:1,b:1", "NAME=HOST:PORT"),
@@ -222,6 +233,41 @@ async fn bad_environment_is_refused_with_the_variable() {
             &refusal(builder().env([(name, value)])).await,
             &[name, expected],
         );
+    }
+}
+
+#[test]
+fn variables_are_parsed_as_the_type_of_their_key() {
+    for (key, value, expected) in [
+        ("NODE__NAME", "1", r#"node_name: Some("1")"#),
+        ("CLUSTER__NAME", "true", r#"cluster_name: "true""#),
+        ("ETCD__USER", "007, 8", r#"user: Some("007, 8")"#),
+        ("ETCD__PASSWORD", "007", "password: Some(<hidden>)"),
+        ("ETCD__PASSWORD", "true", "password: Some(<hidden>)"),
+        ("NODE__INSECURE", "true", "insecure: true"),
+        ("DISCOVERY__ADDRESSES", "a:1, b:1", r#"["a:1", "b:1"]"#),
+        ("CLUSTER__VOTERS", "1 = a:1", r#"[("1", "a:1")]"#),
+        ("CLUSTER__EXPECTED_VOTERS", "3", "Some(Count(3))"),
+        ("CLUSTER__EXPECTED_VOTERS", "1,2,3", "Some(Names("),
+    ] {
+        let builder = builder().env([(format!("GREENROOM__{key}"), value)]);
+        assert_contains(&format!("{builder:?}"), &[expected, "error: None"]);
+    }
+}
+
+#[tokio::test]
+async fn malformed_secrets_are_not_printed() {
+    for text in [
+        "etcd.password = 31415926",
+        "etcd.password = '31415926",
+        "etcd.pasword = '31415926'",
+        "admin.token = 31415926535897932384626433832795",
+        "postgres.url = ['31415926']",
+        "postgres = 'postgres://ann:31415926@db/shop'",
+    ] {
+        let error = refusal(builder().toml(text)).await;
+        assert_contains(&error, &["the TOML text, line 1"]);
+        assert!(!error.contains("31415926"), "{error}");
     }
 }
 

@@ -1,0 +1,194 @@
+//! [`Document`]: the keys that one source sets. The guide documents them.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+use super::etcd::{self, Endpoints, Password};
+use super::expected_voters::CountOrNames;
+use super::settings::Config;
+
+/// Derives a serde struct with optional fields for each section. A row has the form
+/// `key: Type => field = check`, where `check` converts the value for that field of [`Config`].
+macro_rules! document {
+    ($($section:ident: $name:ident {
+        $($key:ident: $type:ty => $($field:ident).+ = $check:expr,)+
+    })+) => {
+        pub(super) const KEYS: &[&str] =
+            &[$($(concat!(stringify!($section), ".", stringify!($key)),)+)+];
+
+        #[derive(Default, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub(super) struct Document { $($section: $name,)+ }
+
+        $(#[derive(Default, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct $name { $($key: Option<$type>,)+ })+
+
+        impl Document {
+            /// Overrides `config` with the keys that are set. Fails with a key and a reason.
+            pub(super) fn apply(self, config: &mut Config) -> Result<(), (&'static str, String)> {
+                $($(if let Some(value) = self.$section.$key {
+                    let key = concat!(stringify!($section), ".", stringify!($key));
+                    config.$($field).+ = $check(value).map_err(|reason| (key, reason))?.into();
+                })+)+
+                Ok(())
+            }
+        }
+    };
+}
+
+document! {
+    cluster: ClusterSection {
+        name: String => cluster_name = text,
+        id: u32 => cluster_id = cluster_id,
+        voters: BTreeMap<String, toml::Value> => voters = voters,
+        expected_voters: CountOrNames => expected_voters = CountOrNames::check,
+    }
+    discovery: DiscoverySection {
+        addresses: Vec<String> => discovery.addresses = list,
+        dns: String => discovery.dns = text,
+        dns_srv: String => discovery.dns_srv = text,
+        name_servers: Vec<String> => discovery.name_servers = name_servers,
+        pod_selector: String => discovery.pod_selector = text,
+        port: u32 => discovery.port = Ok,
+        interval: HumanDuration => discovery.interval = duration,
+    }
+    node: NodeSection {
+        name: String => node_name = text,
+        listen: String => listen = text,
+        advertise: String => advertise = text,
+        data_dir: String => data_dir = path,
+        insecure: bool => insecure = Ok,
+    }
+    tls: TlsSection {
+        certificate: String => tls.certificate = path,
+        key: String => tls.key = path,
+        ca: String => tls.ca = path,
+        spiffe_id: String => tls.spiffe_id = text,
+    }
+    etcd: EtcdSection {
+        endpoints: Endpoints => etcd.endpoints = Endpoints::check,
+        lease_ttl: HumanDuration => etcd.lease_ttl = |HumanDuration(ttl)| etcd::lease_ttl(ttl),
+        user: String => etcd.user = text,
+        password: Secret => etcd.password = |Secret(secret)| text(secret).map(Password),
+        prefix: String => etcd.prefix = text,
+        ca: String => etcd.ca = path,
+        certificate: String => etcd.certificate = path,
+        key: String => etcd.key = path,
+    }
+    kubernetes: KubernetesSection {
+        kubeconfig: String => kubernetes.kubeconfig = path,
+        lease: String => kubernetes.lease = text,
+        lease_duration: HumanDuration => kubernetes.lease_duration = duration,
+        namespace: String => kubernetes.namespace = text,
+    }
+    postgres: PostgresSection {
+        url: Secret => postgres = postgres,
+    }
+    admin: AdminSection {
+        listen: String => admin.listen = admin_listen,
+        token: Secret => admin.token = |Secret(token)| Ok(token),
+        token_file: String => admin.token_file = path,
+        allow_writes: bool => admin.allow_writes = Ok,
+    }
+    raft: RaftSection {
+        heartbeat_interval: HumanDuration => raft.heartbeat_interval = duration,
+        election_timeout_min: HumanDuration => raft.election_timeout_min = duration,
+        election_timeout_max: HumanDuration => raft.election_timeout_max = duration,
+    }
+    sharding: ShardingSection {
+        shard_count: u32 => sharding.shard_count = Ok,
+        lease_duration: HumanDuration => sharding.lease_duration = duration,
+        weight: u32 => weight = Ok,
+    }
+}
+
+/// A string whose errors omit the value, unlike those of serde.
+struct Secret(String);
+
+impl<'de> Deserialize<'de> for Secret {
+    fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
+        let secret = String::deserialize(value).map(Self);
+        secret.map_err(|_| Error::custom("expected a string"))
+    }
+}
+
+struct HumanDuration(Duration);
+
+impl<'de> Deserialize<'de> for HumanDuration {
+    fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(value).unwrap_or_default();
+        let duration = humantime::parse_duration(&text).map(Self);
+        duration.map_err(|_| Error::custom(r#"expected a duration with a unit, such as "500ms""#))
+    }
+}
+
+fn duration(HumanDuration(duration): HumanDuration) -> Result<Duration, String> {
+    Ok(duration)
+}
+
+fn text(text: String) -> Result<String, String> {
+    match text.is_empty() {
+        true => Err("expected a string that is not empty".to_owned()),
+        false => Ok(text),
+    }
+}
+
+fn path(path: String) -> Result<PathBuf, String> {
+    text(path).map(PathBuf::from)
+}
+
+fn list(entries: Vec<String>) -> Result<Vec<String>, String> {
+    if entries.is_empty() {
+        return Err("the array is empty; add an entry, or remove the key".to_owned());
+    }
+    entries.into_iter().map(text).collect()
+}
+
+fn cluster_id(id: u32) -> Result<u8, String> {
+    u8::try_from(id).map_err(|_| format!("expected a number from 0 to 255, found {id}"))
+}
+
+fn voters(table: BTreeMap<String, toml::Value>) -> Result<Vec<(String, String)>, String> {
+    if table.is_empty() {
+        return Err("the table is empty; list the voters, or remove it".to_owned());
+    }
+    let voters = table.into_iter().map(|(name, address)| match address {
+        toml::Value::String(address) => Ok((name, address)),
+        toml::Value::Table(_) => Err(format!("put the name that starts with {name}. in quotes")),
+        _ => Err(format!("expected \"HOST:PORT\" for {name}")),
+    });
+    voters.collect()
+}
+
+/// Parses IP addresses with optional ports.
+fn name_servers(servers: Vec<String>) -> Result<Vec<SocketAddr>, String> {
+    let servers = list(servers)?.into_iter().map(|text| {
+        let without_port = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
+        let address = without_port.or_else(|_| text.parse());
+        address.map_err(|_| format!("expected IP or IP:PORT, found {text:?}"))
+    });
+    servers.collect()
+}
+
+fn admin_listen(address: String) -> Result<String, String> {
+    match cfg!(feature = "axum") {
+        true => text(address),
+        false => Err("enable the `axum` feature of greenroom-cluster".to_owned()),
+    }
+}
+
+#[cfg(feature = "postgres")]
+fn postgres(Secret(url): Secret) -> Result<greenroom_protocols::postgres::Postgres, String> {
+    greenroom_protocols::postgres::Postgres::new(&text(url)?).map_err(|error| error.to_string())
+}
+
+#[cfg(not(feature = "postgres"))]
+fn postgres(_: Secret) -> Result<std::convert::Infallible, String> {
+    Err("enable the `postgres` feature of greenroom-cluster".to_owned())
+}
