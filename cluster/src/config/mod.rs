@@ -1,0 +1,29 @@
+//! The settings of a node, and how files and environment variables set them.
+//!
+//! # Design
+//!
+//! serde reads each source into a `Document` of optional keys, which then overrides the [`Config`].
+//! The builder's methods write to the same `Config`, so all sources apply in call order.
+
+mod admin;
+mod clock;
+mod discovery;
+mod document;
+mod etcd;
+mod expected_voters;
+mod kubernetes;
+mod settings;
+mod sources;
+mod untyped;
+
+#[cfg(feature = "axum")]
+pub(crate) use admin::AdminConfig;
+pub(crate) use clock::Clock;
+#[cfg(feature = "dns")]
+pub(crate) use discovery::DiscoveryConfig;
+#[cfg(feature = "etcd")]
+pub(crate) use etcd::EtcdConfig;
+pub(crate) use expected_voters::ExpectedVoters;
+#[cfg(feature = "kubernetes")]
+pub(crate) use kubernetes::KubernetesConfig;
+pub(crate) use settings::{Config, TlsConfig};

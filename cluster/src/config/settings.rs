@@ -1,0 +1,185 @@
+//! [`Config`]: the settings of a node.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use greenroom::remote::{IdentityError, TlsIdentity};
+#[cfg(feature = "postgres")]
+use greenroom_protocols::postgres::Postgres;
+use greenroom_protocols::replicated_log::RaftConfig;
+use greenroom_protocols::sharding::ShardingConfig;
+use greenroom_protocols::two_phase::TwoPhaseConfig;
+
+use super::admin::AdminConfig;
+use super::clock::Clock;
+use super::discovery::DiscoveryConfig;
+use super::etcd::EtcdConfig;
+use super::expected_voters::ExpectedVoters;
+use super::kubernetes::KubernetesConfig;
+use crate::error::ClusterError;
+
+/// Without the feature, `postgres.url` is a known key that has no valid value.
+#[cfg(not(feature = "postgres"))]
+type Postgres = std::convert::Infallible;
+
+/// The most shards: four for each node of the largest cluster.
+const MAX_SHARDS: u32 = 4_096;
+
+/// The shortest lease. Renewals would otherwise keep the nodes busy.
+const MIN_LEASE: Duration = Duration::from_millis(100);
+
+/// The longest lease, which keeps deadlines from overflowing.
+const MAX_LEASE: Duration = Duration::from_hours(24);
+
+/// All settings of a node, not yet validated.
+#[derive(Debug)]
+pub(crate) struct Config {
+    pub(crate) admin: AdminConfig,
+    pub(crate) cluster_name: String,
+    pub(crate) cluster_id: u8,
+    pub(crate) voters: Vec<(String, String)>,
+    pub(crate) expected_voters: Option<ExpectedVoters>,
+    pub(crate) discovery: DiscoveryConfig,
+    pub(crate) node_name: Option<String>,
+    pub(crate) listen: Option<String>,
+    pub(crate) advertise: Option<String>,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) insecure: bool,
+    pub(crate) tls: TlsConfig,
+    pub(crate) etcd: EtcdConfig,
+    pub(crate) kubernetes: KubernetesConfig,
+    pub(crate) postgres: Option<Postgres>,
+    pub(crate) raft: RaftConfig,
+    pub(crate) sharding: ShardingConfig,
+    pub(crate) weight: u32,
+    pub(crate) clock: Clock,
+    pub(crate) two_phase: TwoPhaseConfig,
+}
+
+/// The source of the node's TLS identity. The files take precedence.
+#[derive(Debug, Default)]
+pub(crate) struct TlsConfig {
+    pub(crate) identity: Option<TlsIdentity>,
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) spiffe_id: Option<String>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            admin: AdminConfig::default(),
+            cluster_name: "greenroom".to_owned(),
+            cluster_id: 0,
+            voters: Vec::new(),
+            expected_voters: None,
+            discovery: DiscoveryConfig::default(),
+            node_name: None,
+            listen: None,
+            advertise: None,
+            data_dir: "greenroom-data".into(),
+            insecure: false,
+            tls: TlsConfig::default(),
+            etcd: EtcdConfig::default(),
+            kubernetes: KubernetesConfig::default(),
+            postgres: None,
+            raft: RaftConfig::default(),
+            sharding: ShardingConfig::default(),
+            weight: 1,
+            clock: Clock::default(),
+            two_phase: TwoPhaseConfig::default(),
+        }
+    }
+}
+
+impl Config {
+    /// Returns whether `postgres.url` is set.
+    pub(crate) fn uses_postgres(&self) -> bool {
+        self.postgres.is_some()
+    }
+
+    /// Returns whether the node has a Kubernetes Lease, but nowhere to keep shared state.
+    pub(crate) fn is_election_only(&self) -> bool {
+        let has_voters = !self.voters.is_empty() || self.expected_voters.is_some();
+        self.kubernetes.lease.is_some() && !has_voters && !self.etcd.is_enabled()
+    }
+
+    /// Checks the settings that concern neither addresses nor files.
+    pub(crate) fn validate(&self) -> Result<(), ClusterError> {
+        let refuse = |key, reason: String| Err(ClusterError::config(key, reason));
+        if !(1..=63).contains(&self.cluster_name.len()) {
+            return refuse("cluster.name", "use a name of 1 to 63 bytes".to_owned());
+        }
+        self.etcd.validate(self)?;
+        self.discovery.validate()?;
+        self.kubernetes
+            .validate(self.discovery.pod_selector.is_some())?;
+        if self.is_election_only() && self.node_name.is_none() {
+            let reason =
+                "not set; give each candidate for the Lease its own name, such as its Pod's";
+            return refuse("node.name", reason.to_owned());
+        }
+        if let Err(error) = self.raft.validate() {
+            return refuse("raft", error.to_string());
+        }
+        if !(1..=MAX_SHARDS).contains(&self.sharding.shard_count) {
+            return refuse(
+                "sharding.shard_count",
+                format!("use a number from 1 to {MAX_SHARDS}"),
+            );
+        }
+        if !(MIN_LEASE..=MAX_LEASE).contains(&self.sharding.lease_duration) {
+            let reason = "use a duration from 100 ms to 24 hours";
+            return refuse("sharding.lease_duration", reason.to_owned());
+        }
+        Ok(())
+    }
+}
+
+impl TlsConfig {
+    /// Returns the identity, or `None` if TLS is not configured.
+    pub(crate) fn load(&self) -> Result<Option<TlsIdentity>, ClusterError> {
+        let refuse = |reason: String| ClusterError::config("tls.spiffe_id", reason);
+        match (self.load_certificate()?, &self.spiffe_id) {
+            (identity, None) => Ok(identity),
+            (Some(identity), Some(template)) => {
+                let identity = identity.spiffe_id(template);
+                identity
+                    .map(Some)
+                    .map_err(|error| refuse(error.to_string()))
+            }
+            (None, Some(_)) => Err(refuse(
+                "needs TLS; set `tls.certificate`, `tls.key` and `tls.ca`".to_owned(),
+            )),
+        }
+    }
+
+    fn load_certificate(&self) -> Result<Option<TlsIdentity>, ClusterError> {
+        if self.certificate.is_none() && self.key.is_none() && self.ca.is_none() {
+            return Ok(self.identity.clone());
+        }
+        let files = [
+            ("tls.certificate", &self.certificate),
+            ("tls.key", &self.key),
+            ("tls.ca", &self.ca),
+        ];
+        let missing = "not set; TLS needs `tls.certificate`, `tls.key` and `tls.ca`";
+        let [certificate, key, ca] = files.map(|(key, path)| {
+            path.as_ref()
+                .ok_or_else(|| ClusterError::config(key, missing))
+        });
+        let identity = TlsIdentity::from_files(certificate?, key?, ca?).map_err(|error| {
+            let unreadable = match &error {
+                IdentityError::Read { path, .. } => {
+                    files.iter().find(|(_, file)| file.as_ref() == Some(path))
+                }
+                _ => None,
+            };
+            let key = unreadable.map_or("tls", |(key, _)| key);
+            let remedy = "give the node's certificate, its private key and the CA as PEM files";
+            ClusterError::config(key, format!("{error}; {remedy}"))
+        })?;
+        Ok(Some(identity))
+    }
+}

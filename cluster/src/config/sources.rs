@@ -1,0 +1,91 @@
+//! Reads settings from TOML and from environment variables.
+
+use std::ffi::OsStr;
+use std::iter::once;
+
+use serde::Deserialize;
+use serde::de::value::MapDeserializer;
+use toml::de::{DeTable, Deserializer};
+
+use super::document::{Document, KEYS};
+use super::settings::Config;
+use super::untyped::Untyped;
+use crate::error::ClusterError;
+
+/// The prefix of the environment variables. Two underscores keep them apart from the variables
+/// that Kubernetes sets for a service, such as `GREENROOM_CLUSTER_PORT`.
+const ENV_PREFIX: &str = "GREENROOM__";
+
+impl Config {
+    /// Applies the settings in `text`. `source` names the text in errors.
+    pub(crate) fn apply_toml(&mut self, text: &str, source: &str) -> Result<(), ClusterError> {
+        let location = |offset: usize| {
+            let newlines = text.bytes().take(offset).filter(|byte| *byte == b'\n');
+            format!("{source}, line {}", newlines.count() + 1)
+        };
+        // The `Display` of a TOML error quotes the line, which may contain a secret.
+        let root = DeTable::parse(text).map_err(|error| ClusterError::Read {
+            location: location(error.span().map_or(text.len(), |span| span.start)),
+            reason: error.message().to_owned(),
+        })?;
+        let sections = root.get_ref();
+        let refuse = |key: &str, reason: &str| {
+            let mut parts = key.split(['.', '[']);
+            let section = parts.next().and_then(|section| sections.get(section));
+            let name = parts.next().unwrap_or_default();
+            let value = section.map(|section| section.get_ref().get(name).unwrap_or(section));
+            let origin = value.map_or_else(|| source.to_owned(), |at| location(at.span().start));
+            invalid(key, reason, &origin)
+        };
+        // serde would quote the value, as in `postgres = "URL"`, and take an array for a section.
+        if let Some((key, _)) = sections.iter().find(|(_, v)| !v.get_ref().is_table()) {
+            let reason = "not a section; put each key in its section, such as `name` in `[node]`";
+            return Err(refuse(key.get_ref(), reason));
+        }
+        let document: Document = serde_path_to_error::deserialize(Deserializer::from(root.clone()))
+            .map_err(|error| refuse(&error.path().to_string(), error.inner().message()))?;
+        let applied = document.apply(self);
+        applied.map_err(|(key, reason)| refuse(key, &reason))
+    }
+
+    /// Applies the environment variable `name`, unless it belongs to something else.
+    pub(crate) fn apply_env(&mut self, name: &OsStr, value: &OsStr) -> Result<(), ClusterError> {
+        let name = name.to_string_lossy();
+        let Some(key) = name.strip_prefix(ENV_PREFIX) else {
+            let mut variables = KEYS.iter().copied().map(variable_of);
+            // Ignoring a misspelled `cluster.voters` would start a separate cluster.
+            let collapse = |name: &str| name.replace("__", "_");
+            return match variables.find(|variable| collapse(variable) == collapse(&name)) {
+                Some(variable) => Err(ClusterError::config(
+                    &name,
+                    format!("unknown environment variable; rename it to {variable}"),
+                )),
+                None => Ok(()),
+            };
+        };
+        let key = key.to_lowercase().replace("__", ".");
+        let origin = format!("the environment variable {name}");
+        match value.to_str() {
+            Some(text) => self.set(&key, text, &origin),
+            None => Err(invalid(&key, "expected UTF-8 text", &origin)),
+        }
+    }
+
+    /// Sets `key` from `text`, in the syntax of a variable. `origin` names the source in errors.
+    pub(crate) fn set(&mut self, key: &str, text: &str, origin: &str) -> Result<(), ClusterError> {
+        let (section, name) = key.split_once('.').unwrap_or((key, ""));
+        let entries = MapDeserializer::new(once((name, Untyped(text))));
+        let document = Document::deserialize(MapDeserializer::new(once((section, entries))))
+            .map_err(|error| invalid(key, &error.to_string(), origin))?;
+        let applied = document.apply(self);
+        applied.map_err(|(key, reason)| invalid(key, &reason, origin))
+    }
+}
+
+fn invalid(key: &str, reason: &str, origin: &str) -> ClusterError {
+    ClusterError::config(key, format!("{reason} (in {origin})"))
+}
+
+fn variable_of(key: &str) -> String {
+    format!("{ENV_PREFIX}{}", key.to_uppercase().replace('.', "__"))
+}
