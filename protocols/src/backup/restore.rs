@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::BackupError;
 use super::format::Decoder;
 use crate::journal::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, OfflineStore, Storage, WriteBatch};
-use crate::replicated_log::{
-    ConfigurationError, MemberKind, NodeName, StoppedReplica, is_log_owner,
-};
+use crate::replicated_log::{ConfigurationError, LogOwner, MemberKind, NodeName, StoppedReplica};
 
 /// The settings for restoring a backup on one node of a new cluster.
 ///
@@ -159,7 +157,7 @@ impl Restore {
         while let Some(journal) = store.next_journal(id)? {
             id = journal.id;
             let claim = journal.claim.as_ref();
-            let is_log = claim.is_some_and(|(_, owner)| is_log_owner(owner));
+            let is_log = claim.is_some_and(|(_, owner)| LogOwner::parse(owner).is_some());
             match (self.contents, is_log, claim) {
                 (Contents::Logs, false, _) | (Contents::LocalJournals, true, _) => {
                     store.stage_deletion(id)?;
@@ -228,7 +226,9 @@ pub fn force_new_cluster(
     let (mut logs, mut id) = (Vec::new(), 0);
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
-        if let Some((name, _)) = journal.claim.filter(|(_, owner)| is_log_owner(owner))
+        if let Some((name, _)) = journal
+            .claim
+            .filter(|(_, owner)| LogOwner::parse(owner).is_some())
             && let Some(replica) = read_replica(&mut store, &name, cluster_id)?
         {
             let node = replica.node().clone();

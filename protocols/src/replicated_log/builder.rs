@@ -30,9 +30,10 @@ use super::journal::ReplicaJournal;
 use super::leader_lease::LeaderLease;
 use super::leader_tasks::KillOnDrop;
 use super::learner_expiry::LearnerExpiry;
+use super::log_owner::LogOwner;
 use super::pending_requests::PendingRequests;
 use super::raft_handle::RaftHandle;
-use super::recovery::{log_owner, set_backup_barrier};
+use super::recovery::set_backup_barrier;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::snapshot_progress::Snapshots;
@@ -196,7 +197,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self.config.validate().map_err(RaftOpenError::from)?;
         let resolver = self.resolver();
         let node = self.transport.local_name();
-        let journal = journal.claim(&log_owner(&self.name, &node)).await?;
+        let owner = LogOwner::new(&self.name, &node).to_string();
+        let journal = journal.claim(&owner).await?;
         let recovered = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
             Some(recovered) => recovered,
             None => {

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::error::StartError;
 use super::journal::StoredReplica;
-use super::recovery::is_log_owner;
+use super::log_owner::LogOwner;
 use super::snapshot_format::SnapshotReader;
 use crate::journal::{JournalError, OWNER_KEYSPACE, OfflineStore, Storage};
 
@@ -111,7 +111,7 @@ pub fn dump_journal(
     let mut store = OfflineStore::open(storage)?;
     let claim = store.read_all(name, OWNER_KEYSPACE)?;
     let owner = claim.get(1).map(|(_, text)| String::from_utf8_lossy(text));
-    if owner.is_some_and(|owner| is_log_owner(&owner)) {
+    if owner.is_some_and(|owner| LogOwner::parse(&owner).is_some()) {
         return dump_replica(&mut store, name, &mut visit);
     }
     let mut exists = !claim.is_empty();

@@ -17,6 +17,7 @@ mod kv;
 mod leader_lease;
 mod leader_tasks;
 mod learner_expiry;
+mod log_owner;
 #[cfg(feature = "openraft")]
 pub mod openraft;
 mod pending_requests;
@@ -51,8 +52,9 @@ pub use journal::has_replica;
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
 pub use leader_lease::{LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
+pub(crate) use log_owner::LogOwner;
 pub use raft_handle::{RaftHandle, Status};
-pub(crate) use recovery::{StoppedReplica, is_log_owner};
+pub(crate) use recovery::StoppedReplica;
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};

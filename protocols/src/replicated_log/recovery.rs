@@ -27,20 +27,11 @@ use greenroom_protocols_core::sharding::stable_hash;
 use super::error::{ProposeError, StartError};
 use super::handle::ReplicatedLog;
 use super::journal::StoredReplica;
+use super::log_owner::LogOwner;
 use super::state_machine::StateMachine;
 use crate::journal::{
     Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
 };
-
-/// Returns the name under which the replica of `log` on `node` claims its journal.
-pub(super) fn log_owner(log: &str, node: &NodeName) -> String {
-    format!("log {log:?} on node {node}")
-}
-
-/// Returns whether `owner`, the owner of a journal, is a replica of a log.
-pub(crate) fn is_log_owner(owner: &str) -> bool {
-    owner.starts_with("log \"") && owner.contains("\" on node ")
-}
 
 /// Makes each backup wait for a linearizable read of `log`. A replica applies only entries that it
 /// has persisted, so `journal` then has every acknowledged write.
@@ -133,7 +124,7 @@ impl StoppedReplica {
         };
         let members = members.iter().map(|(node, kind)| (replica(node), *kind));
         let members = Configuration::new(members)?;
-        let owner = log_owner(&self.0.log, node);
+        let owner = LogOwner::new(&self.0.log, node).to_string();
         let mut batch = self.0.move_to_group(group, replica(node), members, term);
         batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
         Ok(batch)
