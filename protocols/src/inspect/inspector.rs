@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::statistics::{Sample, Statistics};
 use crate::membership::{MemberState, Membership};
 use crate::replicated_log::stats::ReplicaInfo;
-use crate::replicated_log::{LeaderInfo, ReplicatedLog, StateMachine};
+use crate::replicated_log::{LeaderElection, LeaderInfo, ReplicatedLog, StateMachine};
 use crate::saga::{ActiveSaga, AdmissionInfo, AnySagas, Orchestrator, OutcomeCounts, Sagas};
 use crate::sharding::Sharding;
 use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsInfo};
@@ -214,12 +214,12 @@ impl Inspector {
         })
     }
 
-    /// Reports the leader of `log` as the node of the [singleton](ReplicatedLog::singleton) `name`
-    /// in [`ClusterInfo::singletons`].
+    /// Reports the leader of `election` as the node of the [singleton](LeaderElection::singleton)
+    /// `name` in [`ClusterInfo::singletons`].
     #[must_use]
-    pub fn singleton<A: StateMachine>(self, name: &str, log: &ReplicatedLog<A>) -> Self {
-        let query = |log: ReplicatedLog<A>| async move { log.leader().await.ok() };
-        self.with_collector("singletons", name, log, query, |info, name, leader| {
+    pub fn singleton(self, name: &str, election: &LeaderElection) -> Self {
+        let query = |election: LeaderElection| async move { election.leader().await.ok() };
+        self.with_collector("singletons", name, election, query, |info, name, leader| {
             let node = leader.map(|leader| leader.node);
             info.singletons.extend([(name, node)]);
         })

@@ -1,19 +1,48 @@
-//! Tasks and cluster singletons that run only on the leader.
+//! [`LeaderElection`], and the tasks and cluster singletons that run only on the leader.
 
-use std::future::pending;
+use std::fmt;
+use std::future::{pending, ready};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
 use greenroom::{Actor, ActorRef, SpawnError, System};
 use tokio::time::sleep;
 
+use super::backend::LeaderInfo;
 use super::error::ProposeError;
+use super::external::Election;
 use super::handle::ReplicatedLog;
-use super::leader_lease::Leadership;
+use super::leader_lease::{LeaderLease, Leadership};
 use super::state_machine::StateMachine;
 
+type LeaderQuery = BoxFuture<'static, Result<Option<LeaderInfo>, ProposeError>>;
+
+/// A handle to this node's part in a leader election: that of a [log](ReplicatedLog::election), or
+/// one [without a log](Self::new), such as a Kubernetes Lease. Cheap to clone.
+#[derive(Clone)]
+pub struct LeaderElection {
+    lease: Arc<LeaderLease>,
+    leader: Arc<dyn Fn() -> LeaderQuery + Send + Sync>,
+}
+
 impl<A: StateMachine> ReplicatedLog<A> {
+    /// Returns a handle to the election of this log's leader.
+    #[must_use]
+    pub fn election(&self) -> LeaderElection {
+        let log = self.clone();
+        let leader = move || {
+            let log = log.clone();
+            async move { log.leader().await }.boxed()
+        };
+        LeaderElection {
+            lease: Arc::clone(self.0.lease()),
+            leader: Arc::new(leader),
+        }
+    }
+
     /// Waits until this node is the leader and holds a valid lease.
     ///
     /// # Errors
@@ -25,17 +54,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn wait_for_leadership(&self) -> Result<Leadership, ProposeError> {
-        loop {
-            let lease = self.0.lease();
-            let changed = lease.changed();
-            if let Some(leadership) = lease.leadership() {
-                return Ok(leadership);
-            }
-            if lease.is_closed() {
-                return Err(ProposeError::Stopped);
-            }
-            changed.await;
-        }
+        self.election().wait_for_leadership().await
     }
 
     /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
@@ -49,15 +68,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// Cancelling this future cancels the running task.
     pub async fn while_leading(&self, task: impl AsyncFn(Leadership)) {
-        while let Ok(leadership) = self.wait_for_leadership().await {
-            let current = leadership.clone();
-            let task = async {
-                task(current).await;
-                // Do not run a finished task again within the same leadership.
-                pending::<()>().await;
-            };
-            select(pin!(leadership.lost()), pin!(task)).await;
-        }
+        self.election().while_leading(task).await;
     }
 
     /// Runs a cluster singleton. The actor that `factory` creates is spawned as `name` on the
@@ -98,6 +109,93 @@ impl<A: StateMachine> ReplicatedLog<A> {
         name: &str,
         factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
     ) -> Result<(), SpawnError> {
+        self.election().singleton(system, name, factory).await
+    }
+}
+
+impl LeaderElection {
+    /// Creates a handle to `election`, which has stopped once it [closes](LeaderLease::close) its
+    /// lease.
+    pub fn new(election: impl Election) -> Self {
+        Self {
+            lease: Arc::clone(election.lease()),
+            leader: Arc::new(move || ready(Ok(election.leader())).boxed()),
+        }
+    }
+
+    /// Returns the leader as last known to this node, which may be out of date.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ProposeError::Stopped`] if the election is that of a replica that has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn leader(&self) -> Result<Option<LeaderInfo>, ProposeError> {
+        (self.leader)().await
+    }
+
+    /// Returns this node's [`Leadership`] if it is the leader and its lease is valid.
+    #[must_use]
+    pub fn leadership(&self) -> Option<Leadership> {
+        self.lease.leadership()
+    }
+
+    /// Waits until this node is the leader and holds a valid lease.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ProposeError::Stopped`] if the election has stopped on this node.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn wait_for_leadership(&self) -> Result<Leadership, ProposeError> {
+        loop {
+            let changed = self.lease.changed();
+            if let Some(leadership) = self.leadership() {
+                return Ok(leadership);
+            }
+            if self.lease.is_closed() {
+                return Err(ProposeError::Stopped);
+            }
+            changed.await;
+        }
+    }
+
+    /// Runs `task` each time this node becomes the leader, like [`ReplicatedLog::while_leading`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancelling this future cancels the running task.
+    pub async fn while_leading(&self, task: impl AsyncFn(Leadership)) {
+        while let Ok(leadership) = self.wait_for_leadership().await {
+            let current = leadership.clone();
+            let task = async {
+                task(current).await;
+                // Do not run a finished task again within the same leadership.
+                pending::<()>().await;
+            };
+            select(pin!(leadership.lost()), pin!(task)).await;
+        }
+    }
+
+    /// Runs a cluster singleton on the leader, like [`ReplicatedLog::singleton`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpawnError`] if `name` is taken or the system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the actor is killed.
+    pub async fn singleton<B: Actor>(
+        &self,
+        system: &System,
+        name: &str,
+        factory: impl Fn(Leadership) -> B + Clone + Send + 'static,
+    ) -> Result<(), SpawnError> {
         const RESTART_DELAY: Duration = Duration::from_secs(1);
         while let Ok(leadership) = self.wait_for_leadership().await {
             let (factory, current) = (factory.clone(), leadership.clone());
@@ -128,6 +226,12 @@ impl<A: StateMachine> ReplicatedLog<A> {
             }
         }
         Ok(())
+    }
+}
+
+impl fmt::Debug for LeaderElection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("LeaderElection").field(&self.lease).finish()
     }
 }
 

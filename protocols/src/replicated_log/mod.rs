@@ -52,6 +52,7 @@ pub use journal::has_replica;
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
 pub use leader_lease::{LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
+pub use leader_tasks::LeaderElection;
 pub(crate) use log_owner::LogOwner;
 pub use raft_handle::{RaftHandle, Status};
 pub(crate) use recovery::StoppedReplica;

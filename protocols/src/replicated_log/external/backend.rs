@@ -23,7 +23,9 @@ use crate::replicated_log::{
 /// The number of queued requests above which callers wait, and the most requests in one batch.
 const QUEUE_CAPACITY: usize = 1_024;
 
-/// This node's part in the leader election of an [external log](crate::replicated_log::external).
+/// This node's part in a leader election that runs outside Raft. It elects the leader of an
+/// [external log](crate::replicated_log::external), or is used
+/// [on its own](crate::replicated_log::LeaderElection::new).
 pub trait Election: Debug + Send + Sync + 'static {
     /// Returns this node's lease, which the election keeps up to date.
     fn lease(&self) -> &Arc<LeaderLease>;
