@@ -3,30 +3,24 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use std::{fmt, fs};
 
 use greenroom::System;
 use greenroom::remote::{Node, NodeBuilder, NodeError, TlsIdentity};
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::Storage;
+use greenroom_protocols::membership::{GossipConfig, Metadata};
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
-use tokio::sync::SetOnce;
 
+use crate::backend::storage::{self, OpenStores};
+use crate::backend::{Backend, Providers};
 use crate::cluster::Cluster;
-use crate::config::{Config, TlsConfig};
-#[cfg(feature = "postgres")]
-use crate::database::Database;
-use crate::election_only;
-use crate::embedded::Replicas;
+use crate::config::{Clock, Config, TlsConfig};
 use crate::error::ClusterError;
-#[cfg(feature = "etcd")]
-use crate::etcd::Etcd;
-use crate::registry::Registry;
-use crate::storage::{self, OpenStores};
-use crate::topology::Topology;
+use crate::node::{LocalNode, Topology};
 
 /// A builder for a node of a [`Cluster`], created by [`Cluster::builder`].
 ///
@@ -49,6 +43,8 @@ pub struct ClusterBuilder {
     /// The first error from a file or an environment variable.
     error: Option<ClusterError>,
     storage: Option<OpenStores>,
+    gossip: GossipConfig,
+    metadata: Metadata,
     configure_node: Box<dyn FnOnce(NodeBuilder) -> NodeBuilder + Send>,
 }
 
@@ -60,6 +56,8 @@ impl Cluster {
             config: Config::default(),
             error: None,
             storage: None,
+            gossip: GossipConfig::default(),
+            metadata: Metadata::default(),
             configure_node: Box::new(|node| node),
         }
     }
@@ -216,6 +214,26 @@ impl ClusterBuilder {
         self
     }
 
+    /// Sets the timeouts and limits of the gossip membership. Use the same values on all nodes.
+    pub fn gossip(mut self, config: GossipConfig) -> Self {
+        self.gossip = config;
+        self
+    }
+
+    /// Sets the metadata that all nodes see in this node's [member](Cluster::membership) entry,
+    /// such as its zone. Default: none.
+    pub fn metadata(mut self, metadata: Metadata) -> Self {
+        self.metadata = metadata;
+        self
+    }
+
+    /// Replaces the wall clock of the [durable timers](crate::timers#testing), for tests in virtual
+    /// time. Default: [`SystemTime::now`].
+    pub fn clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+        self.config.clock = Clock(Arc::new(now));
+        self
+    }
+
     /// Stores the replicas of the logs in `replicated` and the node's own journals in `local`,
     /// instead of in the data directory. Tests in virtual time use
     /// [`MemoryStorage`](greenroom_protocols::journal::MemoryStorage).
@@ -259,7 +277,7 @@ impl ClusterBuilder {
         }
         let config = self.config;
         config.validate()?;
-        let topology = Arc::new(Topology::new(&config)?);
+        let topology = Topology::new(&config)?;
         let identity = config.tls.load()?;
         let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
         // The node starts before the data is claimed, so that a name for which the certificate is
@@ -267,57 +285,16 @@ impl ClusterBuilder {
         let node = node.start(system).await.map_err(node_error)?;
         #[cfg(feature = "axum")]
         let admin = crate::admin::Server::bind(&config, identity).await?;
-        #[cfg(feature = "etcd")]
-        let etcd = Etcd::join(system, &config, &node, topology.advertise.as_deref()).await?;
-        let scratch_directory = match self.storage.is_some() || config.etcd.is_enabled() {
-            true => std::env::temp_dir(),
-            false => config.data_dir.clone(),
-        };
-        let open_stores = match self.storage {
-            Some(custom) => custom,
-            None if config.is_election_only() => storage::refusing(election_only::refusal()),
-            None if config.etcd.is_enabled() => storage::diskless(&config),
-            None => storage::files(&config).await?,
-        };
-        let stores = open_stores(system.clone()).await;
-        let stores = stores.map_err(|error| ClusterError::start("the journals", error))?;
-        let has_replicas = !config.is_election_only() && !config.etcd.is_enabled();
-        if has_replicas {
-            stores.claim(node.name(), &config).await?;
-        }
-        #[cfg(feature = "postgres")]
-        let database = Database::open(system, &config).await?;
-
-        let membership = start_membership(system, &node, &topology).await?;
-        let discovery = two_phase::enable_discovery(&node).await;
+        let local = LocalNode::new(system, node, topology);
+        // Opened before the node gossips, so that one whose data is refused never becomes a member.
+        let providers = Providers::open(&local, &config, self.storage).await?;
+        let membership = start_membership(&local, self.gossip, self.metadata).await?;
+        let discovery = two_phase::enable_discovery(&local.node).await;
         discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
-        let mut replicas = Replicas {
-            system: system.clone(),
-            node,
-            topology,
-            registry: Arc::new(Registry::new(system, config.is_election_only())),
-            store: stores.replicated,
-            raft: config.raft.clone(),
-            scratch_directory,
-            events: SetOnce::new(),
-            discovery: None,
-            voter_tracker: None,
-            #[cfg(feature = "postgres")]
-            database,
-            is_recovered: config.cluster_id > 0,
-            has_joined: SetOnce::new(),
-            #[cfg(feature = "etcd")]
-            etcd,
-        };
-        #[cfg(feature = "etcd")]
-        if let Some(etcd) = &replicas.etcd {
-            etcd.attach(&membership, &replicas.registry);
-        }
-        if has_replicas {
-            replicas.claim_data_location().await?;
-        }
-        replicas.start_discovery(&config, &membership).await?;
-        let cluster = Cluster::new(replicas, membership, stores.local, config)?;
+        let registry = &local.registry;
+        registry.inspect(|inspector| inspector.node(&local.node).membership(&membership));
+        let backend = Backend::start(providers, &config, &membership).await?;
+        let cluster = Cluster::new(config, local, backend, membership);
         #[cfg(feature = "axum")]
         crate::admin::start(&cluster, admin).await?;
         Ok(cluster)
@@ -325,15 +302,19 @@ impl ClusterBuilder {
 }
 
 async fn start_membership(
-    system: &System,
-    node: &Node,
-    topology: &Topology,
+    local: &LocalNode,
+    gossip: GossipConfig,
+    metadata: Metadata,
 ) -> Result<Membership, ClusterError> {
-    let mut membership = Membership::builder(node).seeds(topology.voters.values());
+    let topology = &local.topology;
+    let mut membership = Membership::builder(&local.node)
+        .seeds(topology.voters.values())
+        .config(gossip)
+        .metadata(metadata);
     if let Some(address) = &topology.advertise {
         membership = membership.advertise_address(address);
     }
-    let membership = membership.start(system).await;
+    let membership = membership.start(&local.system).await;
     membership.map_err(|error| ClusterError::start("membership", error))
 }
 

@@ -1,5 +1,6 @@
 //! The methods of [`Cluster`] that start components.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::future::ready;
 use std::str::FromStr;
@@ -7,14 +8,31 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, Entities, Failure, SpawnError};
+use greenroom::{Actor, Entities, Failure, Reply, SpawnError};
+#[cfg(feature = "cache")]
+use greenroom_protocols::cache::{CacheConfig, DistributedCache};
+#[cfg(feature = "consistency")]
+use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
+#[cfg(feature = "crdt")]
+use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
 use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxMessage, OutboxRelay};
+#[cfg(feature = "paxos")]
+use greenroom_protocols::paxos::PaxosRegister;
+#[cfg(feature = "pbft")]
+use greenroom_protocols::pbft::{Pbft, PbftConfig};
+#[cfg(feature = "rate-limit")]
+use greenroom_protocols::rate_limit::{GlobalRateLimitConfig, GlobalRateLimiter};
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
+use greenroom_protocols::saga::{AnySagas, SagaDefinition, Sagas};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
+use crate::node::validate_name;
+use crate::timers::{Delivery, DurableTimers, Tick};
 
 impl Cluster {
     /// Starts this node's replica of the [replicated log](greenroom_protocols::replicated_log)
@@ -34,8 +52,57 @@ impl Cluster {
     ///
     /// If cancelled while it waits for the voters, it can be called again.
     pub async fn log<A: StateMachine>(&self, name: &str) -> Result<ReplicatedLog<A>, ClusterError> {
-        let start = self.0.replicas.start_log(name);
-        self.registry().start_named("log", name, start).await
+        let start = self.backend().start_log(name);
+        self.start_component("log", name, start).await
+    }
+
+    /// Like [`log`](Self::log), but starts the log in a task, and the node can become ready in the
+    /// meantime. Returns a future of the result, which can be cloned.
+    ///
+    /// Use it in the release that adds a log to a running cluster. The log starts once the last
+    /// voter is upgraded, so with `log`, a rollout that waits for each node would never get there.
+    ///
+    /// ```no_run
+    /// use futures::FutureExt;
+    /// use greenroom_protocols::replicated_log::KeyValue;
+    ///
+    /// # fn demo(cluster: greenroom_cluster::Cluster) {
+    /// let prices = cluster.log_in_background::<KeyValue>("prices");
+    /// // In a request handler:
+    /// if prices.clone().now_or_never().is_none() {
+    ///     println!("503: not all nodes are upgraded yet");
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Same as [`log`](Self::log). The error is also logged.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future does not cancel the start.
+    pub fn log_in_background<A: StateMachine>(
+        &self,
+        name: &str,
+    ) -> impl Future<Output = Result<ReplicatedLog<A>, ClusterError>> + Clone + Send + Sync + use<A>
+    {
+        self.registry().start_in_background("log", name);
+        let (cluster, name) = (self.clone(), name.to_owned());
+        let start = async move {
+            let log = cluster.log(&name).await;
+            if let Err(error) = &log
+                && !cluster.is_shutting_down()
+            {
+                tracing::error!(log = name, %error, "failed to start a log in the background");
+            }
+            log
+        };
+        self.tasks().spawn_shared("start of a log", start)
     }
 
     /// Starts the [sharded](greenroom_protocols::sharding) entity type `name`, with one actor per
@@ -62,7 +129,7 @@ impl Cluster {
         A: Actor<Msg: RemoteMessage>,
     {
         let start = self.start_entities(name, factory);
-        self.registry().start_named("entities", name, start).await
+        self.start_component("entities", name, start).await
     }
 
     async fn start_entities<K, A>(
@@ -81,7 +148,7 @@ impl Cluster {
     }
 
     /// Lets this node receive shards. Only the first call has an effect.
-    pub(crate) async fn host_shards(&self, sharding: Sharding) {
+    async fn host_shards(&self, sharding: Sharding) {
         let start = || async move {
             if !self.is_shutting_down() {
                 sharding.set_weight(self.0.config.weight).await;
@@ -119,11 +186,11 @@ impl Cluster {
         A: Actor<Msg: RemoteMessage>,
     {
         let start = async {
-            let store = self.event_store(name).await?;
+            let store = self.backend().event_store(name).await?;
             let factory = move |key: &K, lease| factory(key, Journaled::new(&store, key, lease));
             self.start_entities(name, factory).await
         };
-        self.registry().start_named("entities", name, start).await
+        self.start_component("entities", name, start).await
     }
 
     /// Starts an [`OutboxRelay`], which delivers the outbox messages that are addressed to the
@@ -149,13 +216,102 @@ impl Cluster {
     {
         let start = async {
             let services = self.services().await?;
-            let store = self.event_store(name).await?;
+            let store = self.backend().event_store(name).await?;
             let relay = OutboxRelay::new(&store, entities, convert).sharding(&services.sharding);
             Ok(relay.start(self.system(), format!("outbox-{name}")).await?)
         };
-        self.registry()
-            .start_named("outbox relay", name, start)
+        self.start_component("outbox relay", name, start).await
+    }
+
+    /// Returns a handle to the [durable timers](crate::timers) of the entity type `name`. It can be
+    /// requested any number of times, on any node. The timers fire once the nodes that host the
+    /// entities have called [`deliver_timers`](Self::deliver_timers).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid, or the node failed to start.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn timers<K>(&self, name: &str) -> Result<DurableTimers<K>, ClusterError> {
+        validate_name("timers", name)?;
+        let log = self.backend().checked_services().await?.timers;
+        Ok(DurableTimers::new(log, self.0.config.clock.clone(), name))
+    }
+
+    /// Delivers the ticks of `timers` to `entities` until the node shuts down. `convert` makes the
+    /// actor's message from a tick and the reply that acknowledges it. Call this on every node that
+    /// hosts the entities. The [module documentation](crate::timers) has an example.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if this node already delivers these timers, or has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the delivery is not started.
+    pub async fn deliver_timers<K, M>(
+        &self,
+        timers: &DurableTimers<K>,
+        entities: &Entities<K, M>,
+        convert: impl Fn(Tick, Reply<()>) -> M + Send + Sync + 'static,
+    ) -> Result<(), ClusterError>
+    where
+        K: Display + FromStr + Send + Sync + 'static,
+        M: Send + 'static,
+    {
+        let start = async {
+            let sharding = self.services().await?.sharding;
+            Delivery::start(&self.0.local, sharding, timers, entities, convert);
+            Ok(())
+        };
+        self.start_component("timer delivery", &timers.entity_type, start)
             .await
+    }
+
+    /// Starts this node's part of the [sagas](greenroom_protocols::saga#sagas-in-a-cluster) `name`.
+    /// They are stored in the cluster or in [PostgreSQL](crate#postgresql), and another node
+    /// [takes them over](crate#takeover) if theirs fails or leaves. Waits until a majority of the
+    /// voters is running, or on [etcd](crate#etcd), until etcd responds. A cluster on etcd needs
+    /// `postgres.url` for this method.
+    ///
+    /// Sagas share the shards of the [entities](Self::entities), so call it on every node that
+    /// hosts those, right after starting them.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid or in use, the database cannot be reached, or
+    /// the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, some of the supporting actors may keep running.
+    pub async fn sagas<I>(
+        &self,
+        name: &str,
+        definition: SagaDefinition<I>,
+    ) -> Result<Sagas<I>, ClusterError>
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let start = async {
+            let store = self.backend().saga_store().await?;
+            let sharding = self.services().await?.sharding;
+            let sagas = Sagas::open(self.system(), name, definition, &sharding, store).await?;
+            self.host_shards(sharding).await;
+            self.registry()
+                .inspect(|inspector| inspector.sharded_sagas(name, &sagas));
+            self.0.sagas.lock().insert(name.to_owned(), sagas.erase());
+            Ok(sagas)
+        };
+        self.start_component("sagas", name, start).await
+    }
+
+    /// Returns the handles to all [sagas](Self::sagas) that this node has started, by name.
+    #[must_use]
+    pub fn all_sagas(&self) -> BTreeMap<String, AnySagas> {
+        self.0.sagas.lock().clone()
     }
 
     /// Runs the actor that `factory` creates on the [leader](crate::Election), and on the next
@@ -179,12 +335,12 @@ impl Cluster {
         factory: impl Fn(Leadership) -> A + Clone + Send + Sync + 'static,
     ) -> Result<(), ClusterError> {
         let start = async {
-            let log = self.election().await?.0;
+            let election = self.backend().election().await?;
             self.registry()
-                .inspect(|inspector| inspector.singleton(name, &log));
+                .inspect(|inspector| inspector.singleton(name, &election));
             let (system, actor_name) = (self.system().clone(), format!("singleton-{name}"));
-            tokio::spawn(async move {
-                match log.singleton(&system, &actor_name, factory).await {
+            self.tasks().spawn("singleton", async move {
+                match election.singleton(&system, &actor_name, factory).await {
                     Ok(()) | Err(SpawnError::ShuttingDown | SpawnError::Stopped) => {}
                     // This node could be the leader without running the singleton.
                     Err(error) => system.fail(ClusterError::start(&actor_name, error)),
@@ -208,7 +364,7 @@ impl Cluster {
     /// If cancelled, the coordinator is not started.
     pub async fn coordinator(&self) -> Result<Coordinator, ClusterError> {
         let start = async {
-            let log = self.checked_services().await?.decisions;
+            let log = self.backend().checked_services().await?.decisions;
             let node = self.node().name();
             // The name must be unique in the cluster, and is shorter than a node's name can be.
             let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));
@@ -254,8 +410,216 @@ impl Cluster {
                 .add_participant(key.name(), &participant);
             Ok(participant)
         };
-        self.registry()
-            .start_named("participant", key.name(), start)
+        self.start_component("participant", key.name(), start).await
+    }
+
+    /// Reserves `name` and runs `start`, unless the node has only an election.
+    fn start_component<T>(
+        &self,
+        kind: &str,
+        name: &str,
+        start: impl Future<Output = Result<T, Failure>>,
+    ) -> impl Future<Output = Result<T, ClusterError>> {
+        // Boxed first, because each async function that it passes through would hold a copy.
+        let start = Box::pin(start);
+        async move {
+            self.backend().require_logs()?;
+            self.registry().start_named(kind, name, start).await
+        }
+    }
+}
+
+/// The components that Cargo features add.
+#[cfg(any(
+    feature = "cache",
+    feature = "consistency",
+    feature = "crdt",
+    feature = "paxos",
+    feature = "pbft",
+    feature = "rate-limit"
+))]
+impl Cluster {
+    /// Starts this node's replica of the log `name`, whose reads choose a
+    /// [consistency level](greenroom_protocols::consistency). One session token covers all logs
+    /// that this method starts, of which there can be 16.
+    ///
+    /// The log starts like that of [`log`](Self::log), and they share their names. Their formats
+    /// differ, so a log must always be opened with the same method, on all nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid or in use, the node has 16 such logs, or the
+    /// journal is unusable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled while it waits for the voters, it can be called again.
+    #[cfg(feature = "consistency")]
+    pub async fn consistent_log<A: StateMachine>(
+        &self,
+        name: &str,
+    ) -> Result<ConsistentLog<A>, ClusterError> {
+        let registry = self.registry();
+        let start = async {
+            // A log cannot be stopped once it has started, so the limit is checked first.
+            let permit = registry.consistent_log_permits.try_acquire();
+            let permit = permit.map_err(|_| ConsistencyError::TooManyLogs)?;
+            let log = self.backend().start_log(name).await?;
+            let log = registry.consistent_logs.add(name, log)?;
+            permit.forget();
+            Ok(log)
+        };
+        self.start_with_statistics("log", name, start).await
+    }
+
+    /// Starts this node's part of the [Paxos register](greenroom_protocols::paxos) `name`, in which
+    /// the cluster chooses one value. Call it on every voter, and on each other node that proposes
+    /// or reads the value.
+    ///
+    /// The register does not use the replicated logs. With `cluster.expected_voters`, this method
+    /// waits until the voters are known, and otherwise it waits for no other node.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid or in use, the journal is unusable, or the
+    /// cluster runs on etcd, where it has no voters.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled while it waits for the voters, it can be called again.
+    #[cfg(feature = "paxos")]
+    pub async fn paxos<V: Serialize + DeserializeOwned + 'static>(
+        &self,
+        name: &str,
+    ) -> Result<PaxosRegister<V>, ClusterError> {
+        let start = async {
+            let (voters, journal) = self.backend().acceptors(name).await?;
+            Ok(PaxosRegister::start(self.membership(), name, voters, journal).await?)
+        };
+        self.start_with_statistics("Paxos register", name, start)
             .await
+    }
+
+    /// Starts this node's member of the [PBFT group](greenroom_protocols::pbft) `name`, which
+    /// replicates `A` despite Byzantine faults. Call it on each replica and client in `config`.
+    /// It uses a node-local [journal](Self::journal), and waits neither for Raft nor for other
+    /// nodes. A cluster on etcd needs `postgres.url` for this method.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid or in use, `config` is invalid or has changed
+    /// since the first start, or the journal is unusable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the member may keep running.
+    #[cfg(feature = "pbft")]
+    pub async fn pbft<A: StateMachine>(
+        &self,
+        name: &str,
+        config: PbftConfig,
+    ) -> Result<Pbft<A>, ClusterError> {
+        let start = async {
+            let journal = self.journal(&format!("greenroom/pbft/{name}"));
+            let cluster = &self.0.config.cluster_name;
+            Ok(Pbft::start(self.membership(), cluster, name, &journal, config).await?)
+        };
+        self.start_with_statistics("PBFT group", name, start).await
+    }
+
+    /// Starts this node's replica of `name`, a map from keys `K` to
+    /// [CRDTs](greenroom_protocols::crdt) `T`. Start it on every node, with the same types. It
+    /// needs no Raft quorum.
+    ///
+    /// Unless `config` lists initial nodes, its [voters](greenroom_protocols::crdt#voters) are
+    /// those of the cluster, or are kept in etcd. A durable replicator uses a node-local
+    /// [journal](Self::journal).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the name is invalid or in use, `config` is invalid, or the
+    /// stored values cannot be read.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the replicator is not started.
+    #[cfg(feature = "crdt")]
+    pub async fn replicator<K: Data + Ord, T: Crdt>(
+        &self,
+        name: &str,
+        config: ReplicatorConfig,
+    ) -> Result<Replicator<K, T>, ClusterError> {
+        let start = self
+            .backend()
+            .start_replicator(self.membership(), name, config);
+        self.start_with_statistics("replicator", name, start).await
+    }
+
+    /// Makes this node a host of the [distributed cache](greenroom_protocols::cache) `name`.
+    /// `loader` reads the value of a key from the source of truth. Call it on every node that uses
+    /// the cache. It waits neither for other nodes nor for Raft.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid or in use, `config` is invalid, or the node
+    /// has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the cache may still start.
+    #[cfg(feature = "cache")]
+    pub async fn cache<K, V, F>(
+        &self,
+        name: &str,
+        config: CacheConfig,
+        loader: impl Fn(K) -> F + Send + Sync + 'static,
+    ) -> Result<DistributedCache<K, V>, ClusterError>
+    where
+        K: Display + FromStr + PartialEq + 'static,
+        V: Serialize + DeserializeOwned + 'static,
+        F: Future<Output = Result<V, Failure>> + Send + 'static,
+    {
+        let start =
+            async { Ok(DistributedCache::start(self.membership(), name, config, loader).await?) };
+        self.start_with_statistics("cache", name, start).await
+    }
+
+    /// Starts this node's part in the [cluster-wide rate limit](greenroom_protocols::rate_limit)
+    /// `name`. Add it to a pipeline with `.leased_rate_limit(limiter.local())`.
+    ///
+    /// It uses only the membership, so it neither waits for other nodes nor needs a quorum.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` or `config` is invalid, this node has already started
+    /// `name`, or the node is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the limiter may still start, and then `name` stays in use.
+    #[cfg(feature = "rate-limit")]
+    pub async fn rate_limiter(
+        &self,
+        name: &str,
+        config: GlobalRateLimitConfig,
+    ) -> Result<GlobalRateLimiter, ClusterError> {
+        let start = async { Ok(GlobalRateLimiter::start(self.membership(), name, config).await?) };
+        self.start_with_statistics("rate limiter", name, start)
+            .await
+    }
+
+    /// Starts a component, and adds its statistics to the inspector and the metrics.
+    fn start_with_statistics<S: greenroom_protocols::inspect::Statistics>(
+        &self,
+        kind: &str,
+        name: &str,
+        start: impl Future<Output = Result<S, Failure>>,
+    ) -> impl Future<Output = Result<S, ClusterError>> {
+        self.start_component(kind, name, async move {
+            let component = start.await?;
+            self.registry()
+                .inspect(|inspector| inspector.statistics(name, &component));
+            Ok(component)
+        })
     }
 }

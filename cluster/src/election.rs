@@ -1,7 +1,6 @@
 //! [`Election`]: a handle to the leader election of a cluster.
 
-use greenroom_protocols::lock::Locks;
-use greenroom_protocols::replicated_log::{LeaderInfo, Leadership, ReplicatedLog};
+use greenroom_protocols::replicated_log::{LeaderElection, LeaderInfo, Leadership};
 
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
@@ -12,7 +11,7 @@ use crate::error::ClusterError;
 #[doc = include_str!("../docs/election.md")]
 #[derive(Debug, Clone)]
 #[doc(alias = "Lease", alias = "leader election")]
-pub struct Election(pub(crate) ReplicatedLog<Locks>);
+pub struct Election(LeaderElection);
 
 impl Cluster {
     /// Returns a handle to the leader election. A node is a candidate whether or not it calls this
@@ -26,10 +25,7 @@ impl Cluster {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn election(&self) -> Result<Election, ClusterError> {
-        match &self.0.lease_election {
-            Some(election) => Ok(election.clone()),
-            None => Ok(Election(self.services().await?.locks)),
-        }
+        self.backend().election().await.map(Election)
     }
 }
 

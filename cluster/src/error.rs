@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use greenroom::Failure;
 use thiserror::Error;
 
-/// An error from starting a node or one of its components.
+/// An error from starting a node or one of its components, or one that stopped the node.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -48,6 +48,16 @@ pub enum ClusterError {
         /// The kind and name of the component, such as `log "stock"`.
         component: String,
         /// The cause.
+        #[source]
+        failure: Failure,
+    },
+    /// A background task of the node panicked. This is a [fatal error](greenroom::System::fail), so
+    /// restart the process.
+    #[error("the node's background task `{task}` failed: {failure}")]
+    Task {
+        /// The name of the task, such as `timer delivery`.
+        task: String,
+        /// The panic.
         #[source]
         failure: Failure,
     },

@@ -12,47 +12,26 @@ extern crate greenroom_actor as greenroom;
 
 #[cfg(feature = "axum")]
 pub mod admin;
-mod background_log;
+mod backend;
 pub mod backup;
 mod bootstrap;
 mod builder;
-#[cfg(feature = "cache")]
-mod cache;
 mod cluster;
 mod components;
 mod config;
-mod consistency;
-#[cfg(feature = "axum")]
-mod dashboard;
-mod data_location;
-#[cfg(feature = "postgres")]
-mod database;
 mod discovery;
 mod election;
-mod election_only;
-mod embedded;
 mod error;
-#[cfg(feature = "etcd")]
-mod etcd;
-mod health;
+#[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod lock;
-#[cfg(feature = "metrics")]
-mod metrics;
-mod paxos;
-mod pbft;
-mod rate_limiter;
-mod registry;
-mod replicator;
-mod sagas;
-mod split_detector;
-mod storage;
+mod node;
+mod observe;
 pub mod timers;
-mod topology;
 
 pub use builder::ClusterBuilder;
 pub use cluster::Cluster;
 pub use election::Election;
 pub use error::ClusterError;
-pub use health::NotReady;
 pub use lock::Lock;
+pub use observe::NotReady;

@@ -12,9 +12,10 @@ use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use greenroom_protocols::host::WarningLimiter;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::error::ApiError;
 use crate::config::AdminConfig;
@@ -29,14 +30,12 @@ const MAX_TOKEN_LEN: usize = 1_024;
 /// How long a request may take until its response begins. Membership changes stop sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The least time between warnings about invalid tokens, which anyone can cause.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
-
 /// Decides which requests are served. It has no `Debug`, to keep the token out of logs.
 pub(super) struct Access {
     token: String,
     allow_writes: bool,
-    warned_at: Mutex<Option<Instant>>,
+    /// Anyone can cause a warning about an invalid token.
+    warnings: Mutex<WarningLimiter>,
 }
 
 /// Reads at most `limit` bytes of a regular file. Opening a named pipe could block forever.
@@ -84,7 +83,7 @@ impl Access {
         Ok(Self {
             token: token.to_owned(),
             allow_writes: config.allow_writes,
-            warned_at: Mutex::new(None),
+            warnings: Mutex::default(),
         })
     }
 
@@ -98,9 +97,7 @@ impl Access {
     }
 
     fn reject(&self, client: SocketAddr) -> Response {
-        let mut warned_at = self.warned_at.lock();
-        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            *warned_at = Some(Instant::now());
+        if self.warnings.lock().admit().is_some() {
             tracing::warn!(%client, "admin request without a valid token");
         }
         let message = "the token is missing or wrong; use the one in this node's \

@@ -25,10 +25,9 @@ const CHUNK_SIZE: usize = 256 << 10;
 type Transfer = (DuplexStream, JoinHandle<Result<BackupInfo, Error>>);
 
 pub(super) async fn replicated(State(cluster): State<Cluster>) -> Result<Response, ApiError> {
-    let uses_postgres = cluster.0.config.uses_postgres();
+    let warning = cluster.backend().backup_warning();
     let mut response = respond(cluster, Store::Replicated).await?;
-    if uses_postgres {
-        let warning = "the backup lacks the data in PostgreSQL; back that up with `pg_dump`";
+    if let Some(warning) = warning {
         let warning = HeaderValue::from_static(warning);
         response
             .headers_mut()

@@ -12,7 +12,6 @@ mod responses;
 mod routes;
 mod sagas;
 mod server;
-mod state;
 mod status;
 mod tls;
 mod transactions;
@@ -23,4 +22,3 @@ pub use responses::{
     UnfinishedSaga,
 };
 pub(crate) use server::{Server, start};
-pub(crate) use state::AdminState;

@@ -10,24 +10,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
-use axum::extract::{Path, Request, State};
+use axum::extract::{Path, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use greenroom::prelude::*;
 use greenroom::remote::ReconnectingRef;
 use greenroom::{Failure, SpawnError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use tower::Service;
 
 use super::error::ApiError;
 use super::responses::ErrorBody;
 use crate::cluster::Cluster;
+use crate::node::admin_agent::{Agent, AgentCalls, AgentMsg, CHANGE_TIMEOUT};
 
 /// The name under which each node publishes its [`Agent`].
 const AGENT: &str = "greenroom-admin";
@@ -35,44 +33,8 @@ const AGENT: &str = "greenroom-admin";
 /// How long a node has to answer a query. Its own checks take up to 1 s.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a node has to make a change, which may involve a query of all nodes.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The largest response, which must fit into a remote message.
-const MAX_RESPONSE_SIZE: usize = 3 << 20;
-
 /// The most nodes that are queried at the same time.
 const MAX_CONCURRENT_QUERIES: usize = 128;
-
-/// The status code and the body of a response, or the reason why there is none.
-type PeerResponse = Result<(u16, Bytes), String>;
-
-/// Serves the requests of other nodes.
-struct Agent(Router);
-
-#[actor(pub(super), remote = "greenroom/admin@1")]
-impl Agent {
-    #[message]
-    fn request(&mut self, method: String, uri: String, body: Bytes, reply: Reply<PeerResponse>) {
-        let mut routes = self.0.clone();
-        let request = Request::builder().method(method.as_str()).uri(uri);
-        let request = request.header(CONTENT_TYPE, "application/json");
-        let respond = async move {
-            let Ok(response) = routes.call(request.body(Body::from(body))?).await;
-            let status = response.status().as_u16();
-            Ok((
-                status,
-                to_bytes(response.into_body(), MAX_RESPONSE_SIZE).await?,
-            ))
-        };
-        tokio::spawn(async move {
-            let response: Result<_, Failure> = timeout(CHANGE_TIMEOUT, respond)
-                .await
-                .unwrap_or_else(|elapsed| Err(elapsed.into()));
-            reply.send(response.map_err(|error| error.to_string()));
-        });
-    }
-}
 
 pub(super) async fn publish(cluster: &Cluster, routes: Router) -> Result<(), SpawnError> {
     let agent = cluster.system().spawn(AGENT, move || Agent(routes.clone()));

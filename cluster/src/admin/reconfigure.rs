@@ -14,9 +14,9 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Method;
 use futures::future::join_all;
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::replicated_log::MemberKind;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
 
 use super::error::{ApiError, ApiResult};
 use super::responses::{Changed, LogStatus, Role};
@@ -95,10 +95,10 @@ async fn converge(
     goal: Goal,
     only: Option<&str>,
 ) -> ApiResult<Changed> {
-    if cluster.0.config.is_election_only() {
+    if !cluster.backend().has_logs() {
         return Err(ApiError::refused(NOT_EMBEDDED));
     }
-    let deadline = Instant::now() + RETRY_PERIOD;
+    let mut retry = Retry::fixed(RETRY_DELAY).limit(RETRY_PERIOD);
     let mut changed = BTreeSet::new();
     loop {
         let survey = Survey::take(cluster).await;
@@ -123,13 +123,13 @@ async fn converge(
                 join_all(pending.into_iter().map(|it| send_step(&survey, it))).await
             }
         };
-        if Instant::now() >= deadline {
+        if retry.is_expired() {
             return Err(ApiError::unavailable(format!(
                 "the change is incomplete: {}; repeat the request to continue it",
                 problems.join("; ")
             )));
         }
-        sleep(RETRY_DELAY).await;
+        retry.wait().await;
     }
 }
 

@@ -1,22 +1,21 @@
 //! [`Server`]: the listener of the admin API.
 
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit};
 use axum::middleware::from_fn_with_state;
-use futures::future::select;
 use greenroom::remote::TlsIdentity;
+use greenroom_protocols::host::{Retry, WarningLimiter};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tower::Service;
 
 use super::auth::{Access, guard};
@@ -28,7 +27,7 @@ use crate::error::ClusterError;
 
 const LISTEN: &str = "admin.listen";
 
-/// The most open connections. Further ones wait, so they cannot use up the node's descriptors.
+/// The maximum number of connections. Further ones wait, so they cannot use up the descriptors.
 const MAX_CONNECTIONS: usize = 64;
 
 /// How long a client has for the TLS handshake, and then for the headers of its request.
@@ -52,21 +51,15 @@ pub(crate) struct Server {
 pub(crate) async fn start(cluster: &Cluster, server: Option<Server>) -> Result<(), ClusterError> {
     let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
     agent.map_err(|error| ClusterError::start("the admin agent", error))?;
-    spawn_until_terminated(cluster, drain::run(cluster.clone()));
+    cluster.tasks().spawn("drain", drain::run(cluster.clone()));
     if let Some(server) = server {
         let (address, tls) = (server.address, server.tls.is_some());
         cluster.registry().admin.address.get_or_init(|| address);
         tracing::info!(%address, tls, "admin API listening");
-        spawn_until_terminated(cluster, server.run(routes::for_clients(cluster)));
+        let serve = server.run(routes::for_clients(cluster));
+        cluster.tasks().spawn("admin API", serve);
     }
     Ok(())
-}
-
-fn spawn_until_terminated(cluster: &Cluster, task: impl Future<Output = ()> + Send + 'static) {
-    let system = cluster.system().clone();
-    tokio::spawn(async move {
-        select(pin!(system.terminated()), pin!(task)).await;
-    });
 }
 
 impl Cluster {
@@ -115,6 +108,8 @@ impl Server {
             .layer(DefaultBodyLimit::max(MAX_REQUEST_SIZE))
             .layer(from_fn_with_state(self.access, guard));
         let mut connections = JoinSet::new();
+        let (mut retry, mut warnings) =
+            (Retry::fixed(ACCEPT_RETRY_DELAY), WarningLimiter::default());
         loop {
             while connections.try_join_next().is_some() {}
             if connections.len() >= MAX_CONNECTIONS {
@@ -123,8 +118,10 @@ impl Server {
             let (stream, client) = match self.listener.accept().await {
                 Ok(connection) => connection,
                 Err(error) => {
-                    tracing::warn!(%error, "admin API failed to accept a connection");
-                    sleep(ACCEPT_RETRY_DELAY).await;
+                    if warnings.admit().is_some() {
+                        tracing::warn!(%error, "admin API failed to accept a connection");
+                    }
+                    retry.wait().await;
                     continue;
                 }
             };

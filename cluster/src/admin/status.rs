@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::peers::Peers;
 use super::responses::{LogStatus, MemberStatus, NodeStatus, Role};
 use crate::cluster::Cluster;
-use crate::embedded::CHECK_TIMEOUT;
+use crate::node::CHECK_TIMEOUT;
 
 /// The status of every node that responded.
 pub(super) struct Survey<'a> {

@@ -10,21 +10,18 @@
 //! `leaseTransitions` it keeps rising after the Lease is deleted. The holder recognizes its Lease
 //! by that token, so two processes with the same name still exclude each other.
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, Either, select};
-use greenroom::{Failure, ShutdownPhase, System};
+use futures::future::{Either, select};
+use greenroom::{Failure, System};
 use greenroom_protocols::Epoch;
-use greenroom_protocols::replicated_log::{
-    ConsensusBackend, GroupId, LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReadFn,
-    ReplicatedLog, StateMachine,
-};
+use greenroom_protocols::host::WarningLimiter;
+use greenroom_protocols::replicated_log::external::Election;
+use greenroom_protocols::replicated_log::{GroupId, LeaderElection, LeaderInfo, LeaderLease};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
@@ -34,9 +31,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::KubernetesConfig;
-use crate::election::Election;
-use crate::embedded::Replicas;
 use crate::error::ClusterError;
+use crate::node::LocalNode;
 
 /// The annotation with the fencing token of the latest holder.
 const TOKEN: &str = "greenroom/fencing-token";
@@ -48,8 +44,7 @@ const RELEASED_SECONDS: i32 = 1;
 /// How long the release, and a request that is in flight before it, can each delay a shutdown.
 const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What this node knows about the election. It is the backend of a log that accepts no commands, so
-/// that leader tasks and singletons use the same code as on the other backends.
+/// What this node knows about the election.
 #[derive(Debug, Clone)]
 struct Status {
     lease: Arc<LeaderLease>,
@@ -75,62 +70,55 @@ struct Candidate {
     highest_token: u64,
 }
 
-impl KubernetesConfig {
-    /// Starts to campaign for the Lease, if one is configured.
-    pub(crate) fn start_election(
-        &self,
-        replicas: &Replicas,
-    ) -> Result<Option<Election>, ClusterError> {
-        let Some(name) = self.lease.clone() else {
-            return Ok(None);
-        };
-        let (client, clock_origin) = (self.client()?, Instant::now());
-        let path = format!("{}/{name}", client.default_namespace());
-        let status = Status {
-            lease: LeaderLease::new(clock_origin),
-            leader: Arc::default(),
-            problem: Arc::new(Mutex::new(Some("has not been read yet".to_owned()))),
-        };
-        let candidate = Candidate {
-            api: Api::default_namespaced(client),
-            name,
-            node: replicas.node.name().to_owned(),
-            duration: self.lease_duration,
-            scope: GroupId(crc32c::crc32c(path.as_bytes()).into()),
-            clock_origin,
-            status: status.clone(),
-            observed: None,
-            token: None,
-            highest_token: 0,
-        };
-        let system = &replicas.system;
-        let task = tokio::spawn(candidate.run(system.clone()));
-        let release = async move || drop(task.await);
-        system.on_shutdown(
-            ShutdownPhase::Close,
-            "lease",
-            MAX_REQUEST_TIMEOUT * 3,
-            release,
-        );
-        let problem = Arc::clone(&status.problem);
-        replicas.registry.add_check(Arc::new(move || {
-            let problem = problem.lock().clone();
-            ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
-        }));
-        Ok(Some(Election(ReplicatedLog::from_backend(status))))
-    }
+/// Starts to campaign for the Lease, if one is configured.
+pub(super) fn start(
+    local: &LocalNode,
+    config: &KubernetesConfig,
+) -> Result<Option<LeaderElection>, ClusterError> {
+    let Some(name) = config.lease.clone() else {
+        return Ok(None);
+    };
+    let (client, clock_origin) = (config.client()?, Instant::now());
+    let path = format!("{}/{name}", client.default_namespace());
+    let status = Status {
+        lease: LeaderLease::new(clock_origin),
+        leader: Arc::default(),
+        problem: Arc::new(Mutex::new(Some("has not been read yet".to_owned()))),
+    };
+    let candidate = Candidate {
+        api: Api::default_namespaced(client),
+        name,
+        node: local.node.name().to_owned(),
+        duration: config.lease_duration,
+        scope: GroupId(crc32c::crc32c(path.as_bytes()).into()),
+        clock_origin,
+        status: status.clone(),
+        observed: None,
+        token: None,
+        highest_token: 0,
+    };
+    let campaign = candidate.run(local.system.clone());
+    local
+        .tasks
+        .spawn_with_cleanup("lease", MAX_REQUEST_TIMEOUT * 3, campaign);
+    let problem = Arc::clone(&status.problem);
+    local.registry.add_check(Arc::new(move || {
+        let problem = problem.lock().clone();
+        ready(problem.map(|problem| format!("the Lease {path} {problem}"))).boxed()
+    }));
+    Ok(Some(LeaderElection::new(status)))
 }
 
 impl Candidate {
     /// Campaigns until all actors have stopped, and then releases the Lease.
     async fn run(mut self, system: System) {
         let request_timeout = MAX_REQUEST_TIMEOUT.min(self.duration / 2);
-        let mut last_error = None;
+        let mut warnings = WarningLimiter::default();
         loop {
             // Not cancelled by a shutdown, because the release needs the outcome of the last write.
             let result = timeout(request_timeout, self.step()).await;
             let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            self.report(result.err().as_ref(), &mut last_error);
+            self.report(result.err().as_ref(), &mut warnings);
             let delay = pin!(sleep(self.duration / 8));
             if let Either::Left(_) = select(pin!(system.terminated()), delay).await {
                 break;
@@ -147,13 +135,15 @@ impl Candidate {
         }
     }
 
-    /// Logs an `error` that differs from the previous one, and updates the node's readiness.
-    fn report(&self, error: Option<&Failure>, last_error: &mut Option<String>) {
+    /// Logs `error` unless it was logged recently, and updates the node's readiness.
+    fn report(&self, error: Option<&Failure>, warnings: &mut WarningLimiter<String>) {
         let text = error.map(|error| match api_status(error) {
             Some(status) => status.message.clone(),
             None => format!("{error:#}"),
         });
-        if let Some(error) = text.as_ref().filter(|_| text != *last_error) {
+        if let Some(error) = &text
+            && warnings.admit_key(error.clone()).is_some()
+        {
             tracing::warn!(
                 lease = self.name,
                 error,
@@ -167,7 +157,6 @@ impl Candidate {
         if text.is_none() || is_refused || self.observed.is_none() {
             *self.status.problem.lock() = text.as_ref().map(|text| format!("is unusable: {text}"));
         }
-        *last_error = text;
     }
 
     /// Renews the Lease if this node holds it. Otherwise reads it, and takes it if it is free.
@@ -337,30 +326,13 @@ fn api_status(error: &Failure) -> Option<&kube::core::Status> {
     }
 }
 
-/// [`Election`] makes no proposals, reads or membership changes.
-impl<A: StateMachine> ConsensusBackend<A> for Status {
-    fn propose(&self, _: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
-        ready(Err(ProposeError::Stopped)).boxed()
-    }
-
-    fn read(&self, _: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
-        ready(Err(ProposeError::Stopped)).boxed()
-    }
-
-    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
-        let leader = self.leader.lock().clone();
-        let leader = leader.filter(|(_, expires_at)| Instant::now() < *expires_at);
-        ready(Ok(leader.map(|(leader, _)| leader))).boxed()
-    }
-
+impl Election for Status {
     fn lease(&self) -> &Arc<LeaderLease> {
         &self.lease
     }
 
-    fn change_membership(
-        &self,
-        _: BTreeMap<NodeName, MemberKind>,
-    ) -> BoxFuture<'_, Result<(), ProposeError>> {
-        ready(Err(ProposeError::Stopped)).boxed()
+    fn leader(&self) -> Option<LeaderInfo> {
+        let (leader, expires_at) = self.leader.lock().clone()?;
+        (Instant::now() < expires_at).then_some(leader)
     }
 }

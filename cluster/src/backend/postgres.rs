@@ -11,9 +11,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
-use crate::embedded::CHECK_TIMEOUT;
 use crate::error::ClusterError;
-use crate::registry::Check;
+use crate::node::{CHECK_TIMEOUT, Check};
 
 const URL_KEY: &str = "postgres.url";
 

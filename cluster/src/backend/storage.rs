@@ -4,6 +4,7 @@
 //! chose the wrong store would work until its first restart.
 
 use std::error::Error;
+use std::fmt;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::ops::RangeInclusive;
@@ -13,13 +14,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::{Failure, SpawnError, System};
+use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::journal::{
     FileStorage, JournalError, JournalStore, RecordKey, Storage, StorageError, WriteBatch, WriteOp,
 };
 use greenroom_protocols::replicated_log::NodeName;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
 
+use crate::bootstrap::BOOTSTRAP_JOURNAL;
 use crate::config::Config;
 use crate::error::ClusterError;
 
@@ -27,9 +29,6 @@ const DATA_DIR: &str = "node.data_dir";
 
 pub(crate) const REPLICATED_DIR: &str = "replicated";
 pub(crate) const LOCAL_DIR: &str = "local";
-
-/// The journal of the voter tracker. It is in the store of the replicas, so both are lost together.
-pub(crate) const BOOTSTRAP_JOURNAL: &str = "greenroom/bootstrap";
 
 /// The journal whose owner is the `cluster.id` of the replicas.
 const CLUSTER_ID: &str = "greenroom/cluster-id";
@@ -110,12 +109,14 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
 }
 
 /// Returns the stores of a node on etcd, which opens no files.
-pub(crate) fn diskless(config: &Config) -> OpenStores {
+#[cfg(feature = "etcd")]
+pub(super) fn diskless(config: &Config, no_database: ClusterError) -> OpenStores {
     let reason = "a node on etcd stores no replicas, so this write would not be durable";
     let replicated = NoStorage(ClusterError::config("etcd.endpoints", reason));
-    let local = config.require_database().err();
-    let local = local.map_or_else(NoStorage::with_database, NoStorage);
-    custom(replicated, local)
+    match config.uses_postgres() {
+        true => custom(replicated, NoStorage::with_database()),
+        false => custom(replicated, NoStorage(no_database)),
+    }
 }
 
 /// Returns stores that open no files. A write fails with `error`.
@@ -151,8 +152,8 @@ impl Storage for NoStorage {
 }
 
 async fn open_storage(path: &Path) -> Result<FileStorage, ClusterError> {
-    let deadline = Instant::now() + FILE_LOCK_TIMEOUT;
-    let (directory, mut has_warned) = (path.display(), false);
+    let mut retry = Retry::fixed(FILE_LOCK_TIMEOUT / 20).limit(FILE_LOCK_TIMEOUT);
+    let (directory, mut warnings) = (path.display(), WarningLimiter::default());
     let reason = loop {
         let owned = path.to_owned();
         // The integrity check reads all files.
@@ -165,15 +166,14 @@ async fn open_storage(path: &Path) -> Result<FileStorage, ClusterError> {
             Err(error) if !is_locked(&error) => {
                 break format!("{error}; check the permissions and the free space");
             }
-            Err(_) if Instant::now() >= deadline => {
+            Err(_) if retry.is_expired() => {
                 break format!(
                     "{directory} is in use by another node; give each node its own directory"
                 );
             }
-            Err(_) if has_warned => sleep(FILE_LOCK_TIMEOUT / 20).await,
+            Err(_) if warnings.admit().is_none() => retry.wait().await,
             Err(_) => {
                 tracing::warn!(%directory, "waiting for another process to close the journals");
-                has_warned = true;
             }
         }
     };
@@ -207,10 +207,47 @@ fn io_kind(error: &StorageError) -> Option<io::ErrorKind> {
     Some(error.source()?.downcast_ref::<io::Error>()?.kind())
 }
 
+/// The node and the cluster to which a store belongs. Its text is the owner of [`IDENTITY`], so
+/// the format must never change.
+struct Identity {
+    node: String,
+    /// The name of the cluster, quoted and escaped.
+    cluster: String,
+}
+
+impl Identity {
+    fn new(node: &str, cluster: &str) -> Self {
+        Self {
+            node: node.to_owned(),
+            cluster: format!("{cluster:?}"),
+        }
+    }
+
+    fn parse(stored: &[u8]) -> Option<Self> {
+        let text = str::from_utf8(stored).ok()?;
+        let (node, cluster) = text.strip_prefix("node ")?.split_once(" of cluster ")?;
+        Some(Self {
+            node: node.to_owned(),
+            cluster: cluster.to_owned(),
+        })
+    }
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {} of cluster {}", self.node, self.cluster)
+    }
+}
+
 impl Stores {
+    pub(super) async fn open(system: &System, open: OpenStores) -> Result<Self, ClusterError> {
+        let stores = open(system.clone()).await;
+        stores.map_err(|error| ClusterError::start("the journals", error))
+    }
+
     /// Records the settings that must never change, or checks them against the recorded ones.
     pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
-        let identity = format!("node {node} of cluster {:?}", config.cluster_name);
+        let identity = Identity::new(node, &config.cluster_name).to_string();
         // A store with an owner goes first, so that a refused node does not claim the other one.
         let mut stores = vec![&self.local, &self.replicated];
         let local_owner = self.local.journal(IDENTITY).read(OWNER_KEYSPACE, ..).await;
@@ -255,14 +292,18 @@ pub(crate) async fn reassign(
     cluster_id: Option<u8>,
 ) -> Result<(), Failure> {
     let records = store.journal(IDENTITY).read(OWNER_KEYSPACE, 1..=1).await?;
-    let identity = records
+    let recorded = records
         .first()
-        .map(|(_, owner)| String::from_utf8_lossy(owner));
-    let Some((_, cluster)) = identity.as_ref().and_then(|it| it.split_once(" of ")) else {
+        .and_then(|(_, owner)| Identity::parse(owner));
+    let Some(recorded) = recorded else {
         return Err(Failure::message("the data is not that of a `Cluster` node"));
     };
+    let identity = node.map(|node| Identity {
+        node: node.to_string(),
+        ..recorded
+    });
     let owners = [
-        node.map(|node| (IDENTITY, format!("node {node} of {cluster}"))),
+        identity.map(|identity| (IDENTITY, identity.to_string())),
         cluster_id.map(|id| (CLUSTER_ID, id.to_string())),
     ];
     for (journal, owner) in owners.into_iter().flatten() {

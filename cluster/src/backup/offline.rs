@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::task::spawn_blocking;
 
 use super::error::Error;
-use crate::storage::{self, LOCAL_DIR, REPLICATED_DIR};
+use crate::backend::storage::{self, LOCAL_DIR, REPLICATED_DIR};
 
 /// The directory that holds a restore until it is complete.
 const PARTIAL_DIR: &str = "restore.partial";

@@ -33,21 +33,15 @@ impl Cluster {
     }
 
     fn store_to_back_up(&self, store: Store) -> Result<&JournalStore, Error> {
-        let has_started = matches!(self.0.services.peek(), Some(Ok(_)));
-        match store {
-            Store::Local if self.0.config.uses_postgres() => Err(Error::Refused(
-                "this node's journals are in PostgreSQL; back them up with `pg_dump`".to_owned(),
-            )),
-            _ if self.0.config.etcd.is_enabled() => Err(Error::Refused(
-                "this node's data is in etcd; back it up with `etcdctl snapshot save`".to_owned(),
-            )),
-            Store::Local => Ok(&self.0.local),
-            Store::Replicated if has_started && self.registry().starting().is_empty() => {
-                Ok(&self.0.replicas.store)
+        let backend = self.backend();
+        let has_started = backend.has_services() && self.registry().starting().is_empty();
+        let store = match (store, backend.replicated_store()) {
+            (Store::Local, _) => backend.local_store(),
+            (Store::Replicated, Ok(_)) if !has_started => {
+                Err("cannot back up a node that is still starting; wait until it is ready")
             }
-            Store::Replicated => Err(Error::Refused(
-                "cannot back up a node that is still starting; wait until it is ready".to_owned(),
-            )),
-        }
+            (Store::Replicated, store) => store,
+        };
+        store.map_err(|reason| Error::Refused(reason.to_owned()))
     }
 }

@@ -15,4 +15,4 @@ mod agreement;
 mod survey;
 mod voter_tracker;
 
-pub(crate) use voter_tracker::VoterTracker;
+pub(crate) use voter_tracker::{BOOTSTRAP_JOURNAL, VoterTracker};

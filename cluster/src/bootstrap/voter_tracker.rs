@@ -7,10 +7,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use greenroom::remote::Node;
-use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, codec};
+use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, System, codec};
 use greenroom_protocols::Membership;
+#[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::VoterSource;
-use greenroom_protocols::journal::{Journal, WriteBatch};
+use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::journal::{Journal, JournalStore, WriteBatch};
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, ReplicatedLog, ReplicatedLogBuilder, StateMachine, has_replica,
 };
@@ -22,12 +24,14 @@ use super::agreement::{self, Acceptor, Proposal, Voters};
 use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
 use crate::config::ExpectedVoters;
 use crate::discovery::Discovery;
-use crate::embedded::Replicas;
 use crate::error::ClusterError;
-use crate::storage::BOOTSTRAP_JOURNAL;
+use crate::node::{LocalNode, LogId, Tasks};
+
+/// The journal of the voter tracker. It is in the store of the replicas, so both are lost together.
+pub(crate) const BOOTSTRAP_JOURNAL: &str = "greenroom/bootstrap";
 
 /// The log whose membership defines the voters.
-const REFERENCE_LOG: &str = "greenroom.locks";
+const REFERENCE_LOG: LogId<'static> = LogId::Locks;
 
 const RECORD_VERSION: u32 = 1;
 
@@ -44,8 +48,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time between two searches for a node that was recovered separately.
 const MAX_RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How long a search for the cluster may take without a warning.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state that the tracker keeps in [`BOOTSTRAP_JOURNAL`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +92,7 @@ pub(crate) struct VoterTracker {
 }
 
 /// The actor that answers other nodes, and owns the task of the tracker.
-struct Responder(Arc<VoterTracker>);
+struct Responder(Arc<VoterTracker>, Tasks);
 
 impl Actor for Responder {
     type Msg = Request;
@@ -96,7 +100,7 @@ impl Actor for Responder {
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let (tracker, myself) = (Arc::clone(&self.0), ctx.myself());
         tracker.node.publish(PUBLISHED_NAME, &myself);
-        ctx.spawn_task(async move {
+        self.1.spawn_in(ctx, "voter tracker", async move {
             if let Err(failure) = tracker.run(&myself).await {
                 // The node has left, or the journal has failed the system.
                 tracing::debug!(%failure, "stopped tracking the voters");
@@ -104,7 +108,7 @@ impl Actor for Responder {
         })?;
         if self.0.is_recovered {
             let (tracker, myself, system) = (Arc::clone(&self.0), ctx.myself(), ctx.system());
-            ctx.spawn_task(async move {
+            self.1.spawn_in(ctx, "recovery check", async move {
                 if let Some(error) = tracker.find_second_recovery(&myself).await {
                     system.fail(error);
                 }
@@ -129,12 +133,14 @@ impl Actor for Responder {
 impl VoterTracker {
     /// Loads the record, and starts to look for the cluster unless this node already belongs to it.
     pub(crate) async fn start(
-        replicas: &Replicas,
+        local: &LocalNode,
+        store: &JournalStore,
+        is_recovered: bool,
         membership: &Membership,
         discovery: &Arc<Discovery>,
         expected: &ExpectedVoters,
     ) -> Result<Arc<Self>, Failure> {
-        let journal = replicas.store.journal(BOOTSTRAP_JOURNAL);
+        let journal = store.journal(BOOTSTRAP_JOURNAL);
         let journal = journal.claim("bootstrap").await?;
         let mut record = match journal.read(0, ..).await?.first() {
             Some((_, bytes)) => {
@@ -143,7 +149,7 @@ impl VoterTracker {
             None => Record::default(),
         };
         // A replica exists without a record after a restore, or if `cluster.voters` was used.
-        let is_member = has_replica(&replicas.store.journal(REFERENCE_LOG)).await?;
+        let is_member = has_replica(&store.journal(REFERENCE_LOG.name())).await?;
         if is_member {
             record.stage = Stage::Joined;
         }
@@ -158,12 +164,12 @@ impl VoterTracker {
         let seeds = addresses.values().cloned().collect();
         membership.set_seeds(seeds).await?;
         let tracker = Arc::new(Self {
-            node: replicas.node.clone(),
-            name: replicas.topology.name.clone(),
+            node: local.node.clone(),
+            name: local.topology.name.clone(),
             membership: membership.clone(),
             discovery: Arc::clone(discovery),
             expected: expected.clone(),
-            is_recovered: replicas.is_recovered,
+            is_recovered,
             journal,
             record: record.into(),
             voters: Arc::new(Mutex::new(voters)),
@@ -171,14 +177,13 @@ impl VoterTracker {
             reference: OnceLock::new(),
         });
         let voters = Arc::clone(&tracker.voters);
-        replicas.registry.add_check(Arc::new(move || {
+        local.registry.add_check(Arc::new(move || {
             let reason = voters.lock().clone().err();
             ready(reason.map(|reason| format!("bootstrap is waiting: {reason}"))).boxed()
         }));
-        let shared = Arc::clone(&tracker);
-        let responder = move || Responder(Arc::clone(&shared));
-        let system = &replicas.system;
-        system.spawn("cluster-bootstrap", responder).await?;
+        let (shared, tasks) = (Arc::clone(&tracker), local.tasks.clone());
+        let responder = move || Responder(Arc::clone(&shared), tasks.clone());
+        local.system.spawn("cluster-bootstrap", responder).await?;
         Ok(tracker)
     }
 
@@ -194,18 +199,18 @@ impl VoterTracker {
         voters.collect()
     }
 
-    /// Waits until the voters are known, and starts the replica of the log `name` with them.
+    /// Waits until the voters are known, and starts the replica of the log `id` with them.
     pub(crate) async fn start_log<A: StateMachine>(
         &self,
-        replicas: &Replicas,
-        name: &str,
+        system: &System,
+        id: LogId<'_>,
+        journal: Journal,
         mut builder: ReplicatedLogBuilder<A>,
     ) -> Result<ReplicatedLog<A>, Failure> {
-        let journal = replicas.store.journal(name);
         let known = self.known_voters().await;
-        let voters = match name == REFERENCE_LOG || has_replica(&journal).await? {
+        let voters = match id == REFERENCE_LOG || has_replica(&journal).await? {
             true => known,
-            false => self.wait_for_quorum(name).await,
+            false => self.wait_for_quorum(id.name()).await,
         };
         if !voters.contains(&self.name) {
             builder = builder.initial_member(self.name.clone(), MemberKind::Learner, "");
@@ -215,8 +220,8 @@ impl VoterTracker {
         }
         let addresses = Arc::clone(&self.addresses);
         let builder = builder.address_lookup(move |name| addresses.lock().get(name).cloned());
-        let log = builder.start(&replicas.system, journal).await?;
-        if name == REFERENCE_LOG {
+        let log = builder.start(system, journal).await?;
+        if id == REFERENCE_LOG {
             let log = log.clone();
             let read = move |is_linearizable| read_voters(log.clone(), is_linearizable).boxed();
             self.reference.get_or_init(|| Box::new(read));
@@ -225,6 +230,7 @@ impl VoterTracker {
     }
 
     /// Waits until at least one voter is known, and returns the voters.
+    #[cfg(any(feature = "crdt", feature = "paxos"))]
     pub(crate) async fn agreed_voters(&self) -> Voters {
         loop {
             let voters = self.known_voters().await;
@@ -248,16 +254,16 @@ impl VoterTracker {
     }
 
     async fn wait_for_quorum(&self, log: &str) -> Voters {
-        let mut next_warning = Instant::now() + WARNING_INTERVAL;
+        let mut retry = Retry::fixed(POLL_INTERVAL / 10);
+        let mut warnings = WarningLimiter::default().delayed();
         loop {
             if let Some(voters) = self.read_voters(true).await {
                 return voters;
             }
-            if Instant::now() >= next_warning {
-                next_warning = Instant::now() + WARNING_INTERVAL;
+            if warnings.admit().is_some() {
                 tracing::warn!(log, "new replica is waiting for a majority of the voters");
             }
-            sleep(POLL_INTERVAL / 10).await;
+            retry.wait().await;
         }
     }
 
@@ -358,7 +364,8 @@ impl VoterTracker {
     /// The split detector does not replace this check: it starts after the built-in logs, sees only
     /// gossip members, and needs several checks before it stops a node.
     async fn find_second_recovery(&self, myself: &ActorRef<Request>) -> Option<ClusterError> {
-        let mut delay = POLL_INTERVAL;
+        // Back off, because the search never ends in a cluster that keeps a single voter.
+        let mut retry = Retry::new(POLL_INTERVAL..=MAX_RECOVERY_CHECK_INTERVAL);
         loop {
             let local = (self.name.clone(), (myself.clone(), Status::Joined(None)));
             let survey = Survey::run(&self.node, local, self.contacts().await).await;
@@ -374,15 +381,14 @@ impl VoterTracker {
                     );
                     return Some(ClusterError::config("cluster.id", reason));
                 }
-                _ => sleep(delay).await,
+                _ => retry.wait().await,
             }
-            // Back off, because the search never ends in a cluster that keeps a single voter.
-            delay = (delay + POLL_INTERVAL).min(MAX_RECOVERY_CHECK_INTERVAL);
         }
     }
 
     async fn find_cluster(&self, myself: &ActorRef<Request>) -> (Stage, Voters) {
-        let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
+        let (started_at, mut warnings) = (Instant::now(), WarningLimiter::default());
+        let mut retry = Retry::fixed(POLL_INTERVAL);
         let mut group = (BTreeSet::new(), Instant::now());
         loop {
             let local = (self.name.clone(), (myself.clone(), self.status().await));
@@ -395,12 +401,11 @@ impl VoterTracker {
                 Ok(decision) => return decision,
                 Err(reason) => reason,
             };
-            if Instant::now() >= next_warning {
-                next_warning = Instant::now() + WARNING_INTERVAL;
+            if started_at.elapsed() >= FIRST_WARNING_DELAY && warnings.admit().is_some() {
                 tracing::warn!(node = %self.name, reason, "bootstrap is waiting");
             }
             *self.voters.lock() = Err(reason);
-            sleep(POLL_INTERVAL).await;
+            retry.wait().await;
         }
     }
 
@@ -441,6 +446,7 @@ impl VoterTracker {
     }
 }
 
+#[cfg(feature = "crdt")]
 impl VoterSource for VoterTracker {
     fn voters(&self) -> BoxFuture<'_, Result<Voters, String>> {
         self.agreed_voters().map(Ok).boxed()

@@ -148,17 +148,6 @@ impl EtcdConfig {
     }
 }
 
-impl Config {
-    /// Refuses a component that needs durable storage if the node is on etcd and has no database.
-    pub(crate) fn require_database(&self) -> Result<(), ClusterError> {
-        if self.etcd.is_enabled() && !self.uses_postgres() {
-            let reason = "not set, and etcd stores no events, sagas or journals; give a database";
-            return Err(ClusterError::config("postgres.url", reason));
-        }
-        Ok(())
-    }
-}
-
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("<hidden>")

@@ -7,15 +7,14 @@ use std::time::Duration;
 use greenroom::remote::Node;
 use greenroom::{Actor, ActorResult, Context};
 use greenroom_protocols::Membership;
+use greenroom_protocols::host::WarningLimiter;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::source::{self, Answer, Source};
-use crate::bootstrap::VoterTracker;
-use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::embedded::Replicas;
 use crate::error::ClusterError;
+use crate::node::{LocalNode, Tasks};
 
 /// How long a lookup may take. It allows for one DNS query that times out after 5 s.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,9 +22,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how long after its start a node polls faster, because others often start with it.
 const STARTUP_PERIOD: Duration = Duration::from_secs(60);
 const STARTUP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The time between two warnings about failed lookups.
-const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A source and its latest results.
 pub(crate) struct Discovery {
@@ -44,15 +40,15 @@ struct State {
 }
 
 /// The actor that owns the polling task, so that the task ends with the system.
-struct Poller(Arc<Discovery>, Membership);
+struct Poller(Arc<Discovery>, Membership, Tasks);
 
 impl Actor for Poller {
     type Msg = ();
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let (discovery, membership) = (Arc::clone(&self.0), self.1.clone());
-        ctx.spawn_task(async move { discovery.poll(&membership).await })?;
-        Ok(())
+        let poll = async move { discovery.poll(&membership).await };
+        self.2.spawn_in(ctx, "discovery", poll)
     }
 
     async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
@@ -60,42 +56,39 @@ impl Actor for Poller {
     }
 }
 
-impl Replicas {
-    /// Starts the configured source, and bootstrap if `cluster.expected_voters` is set. Waits for
-    /// neither.
-    pub(crate) async fn start_discovery(
-        &mut self,
+impl Discovery {
+    /// Creates the configured source, if there is one, without contacting it.
+    pub(crate) fn new(
+        local: &LocalNode,
         config: &Config,
-        membership: &Membership,
-    ) -> Result<(), ClusterError> {
+    ) -> Result<Option<Arc<Self>>, ClusterError> {
         if config.discovery.sources().next().is_none() {
-            return Ok(());
+            return Ok(None);
         }
-        let discovery = Arc::new(Discovery {
-            source: source::open(config, &self.topology, &self.node)?,
+        Ok(Some(Arc::new(Self {
+            source: source::open(config, &local.topology, &local.node)?,
             interval: config.discovery.interval,
-            voters: self.topology.voters.values().cloned().collect(),
+            voters: local.topology.voters.values().cloned().collect(),
             state: Mutex::new(State {
                 addresses: BTreeSet::new(),
                 problem: Some("the first lookup has not finished".to_owned()),
             }),
-        });
-        // The tracker goes first, so that the seeds from its record do not replace newer ones.
-        if let Some(expected) = &config.expected_voters {
-            let tracker = VoterTracker::start(self, membership, &discovery, expected).await;
-            let tracker = tracker.map_err(|error| ClusterError::start("bootstrap", error))?;
-            self.voter_tracker = Some(tracker);
-        }
-        self.discovery = Some(Arc::clone(&discovery));
-        let membership = membership.clone();
-        let poller = move || Poller(Arc::clone(&discovery), membership.clone());
-        let poller = self.system.spawn("cluster-discovery", poller).await;
+        })))
+    }
+
+    /// Starts to poll the source. Does not wait for the first lookup.
+    pub(crate) async fn start(
+        self: Arc<Self>,
+        local: &LocalNode,
+        membership: &Membership,
+    ) -> Result<(), ClusterError> {
+        let (membership, tasks) = (membership.clone(), local.tasks.clone());
+        let poller = move || Poller(Arc::clone(&self), membership.clone(), tasks.clone());
+        let poller = local.system.spawn("cluster-discovery", poller).await;
         poller.map_err(|error| ClusterError::start("discovery", error))?;
         Ok(())
     }
-}
 
-impl Discovery {
     /// Returns the result of the last successful lookup.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.state.lock().addresses.iter().cloned().collect()
@@ -123,7 +116,7 @@ impl Discovery {
 
     async fn poll(&self, membership: &Membership) {
         let started_at = Instant::now();
-        let (mut next_warning, mut has_warned) = (started_at, false);
+        let (mut warnings, mut has_warned) = (WarningLimiter::default(), false);
         loop {
             match self.lookup().await {
                 Ok(addresses) => {
@@ -137,8 +130,8 @@ impl Discovery {
                     }
                 }
                 Err(problem) => {
-                    if Instant::now() >= next_warning {
-                        (next_warning, has_warned) = (Instant::now() + WARNING_INTERVAL, true);
+                    if warnings.admit().is_some() {
+                        has_warned = true;
                         tracing::warn!(problem, "discovery failed; keeping the known addresses");
                     }
                     self.state.lock().problem = Some(problem);
@@ -164,15 +157,5 @@ impl Discovery {
         let mut seeds = addresses;
         seeds.extend(self.voters.iter().cloned());
         Some(seeds.into_iter().collect())
-    }
-}
-
-impl Cluster {
-    /// Returns the addresses that the last successful [discovery](crate#discovery) lookup found,
-    /// whether or not a node runs there. Empty until then, and if no source is configured.
-    #[must_use]
-    pub fn discovered_addresses(&self) -> Vec<String> {
-        let discovery = self.0.replicas.discovery.as_ref();
-        discovery.map_or_else(Vec::new, |discovery| discovery.addresses())
     }
 }

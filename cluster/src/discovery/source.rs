@@ -14,7 +14,7 @@ use super::dns::Dns;
 use super::pods::Pods;
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::topology::Topology;
+use crate::node::Topology;
 
 /// The `HOST:PORT` of each node, or why they are unknown and how to correct that.
 pub(super) type Answer = Result<BTreeSet<String>, String>;

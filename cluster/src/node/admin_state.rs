@@ -17,20 +17,20 @@ use greenroom_protocols::two_phase::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::peers::AgentMsg;
+use super::admin_agent::AgentMsg;
 
 #[derive(Default)]
 pub(crate) struct AdminState {
-    pub(super) address: OnceLock<SocketAddr>,
-    pub(super) agent: OnceLock<ActorRef<AgentMsg>>,
+    pub(crate) address: OnceLock<SocketAddr>,
+    pub(crate) agent: OnceLock<ActorRef<AgentMsg>>,
     /// The logs that run on the embedded Raft.
-    pub(super) replicas: Mutex<BTreeMap<String, Arc<dyn AnyReplica>>>,
-    pub(super) participants: Mutex<BTreeMap<String, Arc<dyn AnyParticipant>>>,
-    pub(super) is_draining: AtomicBool,
-    pub(super) drain_changed: Notify,
+    pub(crate) replicas: Mutex<BTreeMap<String, Arc<dyn AnyReplica>>>,
+    pub(crate) participants: Mutex<BTreeMap<String, Arc<dyn AnyParticipant>>>,
+    pub(crate) is_draining: AtomicBool,
+    pub(crate) drain_changed: Notify,
 }
 
-pub(super) trait AnyReplica: Send + Sync {
+pub(crate) trait AnyReplica: Send + Sync {
     fn status(&self) -> BoxFuture<'_, Result<Status, ProposeError>>;
 
     fn transfer_leader(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>>;
@@ -41,7 +41,7 @@ pub(super) trait AnyReplica: Send + Sync {
     ) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
 
-pub(super) trait AnyParticipant: Send + Sync {
+pub(crate) trait AnyParticipant: Send + Sync {
     fn list(&self) -> BoxFuture<'_, Result<Vec<InDoubt>, AskError>>;
 
     fn resolve(&self, id: TransactionId, decision: Decision)
@@ -61,7 +61,7 @@ impl AdminState {
         self.participants.lock().insert(name.to_owned(), handle);
     }
 
-    pub(super) fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.is_draining.load(Ordering::Relaxed)
     }
 }

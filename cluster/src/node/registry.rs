@@ -3,17 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Failure, System};
+#[cfg(feature = "consistency")]
 use greenroom_protocols::consistency::LogSet;
 use greenroom_protocols::inspect::Inspector;
 use greenroom_resilience::{Pipeline, deadline};
 use parking_lot::Mutex;
+#[cfg(feature = "consistency")]
 use tokio::sync::Semaphore;
 
-use crate::election_only;
+#[cfg(feature = "axum")]
+use super::admin_state::AdminState;
 use crate::error::ClusterError;
+
+/// How long a readiness check waits. Kubernetes gives a probe 1 s by default.
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The longest name of a component, which is the limit of two-phase commit participants.
 const MAX_NAME_LEN: usize = 30;
@@ -23,38 +30,40 @@ pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Sen
 
 pub(crate) struct Registry {
     system: System,
-    is_election_only: bool,
     /// Whether each component has finished starting, by its kind and name.
     components: Mutex<BTreeMap<String, bool>>,
     /// The components whose start does not delay readiness.
     background: Mutex<BTreeSet<String>>,
     checks: Mutex<Vec<Check>>,
     inspector: Mutex<Inspector>,
+    #[cfg(feature = "consistency")]
     pub(crate) consistent_logs: LogSet,
     /// One permit for each log that `consistent_logs` can take, besides those that are starting.
+    #[cfg(feature = "consistency")]
     pub(crate) consistent_log_permits: Semaphore,
     pub(crate) pipelines: Mutex<Vec<Pipeline>>,
     #[cfg(feature = "axum")]
-    pub(crate) admin: crate::admin::AdminState,
+    pub(crate) admin: AdminState,
 }
 
 /// Frees the name of a component whose start failed or was cancelled.
 struct Reservation<'a>(&'a Registry, &'a str);
 
 impl Registry {
-    pub(crate) fn new(system: &System, is_election_only: bool) -> Self {
+    pub(crate) fn new(system: &System) -> Self {
         Self {
             system: system.clone(),
-            is_election_only,
             components: Mutex::default(),
             background: Mutex::default(),
             checks: Mutex::default(),
             inspector: Mutex::default(),
+            #[cfg(feature = "consistency")]
             consistent_logs: LogSet::new(system),
+            #[cfg(feature = "consistency")]
             consistent_log_permits: Semaphore::new(LogSet::MAX_LOGS),
             pipelines: Mutex::default(),
             #[cfg(feature = "axum")]
-            admin: crate::admin::AdminState::default(),
+            admin: AdminState::default(),
         }
     }
 
@@ -65,9 +74,6 @@ impl Registry {
         name: &str,
         start: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, ClusterError> {
-        if self.is_election_only && kind != "singleton" {
-            return Err(election_only::refusal());
-        }
         self.start(&validate_name(kind, name)?, start).await
     }
 

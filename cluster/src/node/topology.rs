@@ -1,6 +1,6 @@
 //! [`Topology`]: the validated names and addresses of this node and of the voters.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use greenroom_protocols::replicated_log::NodeName;
@@ -96,14 +96,6 @@ impl Topology {
             advertise: advertise.map(|address| address.text),
             voters: voters.collect(),
         })
-    }
-
-    /// Returns the voters of a cluster that has neither `cluster.expected_voters` nor etcd.
-    pub(crate) fn voter_names(&self) -> BTreeSet<NodeName> {
-        match self.voters.is_empty() {
-            true => BTreeSet::from([self.name.clone()]),
-            false => self.voters.keys().cloned().collect(),
-        }
     }
 
     pub(crate) fn is_voter(&self) -> bool {

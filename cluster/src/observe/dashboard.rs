@@ -32,15 +32,15 @@ impl Cluster {
     pub fn dashboard(&self) -> Router {
         let page = file(
             "text/html; charset=utf-8",
-            include_str!("../assets/dashboard.html"),
+            include_str!("../../assets/dashboard.html"),
         );
         let script = file(
             "text/javascript; charset=utf-8",
-            include_str!("../assets/dashboard.js"),
+            include_str!("../../assets/dashboard.js"),
         );
         let style = file(
             "text/css; charset=utf-8",
-            include_str!("../assets/dashboard.css"),
+            include_str!("../../assets/dashboard.css"),
         );
         let files = Router::new()
             .route("/dashboard.js", script)

@@ -7,7 +7,7 @@ use thiserror::Error;
 use tokio::time::timeout;
 
 use crate::cluster::Cluster;
-use crate::embedded::CHECK_TIMEOUT;
+use crate::node::CHECK_TIMEOUT;
 
 /// The error of [`Cluster::readiness`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -41,8 +41,8 @@ impl Cluster {
         }
         let starting = self.registry().starting().into_iter();
         let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
-        let has_services = matches!(self.0.services.peek(), Some(Ok(_)));
-        if reasons.is_empty() && !has_services && !self.0.config.is_election_only() {
+        let has_services = self.backend().has_services();
+        if reasons.is_empty() && !has_services && self.backend().has_logs() {
             reasons.push("the built-in logs have not started".to_owned());
         }
         let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
@@ -65,14 +65,14 @@ impl Cluster {
             Ok(Err(error)) => return Err(error.to_string()),
             Err(_) => return Err("membership does not respond".to_owned()),
         };
-        let voters = self.0.replicas.voters();
+        let voters = self.backend().voters();
         let missing: Vec<_> = voters
             .iter()
             .filter(|(name, _)| members.iter().all(|member| member.id.name != **name))
             .map(|(name, address)| format!("{name} at {address}"))
             .collect();
         // The first start needs all voters, and afterwards a majority suffices.
-        let is_starting = self.0.services.peek().is_none();
+        let is_starting = self.backend().is_starting();
         let tolerated = if is_starting { 0 } else { voters.len() / 2 };
         let reason = || format!("voters are missing: {}", missing.join(", "));
         Ok((missing.len() > tolerated).then(reason))

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use futures::future::join3;
-use greenroom::System;
 use greenroom_protocols::inspect::Inspector;
-use metrics::{counter, describe_counter, describe_gauge, gauge};
+use metrics::{describe_gauge, gauge};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -71,26 +70,5 @@ impl Cluster {
             describe_gauge!(name, help);
             gauge!(name, "system" => self.system().name().to_owned()).set(value);
         }
-    }
-}
-
-/// Counts one delivery of a durable timer's tick.
-pub(crate) fn count_tick(system: &System, entity_type: &str, is_acknowledged: bool) {
-    let name = "greenroom_timer_deliveries_total";
-    describe_counter!(
-        name,
-        "Ticks of durable timers that this node has delivered, by outcome."
-    );
-    // Both series exist from the first tick, so that `rate` sees the first failure.
-    for (outcome, is_counted) in [
-        ("acknowledged", is_acknowledged),
-        ("failed", !is_acknowledged),
-    ] {
-        let labels = [
-            ("system", system.name().to_owned()),
-            ("entity_type", entity_type.to_owned()),
-            ("outcome", outcome.to_owned()),
-        ];
-        counter!(name, &labels).increment(is_counted.into());
     }
 }

@@ -1,22 +1,11 @@
 //! Reads the [`Clock`], in milliseconds since the Unix epoch.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::builder::ClusterBuilder;
 use crate::config::Clock;
 
 /// The end of the year 9999, which `SystemTime` can represent on every platform.
 pub(super) const MAX_MILLIS: u64 = 253_402_300_799_999;
-
-impl ClusterBuilder {
-    /// Replaces the wall clock of the [durable timers](crate::timers#testing), for tests in virtual
-    /// time. Default: [`SystemTime::now`].
-    pub fn clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
-        self.config.clock = Clock(Arc::new(now));
-        self
-    }
-}
 
 impl Clock {
     pub(super) fn now(&self) -> u64 {

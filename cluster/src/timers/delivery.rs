@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::panic::AssertUnwindSafe;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -17,9 +17,11 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt;
 use greenroom::codec::{self, CodecError};
 use greenroom::supervision::Backoff;
-use greenroom::{Entities, Failure, Reply, System};
+use greenroom::{Entities, Failure, Reply};
+use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::replicated_log::ProposeError;
 use greenroom_protocols::sharding::Sharding;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -28,8 +30,7 @@ use tokio::time::{Instant, sleep};
 use super::clock::{millis, system_time};
 use super::handle::DurableTimers;
 use super::table::{Command, Timer, TimerTable};
-use crate::cluster::Cluster;
-use crate::error::ClusterError;
+use crate::node::LocalNode;
 
 /// The time between two reads of the due timers. Polling also notices clock steps and shard moves.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -72,57 +73,15 @@ impl Tick {
     }
 }
 
-impl Cluster {
-    /// Delivers the ticks of `timers` to `entities` until the node shuts down. `convert` makes the
-    /// actor's message from a tick and the reply that acknowledges it. Call this on every node that
-    /// hosts the entities. The [module documentation](crate::timers) has an example.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if this node already delivers these timers, or has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the delivery is not started.
-    pub async fn deliver_timers<K, M>(
-        &self,
-        timers: &DurableTimers<K>,
-        entities: &Entities<K, M>,
-        convert: impl Fn(Tick, Reply<()>) -> M + Send + Sync + 'static,
-    ) -> Result<(), ClusterError>
-    where
-        K: Display + FromStr + Send + Sync + 'static,
-        M: Send + 'static,
-    {
-        let start = async {
-            let delivery = Arc::new(Delivery {
-                system: self.system().clone(),
-                sharding: self.services().await?.sharding,
-                timers: timers.clone(),
-                entities: entities.clone(),
-                convert: Box::new(convert),
-            });
-            let cluster = self.clone();
-            tokio::spawn(async move {
-                cluster
-                    .registry()
-                    .until_shutdown(delivery.run(&cluster))
-                    .await
-            });
-            Ok(())
-        };
-        self.registry()
-            .start_named("timer delivery", &timers.entity_type, start)
-            .await
-    }
-}
-
-struct Delivery<K, M> {
-    system: System,
+/// The delivery of the timers of one entity type on this node.
+pub(crate) struct Delivery<K, M> {
+    local: LocalNode,
     sharding: Sharding,
     timers: DurableTimers<K>,
     entities: Entities<K, M>,
     convert: Box<dyn Fn(Tick, Reply<()>) -> M + Send + Sync>,
+    /// Limits the warnings about unacknowledged ticks, by timer ID.
+    warnings: Mutex<WarningLimiter<u64>>,
 }
 
 impl<K, M> Delivery<K, M>
@@ -130,29 +89,53 @@ where
     K: Display + FromStr + Send + Sync + 'static,
     M: Send + 'static,
 {
-    async fn run(self: Arc<Self>, cluster: &Cluster) {
+    pub(crate) fn start(
+        local: &LocalNode,
+        sharding: Sharding,
+        timers: &DurableTimers<K>,
+        entities: &Entities<K, M>,
+        convert: impl Fn(Tick, Reply<()>) -> M + Send + Sync + 'static,
+    ) {
+        let delivery = Arc::new(Self {
+            local: local.clone(),
+            sharding,
+            timers: timers.clone(),
+            entities: entities.clone(),
+            convert: Box::new(convert),
+            warnings: Mutex::default(),
+        });
+        local.tasks.spawn("timer delivery", delivery.run());
+    }
+
+    async fn run(self: Arc<Self>) {
         let mut tasks = JoinSet::new();
         // The start of each running delivery, by timer ID.
         let mut running = BTreeMap::new();
-        let mut is_failing = false;
+        let mut warnings = WarningLimiter::default();
         loop {
             sleep(POLL_INTERVAL).await;
             // Deliveries are forgotten only before a read, which then sees their outcomes.
-            while let Some(Ok(id)) = tasks.try_join_next() {
-                running.remove(&id);
+            while let Some(result) = tasks.try_join_next() {
+                match result {
+                    Ok(id) => drop(running.remove(&id)),
+                    Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+                    // The runtime is shutting down.
+                    Err(_) => return,
+                }
             }
-            if cluster.is_shutting_down() {
+            if self.local.is_shutting_down() {
                 continue;
             }
             let now = self.timers.clock.now();
             let due = self.read_due(now, running.clone()).await;
-            if let (Err(error), false) = (&due, is_failing) {
+            if let Err(error) = &due
+                && warnings.admit().is_some()
+            {
                 tracing::warn!(
                     entity_type = self.timers.entity_type, %error,
                     "failed to read the durable timers; ticks are delayed until their log recovers"
                 );
             }
-            is_failing = due.is_err();
             for (id, timer) in due.unwrap_or_default() {
                 running.insert(id, Instant::now());
                 tasks.spawn(Arc::clone(&self).deliver(id, timer, now));
@@ -201,7 +184,11 @@ where
             .await;
         let result = result.unwrap_or_else(|_| Err(Failure::message("the conversion panicked")));
         #[cfg(feature = "metrics")]
-        crate::metrics::count_tick(&self.system, &address.entity_type, result.is_ok());
+        count_tick(
+            self.local.system.name(),
+            &address.entity_type,
+            result.is_ok(),
+        );
         let outcome = match result {
             Ok(()) => Command::Acknowledge {
                 id,
@@ -211,9 +198,10 @@ where
             Err(failure) => self.postpone(id, &timer, &failure),
         };
         // Giving up would deliver the tick again on every poll while the log refuses writes.
+        let mut retry = Retry::fixed(*RETRY_DELAY.start());
         while let Err(error) = self.timers.log.propose(&outcome).await {
             tracing::debug!(id, %error, "failed to record the outcome of a tick; retrying");
-            sleep(*RETRY_DELAY.start()).await;
+            retry.wait().await;
         }
         id
     }
@@ -225,10 +213,10 @@ where
     }
 
     fn postpone(&self, id: u64, timer: &Timer, failure: &Failure) -> Command {
-        let jitter = f64::from(self.system.random() as u32) / f64::from(u32::MAX);
+        let jitter = f64::from(self.local.system.random() as u32) / f64::from(u32::MAX);
         let delay = Backoff::exponential(RETRY_DELAY).delay(timer.failures, None, jitter);
         let failures = timer.failures.saturating_add(1);
-        if failures.is_power_of_two() {
+        if self.warnings.lock().admit_key(id).is_some() {
             let address = &timer.address;
             tracing::warn!(
                 entity_type = address.entity_type,
@@ -246,5 +234,27 @@ where
             failures,
             until,
         }
+    }
+}
+
+/// Counts one delivery of a durable timer's tick.
+#[cfg(feature = "metrics")]
+fn count_tick(system: &str, entity_type: &str, is_acknowledged: bool) {
+    let name = "greenroom_timer_deliveries_total";
+    metrics::describe_counter!(
+        name,
+        "Ticks of durable timers that this node has delivered, by outcome."
+    );
+    // Both series exist from the first tick, so that `rate` sees the first failure.
+    for (outcome, is_counted) in [
+        ("acknowledged", is_acknowledged),
+        ("failed", !is_acknowledged),
+    ] {
+        let labels = [
+            ("system", system.to_owned()),
+            ("entity_type", entity_type.to_owned()),
+            ("outcome", outcome.to_owned()),
+        ];
+        metrics::counter!(name, &labels).increment(is_counted.into());
     }
 }

@@ -16,10 +16,7 @@ use thiserror::Error;
 use super::clock::{MAX_MILLIS, millis, system_time, unix_millis};
 use super::table::{Address, Command, Refusal, Timer, TimerTable};
 use super::table::{MAX_TABLE_SIZE, MAX_TIMERS_PER_ENTITY};
-use crate::cluster::Cluster;
 use crate::config::Clock;
-use crate::error::ClusterError;
-use crate::registry::validate_name;
 
 /// The longest key that `Entities::get` accepts.
 const MAX_KEY_LEN: usize = 1024;
@@ -31,12 +28,12 @@ const MAX_PAYLOAD_LEN: usize = 1024;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 
 /// A handle to the [durable timers](crate::timers) of one entity type, whose keys have the type
-/// `K`. Created by [`Cluster::timers`]. Cheap to clone.
+/// `K`. Created by [`Cluster::timers`](crate::Cluster::timers). Cheap to clone.
 #[doc(alias = "reminder")]
 pub struct DurableTimers<K> {
     pub(super) log: ReplicatedLog<TimerTable>,
     pub(super) clock: Clock,
-    pub(super) entity_type: String,
+    pub(crate) entity_type: String,
     key_type: PhantomData<fn(&K)>,
 }
 
@@ -152,48 +149,14 @@ impl Schedule {
     }
 }
 
-impl Cluster {
-    /// Returns a handle to the [durable timers](crate::timers) of the entity type `name`. It can be
-    /// requested any number of times, on any node. The timers fire once the nodes that host the
-    /// entities have called [`deliver_timers`](Self::deliver_timers).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if `name` is invalid, or the node failed to start.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it can be called again.
-    pub async fn timers<K>(&self, name: &str) -> Result<DurableTimers<K>, ClusterError> {
-        validate_name("timers", name)?;
-        Ok(DurableTimers {
-            log: self.checked_services().await?.timers,
-            clock: self.0.config.clock.clone(),
-            entity_type: name.to_owned(),
+impl<K> DurableTimers<K> {
+    pub(crate) fn new(log: ReplicatedLog<TimerTable>, clock: Clock, entity_type: &str) -> Self {
+        Self {
+            log,
+            clock,
+            entity_type: entity_type.to_owned(),
             key_type: PhantomData,
-        })
-    }
-
-    /// Returns the totals of all timers, or `None` if the log does not answer in time.
-    #[cfg(any(feature = "axum", feature = "metrics"))]
-    pub(crate) async fn timer_totals(&self) -> Option<TimerTotals> {
-        let read = async {
-            self.services()
-                .await
-                .ok()?
-                .timers
-                .read(TimerTable::totals)
-                .await
-                .ok()
-        };
-        let totals = tokio::time::timeout(crate::embedded::CHECK_TIMEOUT, read).await;
-        let (count, size, earliest) = totals.ok()??;
-        let overdue = earliest.map_or(0, |due| self.0.config.clock.now().saturating_sub(due));
-        Some(TimerTotals {
-            count,
-            utilization: size as f64 / MAX_TABLE_SIZE as f64,
-            max_overdue_seconds: overdue as f64 / 1e3,
-        })
+        }
     }
 }
 
@@ -204,6 +167,19 @@ pub(crate) struct TimerTotals {
     pub(crate) count: usize,
     pub(crate) utilization: f64,
     pub(crate) max_overdue_seconds: f64,
+}
+
+#[cfg(any(feature = "axum", feature = "metrics"))]
+impl TimerTotals {
+    pub(crate) async fn read(log: &ReplicatedLog<TimerTable>, clock: &Clock) -> Option<Self> {
+        let (count, size, earliest) = log.read(TimerTable::totals).await.ok()?;
+        let overdue = earliest.map_or(0, |due| clock.now().saturating_sub(due));
+        Some(Self {
+            count,
+            utilization: size as f64 / MAX_TABLE_SIZE as f64,
+            max_overdue_seconds: overdue as f64 / 1e3,
+        })
+    }
 }
 
 impl<K: Display + FromStr + PartialEq> DurableTimers<K> {

@@ -8,25 +8,26 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::select;
-use greenroom::remote::Node;
-use greenroom::{Failure, ShutdownPhase, System};
+use greenroom::Failure;
 use greenroom_protocols::Membership;
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::journal::JournalError;
 use greenroom_protocols::replicated_log::external::{LogStore, StoreError};
-use greenroom_protocols::replicated_log::{NodeName, ReplicatedLog, StateMachine};
+use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::client::{Client, TIMEOUT};
 use super::election::Candidate;
 use super::log_store::EtcdLogStore;
+#[cfg(feature = "crdt")]
 use super::replicator_voters::ReplicatorVoters;
 use super::session::{Round, Session, Shared};
 use super::settings::Settings;
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::registry::Registry;
+use crate::node::LocalNode;
 
 /// How long etcd may be unavailable while a node starts.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,34 +48,30 @@ const ACCESS_ERRORS: [&str; 4] = [
 
 /// This node's membership of a cluster on etcd.
 pub(crate) struct Etcd {
-    system: System,
+    local: LocalNode,
     shared: Arc<Shared>,
     /// Receives the addresses of the other members as gossip seeds.
     membership: OnceLock<Membership>,
 }
 
 impl Etcd {
-    /// Registers `node`, if `etcd.endpoints` is set. It stays registered until `system` stops.
+    /// Registers the node. It stays registered until its system stops.
     pub(crate) async fn join(
-        system: &System,
+        local: &LocalNode,
         config: &Config,
-        node: &Node,
-        advertise: Option<&str>,
-    ) -> Result<Option<Arc<Self>>, ClusterError> {
-        if !config.etcd.is_enabled() {
-            return Ok(None);
-        }
+    ) -> Result<Arc<Self>, ClusterError> {
+        let (node, advertise) = (&local.node, local.topology.advertise.as_deref());
         let client = Arc::new(Client::new(&config.etcd, &config.cluster_name)?);
         let settings = Settings {
             shard_count: config.sharding.shard_count,
             cluster_id: config.cluster_id,
             has_lost_data: false,
         };
-        let mut failing_since = None;
+        let mut outage = None;
         let joined = loop {
             match settings.join(&client).await {
                 Ok(joined) => break joined?,
-                Err(error) => delay_start(error, &mut failing_since).await?,
+                Err(error) => delay_start(error, &mut outage).await?,
             }
         };
         let shared = Arc::new(Shared {
@@ -93,30 +90,29 @@ impl Etcd {
             name_taken_since: None,
         };
         let etcd = Arc::new(Self {
-            system: system.clone(),
+            local: local.clone(),
             shared,
             membership: OnceLock::new(),
         });
         etcd.register(&mut session).await?;
-        let task = tokio::spawn(Arc::clone(&etcd).run(session));
-        let wait = async move || drop(task.await);
-        system.on_shutdown(ShutdownPhase::Close, "etcd", TIMEOUT * 6, wait);
-        Ok(Some(etcd))
+        let run = Arc::clone(&etcd).run(session);
+        local.tasks.spawn_with_cleanup("etcd", TIMEOUT * 6, run);
+        Ok(etcd)
     }
 
     async fn register(&self, session: &mut Session) -> Result<(), ClusterError> {
-        let mut failing_since = None;
+        let (mut outage, mut retry) = (None, Retry::fixed(RETRY_DELAY));
         loop {
             match session.round().await {
                 Ok(Round::Member(_)) => break,
                 Ok(Round::Registering) => {}
                 Ok(Round::NameTaken(reason)) => {
-                    failing_since = None;
+                    outage = None;
                     self.report(Some(reason));
-                    sleep(RETRY_DELAY).await;
+                    retry.wait().await;
                 }
                 Ok(Round::Duplicate(error)) => return Err(error),
-                Err(error) => delay_start(error, &mut failing_since).await?,
+                Err(error) => delay_start(error, &mut outage).await?,
             }
         }
         self.report(None);
@@ -126,7 +122,8 @@ impl Etcd {
     /// Runs the session until the system fails or stops, and then leaves.
     async fn run(self: Arc<Self>, mut session: Session) {
         {
-            let (failed, terminated) = (pin!(self.system.failed()), pin!(self.system.terminated()));
+            let system = &self.local.system;
+            let (failed, terminated) = (pin!(system.failed()), pin!(system.terminated()));
             select(
                 select(failed, terminated),
                 pin!(self.keep_alive(&mut session)),
@@ -134,7 +131,7 @@ impl Etcd {
             .await;
         }
         session.resign();
-        let failure = self.system.failed().now_or_never();
+        let failure = self.local.system.failed().now_or_never();
         if failure.as_ref().is_some_and(is_data_loss)
             && let Err(error) = self
                 .shared
@@ -149,7 +146,7 @@ impl Etcd {
     }
 
     async fn keep_alive(&self, session: &mut Session) -> Infallible {
-        let mut seeds = Vec::new();
+        let (mut seeds, mut retry) = (Vec::new(), Retry::fixed(RETRY_DELAY));
         loop {
             let mut delay = session.ttl / ROUNDS_PER_TTL;
             match session.round().await {
@@ -164,11 +161,11 @@ impl Etcd {
                 }
                 Ok(Round::Registering) => {}
                 Ok(Round::NameTaken(reason)) => self.report(Some(reason)),
-                Ok(Round::Duplicate(error)) => self.system.fail(error),
-                Err(error @ StoreError::DataLost(_)) => self.system.fail(error),
+                Ok(Round::Duplicate(error)) => self.local.system.fail(error),
+                Err(error @ StoreError::DataLost(_)) => self.local.system.fail(error),
                 Err(error) => {
                     self.report(Some(error.to_string()));
-                    delay = RETRY_DELAY;
+                    delay = retry.next_delay();
                 }
             }
             let _ = timeout(delay, self.shared.wake.notified()).await;
@@ -187,25 +184,27 @@ impl Etcd {
     }
 
     /// Supplies `membership` with seeds from now on, and adds the session to the readiness checks.
-    pub(crate) fn attach(&self, membership: &Membership, registry: &Registry) {
+    pub(crate) fn attach(&self, membership: &Membership) {
         self.membership.get_or_init(|| membership.clone());
         self.shared.wake.notify_one();
         let shared = Arc::clone(&self.shared);
-        registry.add_check(Arc::new(move || {
+        self.local.registry.add_check(Arc::new(move || {
             ready(shared.problem.lock().clone()).boxed()
         }));
     }
 
-    /// Returns the voters of the replicator `name`, for this `node`.
-    pub(crate) fn replicator_voters(&self, name: &str, node: &NodeName) -> Arc<ReplicatorVoters> {
+    /// Returns the voters of the replicator `name`.
+    #[cfg(feature = "crdt")]
+    pub(crate) fn replicator_voters(&self, name: &str) -> Arc<ReplicatorVoters> {
         let Shared { client, joined, .. } = &*self.shared;
+        let node = &self.local.topology.name;
         Arc::new(ReplicatorVoters::new(client, *joined, name, node))
     }
 
     /// Starts a replica of the log `name`, whose entries are in etcd.
     pub(crate) fn start_log<A: StateMachine>(&self, name: &str) -> ReplicatedLog<A> {
         let store = EtcdLogStore {
-            system: self.system.clone(),
+            system: self.local.system.clone(),
             client: Arc::clone(&self.shared.client),
             joined: self.shared.joined,
             name: name.to_owned(),
@@ -223,15 +222,12 @@ impl Etcd {
         self.shared.candidates.lock().push(candidate.clone());
         self.shared.wake.notify_one();
         let token_floor = self.shared.joined.token_floor();
-        ReplicatedLog::from_store(&self.system, name, store, candidate, token_floor)
+        ReplicatedLog::from_store(&self.local.system, name, store, candidate, token_floor)
     }
 }
 
 /// Waits before the next attempt of a starting node, or returns the error if it must give up.
-async fn delay_start(
-    error: StoreError,
-    failing_since: &mut Option<Instant>,
-) -> Result<(), ClusterError> {
+async fn delay_start(error: StoreError, outage: &mut Option<Retry>) -> Result<(), ClusterError> {
     let text = error.to_string();
     if matches!(error, StoreError::DataLost(_)) {
         return Err(ClusterError::config("cluster.id", text));
@@ -244,11 +240,11 @@ async fn delay_start(
             format!("{text}; {remedy}"),
         ));
     }
-    let since = failing_since.get_or_insert_with(|| {
+    let retry = outage.get_or_insert_with(|| {
         tracing::warn!(%error, "waiting for etcd");
-        Instant::now()
+        Retry::fixed(RETRY_DELAY).limit(START_TIMEOUT)
     });
-    if since.elapsed() >= START_TIMEOUT {
+    if retry.is_expired() {
         let remedy = match text.contains("database space exceeded") {
             true => "free space or raise etcd's quota, and run `etcdctl alarm disarm`",
             false => "check that etcd runs and has a quorum, and the URL and the TLS files",
@@ -258,7 +254,7 @@ async fn delay_start(
             format!("{text}; {remedy}"),
         ));
     }
-    sleep(RETRY_DELAY).await;
+    retry.wait().await;
     Ok(())
 }
 

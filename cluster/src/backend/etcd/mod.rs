@@ -15,12 +15,13 @@
 //!
 //! Nothing reads an old revision or uses a watch, so compaction cannot make a node miss a change.
 
-mod backend;
 mod client;
 mod election;
 mod log_store;
+mod member;
+#[cfg(feature = "crdt")]
 mod replicator_voters;
 mod session;
 mod settings;
 
-pub(crate) use backend::Etcd;
+pub(super) use member::Etcd;

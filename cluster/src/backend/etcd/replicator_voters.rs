@@ -16,15 +16,17 @@ use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use futures::future::BoxFuture;
-use greenroom::{Failure, ShutdownPhase, System};
+use greenroom::{Failure, ShutdownPhase};
 use greenroom_protocols::crdt::{Consistency, Crdt, Data, Replicator, VoterSource};
+use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::replicated_log::NodeName;
 use greenroom_protocols::replicated_log::external::StoreError;
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
 
 use super::client::{Client, TIMEOUT};
 use super::settings::Joined;
+use crate::node::LocalNode;
 
 /// The delay after a failed attempt to become a voter.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -54,16 +56,21 @@ impl ReplicatorVoters {
         }
     }
 
-    /// Makes this node a voter of `replicator` in the background, until `system` shuts down.
+    /// Makes this node a voter of `replicator` in the background, until it shuts down.
     pub(crate) fn join<K: Data + Ord, T: Crdt>(
         self: Arc<Self>,
-        system: &System,
+        local: &LocalNode,
         replicator: Replicator<K, T>,
     ) {
-        let task = tokio::spawn(Arc::clone(&self).stay_voter(replicator));
+        let (running, ended) = oneshot::channel::<()>();
+        let stay_voter = Arc::clone(&self).stay_voter(replicator);
+        local.tasks.spawn("replicator voter", async move {
+            stay_voter.await;
+            drop(running);
+        });
         let leave = async move || {
-            task.abort();
-            let _ = task.await;
+            // The task would add this node again.
+            let _ = ended.await;
             let left = timeout(TIMEOUT, self.delete(&self.node)).await;
             if !matches!(left, Ok(Ok(()))) {
                 tracing::warn!(
@@ -73,28 +80,28 @@ impl ReplicatorVoters {
                 );
             }
         };
+        let system = &local.system;
         system.on_shutdown(ShutdownPhase::Close, "replicator", TIMEOUT * 2, leave);
     }
 
     async fn stay_voter<K: Data + Ord, T: Crdt>(self: Arc<Self>, replicator: Replicator<K, T>) {
-        let mut failures = 0_u64;
+        let (mut retry, mut warnings) = (Retry::fixed(RETRY_DELAY), WarningLimiter::default());
         loop {
             match self.try_join(&replicator).await {
                 Ok(true) => {
-                    failures = 0;
+                    warnings.reset();
                     self.has_joined.notify_waiters();
                     self.is_missing.notified().await;
                 }
                 Ok(false) => {}
                 Err(error) => {
-                    failures += 1;
-                    if failures.is_power_of_two() {
+                    if warnings.admit().is_some() {
                         tracing::warn!(
                             key = self.key, %error,
                             "waiting for etcd and a majority to become a voter of a replicator"
                         );
                     }
-                    sleep(RETRY_DELAY).await;
+                    retry.wait().await;
                 }
             }
         }

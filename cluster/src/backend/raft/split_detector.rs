@@ -18,8 +18,8 @@ use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog};
 use tokio::time::{sleep, timeout};
 
-use crate::embedded::Replicas;
 use crate::error::ClusterError;
+use crate::node::{LocalNode, Tasks};
 
 const PUBLISHED_NAME: &str = "greenroom/split-detector";
 
@@ -34,6 +34,7 @@ const MAX_FAILED_CHECKS: u32 = 3;
 struct SplitDetector {
     system: System,
     node: Node,
+    tasks: Tasks,
     membership: Membership,
     locks: ReplicatedLog<Locks>,
     group: GroupId,
@@ -45,8 +46,8 @@ impl SplitDetector {
     fn start_checks(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.node.publish(PUBLISHED_NAME, &ctx.myself());
         let detector = self.clone();
-        ctx.spawn_task(async move { detector.run().await })?;
-        Ok(())
+        let run = async move { detector.run().await };
+        self.tasks.spawn_in(ctx, "split detector", run)
     }
 
     #[message]
@@ -57,7 +58,7 @@ impl SplitDetector {
 
 /// Starts the detector, unless `locks` is in an external store.
 pub(crate) async fn start(
-    replicas: &Replicas,
+    local: &LocalNode,
     membership: Membership,
     locks: &ReplicatedLog<Locks>,
 ) -> Result<(), ClusterError> {
@@ -65,13 +66,14 @@ pub(crate) async fn start(
         return Ok(());
     };
     let detector = SplitDetector {
-        system: replicas.system.clone(),
-        node: replicas.node.clone(),
+        system: local.system.clone(),
+        node: local.node.clone(),
+        tasks: local.tasks.clone(),
         membership,
         locks: locks.clone(),
         group: raft.group(),
     };
-    let system = &replicas.system;
+    let system = &local.system;
     let spawned = system.spawn("cluster-split-detector", move || detector.clone());
     let failed = |error| ClusterError::start("the split detector", error);
     spawned.await.map(drop).map_err(failed)

@@ -1,0 +1,170 @@
+//! [`Backend`]: supplies the logs, the election, the journals and the stores of a node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use greenroom::Failure;
+use greenroom_protocols::Membership;
+#[cfg(feature = "postgres")]
+use greenroom_protocols::event_sourcing::PostgresEventStore;
+use greenroom_protocols::event_sourcing::{EventStore, ReplicatedEventStore};
+use greenroom_protocols::journal::Journal;
+use greenroom_protocols::replicated_log::{LeaderElection, ReplicatedLog, StateMachine};
+use greenroom_protocols::saga::SagaStore;
+use tokio::sync::{Mutex, OnceCell};
+
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+use super::providers::Data;
+#[cfg(feature = "etcd")]
+use super::providers::no_database;
+use super::providers::{Logs, Providers, no_logs};
+use super::services::Services;
+use crate::config::Config;
+use crate::error::ClusterError;
+use crate::node::{LogId, SharedResult};
+
+type SharedEventStore = Arc<Box<dyn EventStore>>;
+
+/// The running backend of a node.
+pub(crate) struct Backend {
+    pub(super) providers: Arc<Providers>,
+    services: SharedResult<Services>,
+    /// The election on a Kubernetes Lease, if one is configured.
+    lease: Option<LeaderElection>,
+    pub(super) location_check: OnceCell<Result<(), ClusterError>>,
+    /// The event stores that are open, by entity type.
+    event_stores: Mutex<BTreeMap<String, SharedEventStore>>,
+    saga_store: OnceCell<SagaStore>,
+}
+
+impl Backend {
+    /// Starts to find the other nodes, and starts the services in the background.
+    pub(crate) async fn start(
+        mut providers: Providers,
+        config: &Config,
+        membership: &Membership,
+    ) -> Result<Arc<Self>, ClusterError> {
+        providers.find_peers(config, membership).await?;
+        let local = providers.local.clone();
+        #[cfg(feature = "kubernetes")]
+        let lease = super::lease::start(&local, &config.kubernetes)?;
+        #[cfg(not(feature = "kubernetes"))]
+        let lease = None;
+        #[cfg(feature = "postgres")]
+        if let Data::Postgres(database) = &providers.data {
+            local.registry.add_check(Arc::clone(database).check());
+        }
+        let providers = Arc::new(providers);
+        let backend = Arc::new(Self {
+            services: Services::spawn(&providers, config, membership),
+            providers,
+            lease,
+            location_check: OnceCell::new(),
+            event_stores: Mutex::default(),
+            saga_store: OnceCell::new(),
+        });
+        let checker = Arc::clone(&backend);
+        let check = async move { checker.check_data_location_at_start().await };
+        local.tasks.spawn("data location check", check);
+        Ok(backend)
+    }
+
+    /// Returns whether the node has replicated logs. Otherwise it has only the election.
+    pub(crate) fn has_logs(&self) -> bool {
+        !matches!(self.providers.logs, Logs::None)
+    }
+
+    /// Refuses a component that needs shared state if the node has only the election.
+    pub(crate) fn require_logs(&self) -> Result<(), ClusterError> {
+        self.has_logs().then_some(()).ok_or_else(no_logs)
+    }
+
+    /// Waits until the services have started.
+    pub(crate) async fn services(&self) -> Result<Services, ClusterError> {
+        self.services.clone().await
+    }
+
+    /// Returns whether the services have neither started nor failed yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.services.peek().is_none()
+    }
+
+    pub(crate) fn has_services(&self) -> bool {
+        matches!(self.services.peek(), Some(Ok(_)))
+    }
+
+    /// Starts this node's replica of the application's log `name`.
+    pub(crate) async fn start_log<A: StateMachine>(
+        &self,
+        name: &str,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        self.providers.start_log(LogId::Application(name)).await
+    }
+
+    /// Returns the election of the cluster's leader, who runs the singletons.
+    pub(crate) async fn election(&self) -> Result<LeaderElection, ClusterError> {
+        match &self.lease {
+            Some(lease) => Ok(lease.clone()),
+            None => Ok(self.services().await?.locks.election()),
+        }
+    }
+
+    /// Returns this node's journal `name`, which is durable but not replicated.
+    pub(crate) fn journal(&self, name: &str) -> Journal {
+        #[cfg(feature = "postgres")]
+        if let Data::Postgres(database) = &self.providers.data {
+            let node = self.providers.local.node.name();
+            return database.journals.journal(format!("nodes/{node}/{name}"));
+        }
+        self.providers.stores.local.journal(name)
+    }
+
+    /// Returns the event store of the entity type `name`, which the first call opens.
+    pub(crate) async fn event_store(&self, name: &str) -> Result<SharedEventStore, Failure> {
+        self.check_data().await?;
+        let mut stores = self.event_stores.lock().await;
+        if let Some(store) = stores.get(name) {
+            return Ok(Arc::clone(store));
+        }
+        let store = Arc::new(self.open_event_store(name).await?);
+        stores.insert(name.to_owned(), Arc::clone(&store));
+        Ok(store)
+    }
+
+    async fn open_event_store(&self, name: &str) -> Result<Box<dyn EventStore>, Failure> {
+        #[cfg(feature = "postgres")]
+        if let Data::Postgres(database) = &self.providers.data {
+            let system = &self.providers.local.system;
+            let store = PostgresEventStore::open(system, name, &database.postgres).await?;
+            return Ok(Box::new(store));
+        }
+        let log = self.services().await?.events;
+        Ok(Box::new(ReplicatedEventStore::new(&log, name)))
+    }
+
+    /// Returns the store that all sagas share, which the first call opens.
+    pub(crate) async fn saga_store(&self) -> Result<&SagaStore, Failure> {
+        let open = || self.open_saga_store();
+        self.saga_store.get_or_try_init(open).await
+    }
+
+    async fn open_saga_store(&self) -> Result<SagaStore, Failure> {
+        self.check_data().await?;
+        #[cfg(feature = "postgres")]
+        if let Data::Postgres(database) = &self.providers.data {
+            return Ok(SagaStore::postgres(&database.postgres).await?);
+        }
+        let log = self.services().await?.sagas;
+        let log = log.expect("the log runs unless there is a database");
+        Ok(SagaStore::replicated(&log))
+    }
+
+    /// Checks that this node has a place for events and sagas, and that it is the cluster's.
+    async fn check_data(&self) -> Result<(), ClusterError> {
+        #[cfg(feature = "etcd")]
+        if matches!(self.providers.data, Data::None) {
+            return Err(no_database());
+        }
+        self.check_data_location().await
+    }
+}

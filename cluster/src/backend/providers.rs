@@ -1,0 +1,164 @@
+//! [`Providers`]: the systems that hold a node's logs and data, as the configuration selects them.
+
+#[cfg(any(feature = "etcd", feature = "postgres"))]
+use std::sync::Arc;
+
+use greenroom::Failure;
+use greenroom_protocols::Membership;
+use greenroom_protocols::event_sourcing::EventStoreState;
+#[cfg(all(feature = "etcd", feature = "postgres"))]
+use greenroom_protocols::replicated_log::external::PostgresLogStore;
+use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use tokio::sync::SetOnce;
+
+#[cfg(feature = "etcd")]
+use super::etcd::Etcd;
+#[cfg(feature = "postgres")]
+use super::postgres::Database;
+use super::raft::Raft;
+use super::storage::{self, OpenStores, Stores};
+use crate::config::Config;
+use crate::error::ClusterError;
+use crate::node::{LocalNode, LogId};
+
+/// A backend that is open, but has started nothing that involves other nodes.
+pub(crate) struct Providers {
+    pub(super) local: LocalNode,
+    pub(super) logs: Logs,
+    pub(super) data: Data,
+    pub(super) stores: Stores,
+    /// The event log, as soon as it has started.
+    pub(super) events: SetOnce<ReplicatedLog<EventStoreState>>,
+}
+
+/// The provider of the replicated logs and the voters.
+pub(super) enum Logs {
+    Raft(Box<Raft>),
+    #[cfg(feature = "etcd")]
+    Etcd(Arc<Etcd>),
+    /// The node has only a Kubernetes Lease. Without voters, each Pod of a Deployment would be a
+    /// cluster of its own, in which every lock is free.
+    None,
+}
+
+/// The provider of the event store, the saga store and the node's journals.
+pub(super) enum Data {
+    /// The built-in logs, and the local store for journals.
+    Embedded,
+    #[cfg(feature = "postgres")]
+    Postgres(Arc<Database>),
+    /// The node is on etcd, and has no database.
+    #[cfg(feature = "etcd")]
+    None,
+}
+
+/// Returns the error of a component that needs shared state, on a node with [`Logs::None`].
+pub(super) fn no_logs() -> ClusterError {
+    let reason = "a Lease supports only elections and singletons; for other components, also set \
+                  `cluster.voters`, `cluster.expected_voters` or `etcd.endpoints`";
+    ClusterError::config("kubernetes.lease", reason)
+}
+
+/// Returns the error of a component that needs durable storage, on a node with [`Data::None`].
+#[cfg(feature = "etcd")]
+pub(super) fn no_database() -> ClusterError {
+    let reason = "not set, and etcd stores no events, sagas or journals; give a database";
+    ClusterError::config("postgres.url", reason)
+}
+
+impl Providers {
+    /// Opens the files, or the `custom` storage, and connects to etcd and PostgreSQL. Refuses data
+    /// that belongs to another node or cluster.
+    pub(crate) async fn open(
+        local: &LocalNode,
+        config: &Config,
+        custom: Option<OpenStores>,
+    ) -> Result<Self, ClusterError> {
+        let (logs, stores) = open_logs(local, config, custom).await?;
+        let data = match logs {
+            Logs::Raft(_) | Logs::None => Data::Embedded,
+            #[cfg(feature = "etcd")]
+            Logs::Etcd(_) => Data::None,
+        };
+        #[cfg(feature = "postgres")]
+        let data = Database::open(&local.system, config)
+            .await?
+            .map_or(data, Data::Postgres);
+        Ok(Self {
+            local: local.clone(),
+            logs,
+            data,
+            stores,
+            events: SetOnce::new(),
+        })
+    }
+
+    /// Starts to look for the other nodes, and passes their addresses to `membership`.
+    pub(super) async fn find_peers(
+        &mut self,
+        config: &Config,
+        membership: &Membership,
+    ) -> Result<(), ClusterError> {
+        match &mut self.logs {
+            Logs::Raft(raft) => {
+                self.data.claim_location(&self.stores.replicated).await?;
+                raft.start_discovery(config, membership).await?;
+            }
+            #[cfg(feature = "etcd")]
+            Logs::Etcd(etcd) => etcd.attach(membership),
+            Logs::None => {}
+        }
+        Ok(())
+    }
+
+    /// Starts this node's replica of the log `id`.
+    pub(super) async fn start_replica<A: StateMachine>(
+        &self,
+        id: LogId<'_>,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        match &self.logs {
+            Logs::Raft(raft) => raft.start_log(id).await,
+            #[cfg(feature = "etcd")]
+            Logs::Etcd(etcd) => {
+                let name = id.name();
+                // These logs hold the application's data, and etcd only what coordinates the nodes.
+                #[cfg(feature = "postgres")]
+                if let (Data::Postgres(database), LogId::Decisions | LogId::Timers) =
+                    (&self.data, id)
+                {
+                    let store = PostgresLogStore::open(&database.postgres, name).await?;
+                    // A node without the database has another log of this name, and must not lead.
+                    return Ok(etcd.start_log_in(&format!("postgres/{name}"), store));
+                }
+                Ok(etcd.start_log(name))
+            }
+            Logs::None => Err(no_logs().into()),
+        }
+    }
+}
+
+async fn open_logs(
+    local: &LocalNode,
+    config: &Config,
+    custom: Option<OpenStores>,
+) -> Result<(Logs, Stores), ClusterError> {
+    let system = &local.system;
+    #[cfg(feature = "etcd")]
+    if config.etcd.is_enabled() {
+        let etcd = Etcd::join(local, config).await?;
+        let stores = custom.unwrap_or_else(|| storage::diskless(config, no_database()));
+        return Ok((Logs::Etcd(etcd), Stores::open(system, stores).await?));
+    }
+    if config.is_election_only() {
+        let stores = custom.unwrap_or_else(|| storage::refusing(no_logs()));
+        return Ok((Logs::None, Stores::open(system, stores).await?));
+    }
+    let (stores, scratch_directory) = match custom {
+        Some(custom) => (custom, std::env::temp_dir()),
+        None => (storage::files(config).await?, config.data_dir.clone()),
+    };
+    let stores = Stores::open(system, stores).await?;
+    stores.claim(local.node.name(), config).await?;
+    let raft = Raft::new(local, config, &stores.replicated, scratch_directory);
+    Ok((Logs::Raft(Box::new(raft)), stores))
+}

@@ -1,0 +1,181 @@
+//! [`Services`]: the built-in logs, and what runs on them.
+//!
+//! # Design
+//!
+//! The built-in logs start with the node instead of on first use, because with Raft the first start
+//! of a log needs all voters: a lock that only one node takes would wait forever.
+
+use std::sync::Arc;
+
+use futures::future::{try_join, try_join5};
+use futures::{FutureExt, TryFutureExt};
+use greenroom::Failure;
+use greenroom_protocols::Membership;
+use greenroom_protocols::event_sourcing::EventStoreState;
+use greenroom_protocols::lock::Locks;
+use greenroom_protocols::replicated_log::{
+    MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
+};
+use greenroom_protocols::saga::SagaStoreState;
+use greenroom_protocols::sharding::{Sharding, ShardingConfig};
+use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
+use tokio::time::timeout;
+
+#[cfg(feature = "postgres")]
+use super::providers::Data;
+use super::providers::{Logs, Providers, no_logs};
+use super::raft::split_detector;
+use crate::config::Config;
+use crate::error::ClusterError;
+use crate::node::{CHECK_TIMEOUT, LogId, SharedResult};
+use crate::timers::TimerTable;
+
+/// The services that all components of a node share.
+#[derive(Clone)]
+pub(crate) struct Services {
+    pub(crate) sharding: Sharding,
+    pub(super) events: ReplicatedLog<EventStoreState>,
+    pub(crate) locks: ReplicatedLog<Locks>,
+    pub(crate) decisions: ReplicatedLog<DecisionLog>,
+    pub(crate) timers: ReplicatedLog<TimerTable>,
+    /// The store of the sagas, unless they are in PostgreSQL.
+    pub(super) sagas: Option<ReplicatedLog<SagaStoreState>>,
+}
+
+impl Services {
+    /// Starts the services in the background. The node fails if they do.
+    pub(super) fn spawn(
+        providers: &Arc<Providers>,
+        config: &Config,
+        membership: &Membership,
+    ) -> SharedResult<Self> {
+        let (tasks, providers) = (&providers.local.tasks, Arc::clone(providers));
+        let (sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
+        let membership = membership.clone();
+        tasks.spawn_shared("start of the built-in logs", async move {
+            if matches!(providers.logs, Logs::None) {
+                return Err(no_logs());
+            }
+            let services = providers
+                .start_services(sharding, two_phase, membership)
+                .await;
+            if let Err(error) = &services
+                && !providers.local.is_shutting_down()
+            {
+                providers.local.system.fail(error.clone());
+            }
+            services
+        })
+    }
+}
+
+impl Providers {
+    /// Starts the replica of the log `id`, and registers it for inspection and readiness.
+    pub(super) async fn start_log<A: StateMachine>(
+        &self,
+        id: LogId<'_>,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        let log = self.start_replica(id).await?;
+        let (name, registry) = (id.name(), &self.local.registry);
+        #[cfg(feature = "axum")]
+        registry.admin.add_log(name, &log);
+        registry.inspect(|inspector| inspector.log(name, &log));
+        let (name, checked) = (name.to_owned(), log.clone());
+        let check = move || check_log(name.clone(), checked.clone()).boxed();
+        registry.add_check(Arc::new(check));
+        Ok(log)
+    }
+
+    async fn start_built_in<A: StateMachine>(
+        &self,
+        id: LogId<'_>,
+    ) -> Result<ReplicatedLog<A>, ClusterError> {
+        let component = format!("log {:?}", id.name());
+        self.local
+            .registry
+            .start(&component, self.start_log(id))
+            .await
+    }
+
+    async fn start_saga_log(&self) -> Result<Option<ReplicatedLog<SagaStoreState>>, ClusterError> {
+        #[cfg(feature = "postgres")]
+        if matches!(self.data, Data::Postgres(_)) {
+            return Ok(None);
+        }
+        self.start_built_in(LogId::Sagas).await.map(Some)
+    }
+
+    /// Starts the built-in logs and the shard region. The first start waits for all voters.
+    async fn start_services(
+        &self,
+        sharding: ShardingConfig,
+        two_phase: TwoPhaseConfig,
+        membership: Membership,
+    ) -> Result<Services, ClusterError> {
+        let logs = try_join5(
+            self.start_built_in(LogId::Shards),
+            self.start_built_in(LogId::Events)
+                .inspect_ok(|log| drop(self.events.set(log.clone()))),
+            self.start_built_in(LogId::Locks),
+            self.start_built_in(LogId::Decisions),
+            self.start_built_in(LogId::Timers),
+        );
+        let ((shards, events, locks, decisions, timers), sagas) =
+            try_join(logs, self.start_saga_log()).await?;
+        let (local, registry) = (&self.local, &self.local.registry);
+        split_detector::start(local, membership, &locks).await?;
+        // The node must not receive shards until it has entities to host in them.
+        let region = Sharding::builder(&local.node, "greenroom")
+            .config(sharding)
+            .weight(0);
+        let region = async { Ok(region.coordinator_log(&shards).start(&local.system).await?) };
+        let sharding = registry.start("sharding", region).await?;
+        registry.inspect(|inspector| inspector.sharding("entities", &sharding));
+        let (system, log) = (local.system.clone(), decisions.clone());
+        let failover = async move { run_coordinator_failover(&system, &log, two_phase).await };
+        local.tasks.spawn("coordinator failover", failover);
+        Ok(Services {
+            sharding,
+            events,
+            locks,
+            decisions,
+            timers,
+            sagas,
+        })
+    }
+}
+
+/// Checks `log` with a linearizable read, which succeeds only if a quorum confirms the leader and
+/// the local replica has applied everything that is committed. The replica must also have its role.
+async fn check_log<A: StateMachine>(name: String, log: ReplicatedLog<A>) -> Option<String> {
+    let check = async {
+        if log.leader().await?.is_none() {
+            return Ok(Some("has no leader"));
+        }
+        log.read(|_| ()).await?;
+        Ok::<_, ProposeError>(match log.raft_handle() {
+            Some(raft) => check_role(&raft.status().await?),
+            None => None,
+        })
+    };
+    let problem = match timeout(CHECK_TIMEOUT, check).await {
+        Ok(Ok(problem)) => problem?.to_owned(),
+        Ok(Err(error)) => format!("failed: {error}"),
+        Err(_) => "has not caught up with a leader".to_owned(),
+    };
+    Some(format!("log {name:?} {problem}"))
+}
+
+/// Returns why a replica does not have its role yet. It serves reads before it votes, and a rolling
+/// restart that stopped another voter in between could lose the quorum.
+fn check_role(status: &Status) -> Option<&'static str> {
+    // While a promotion is in progress, the joint configuration lists the replica with both kinds.
+    let staging = (&status.id, MemberKind::Staging);
+    if status.members.members().any(|member| member == staging) {
+        return Some("has not promoted this node to voter yet");
+    }
+    // The configuration may still list the replica that this node had before it lost its journal.
+    let kind = status.members.kind_of(&status.id);
+    kind.is_none()
+        .then_some("does not have this node as a member")
+}

@@ -1,6 +1,0 @@
-//! Access to the Kubernetes API.
-
-#[cfg(feature = "kubernetes")]
-mod client;
-#[cfg(feature = "kubernetes")]
-mod lease;

@@ -1,0 +1,19 @@
+//! The parts of a node that are the same on every backend.
+
+#[cfg(feature = "axum")]
+pub(crate) mod admin_agent;
+#[cfg(feature = "axum")]
+pub(crate) mod admin_state;
+mod local;
+mod log_id;
+mod registry;
+mod tasks;
+mod topology;
+
+pub(crate) use local::LocalNode;
+pub(crate) use log_id::LogId;
+#[cfg(feature = "postgres")]
+pub(crate) use registry::Check;
+pub(crate) use registry::{CHECK_TIMEOUT, Registry, validate_name};
+pub(crate) use tasks::{SharedResult, Tasks};
+pub(crate) use topology::Topology;
