@@ -25,5 +25,6 @@ mod seeds;
 mod shop;
 mod simulation;
 mod spiffe;
+mod tasks;
 mod timers;
 mod transactions;
