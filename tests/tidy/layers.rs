@@ -1,11 +1,11 @@
-//! Layering rules: each module in `actor/src` may import only from lower layers.
+//! Layering rules: each module in `actor/src` and `cluster/src` may import only from lower layers.
 
 use std::collections::BTreeSet;
 
 use super::source::Source;
 
-/// The top-level modules, lowest first. A module may import only from those listed before it. The
-/// crate root (`lib.rs`) is above all of them.
+/// The top-level modules of `actor/src`, lowest first. A module may import only from those listed
+/// before it. The crate root (`lib.rs`) is above all of them.
 pub(crate) const LAYERS: &[&str] = &[
     "sync",
     "watch_channel",
@@ -54,25 +54,49 @@ const REMOTE_LAYERS: &[&str] = &[
     "fuzzing",
 ];
 
+/// The layers of `cluster/src`, lowest first.
+const CLUSTER_LAYERS: &[&str] = &[
+    "error",
+    "config",
+    "node",
+    "kubernetes",
+    "discovery",
+    "bootstrap",
+    "timers",
+    "backend",
+    "cluster",
+    "election",
+    "lock",
+    "components",
+    "backup",
+    "observe",
+    "admin",
+    "builder",
+];
+
+/// The source directory and the layers of each crate that is checked.
+const CRATES: [(&str, &[&str]); 2] = [(SRC_DIR, LAYERS), (CLUSTER_DIR, CLUSTER_LAYERS)];
+
 const SRC_DIR: &str = "actor/src/";
+const CLUSTER_DIR: &str = "cluster/src/";
 const REMOTE_DIR: &str = "actor/src/remote/";
 
 /// Reports the paths in a file that lead to a higher layer.
 pub(crate) fn check_imports(source: &Source) -> Vec<String> {
-    let Some(file) = checked_path(source) else {
+    let Some((file, layers)) = checked_path(source) else {
         return Vec::new();
     };
     let mut violations = check_super_paths(source, file);
     let targets = imports(source, file, &["crate::"])
         .into_iter()
         .filter_map(|(line, path)| Some((line, path.into_iter().next()?)));
-    violations.extend(check_order(source, LAYERS, top_level_module(file), targets));
+    violations.extend(check_order(source, layers, top_level_module(file), targets));
     violations
 }
 
 /// Reports the paths in a module of `remote` that lead to a higher module of `remote`.
 pub(crate) fn check_remote_imports(source: &Source) -> Vec<String> {
-    let (Some(file), Some(from)) = (checked_path(source), remote_module(source)) else {
+    let (Some((file, _)), Some(from)) = (checked_path(source), remote_module(source)) else {
         return Vec::new();
     };
     let targets = imports(source, file, &["crate::", "super::"])
@@ -136,12 +160,15 @@ fn check_super_paths(source: &Source, file: &str) -> Vec<String> {
 
 /// Reports the modules that have no layer, and the layers that have no module.
 pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
-    let modules = sources
-        .iter()
-        .filter_map(|source| source.path.strip_prefix(SRC_DIR))
-        .map(top_level_module)
-        .filter(|module| *module != "lib");
-    compare_with_layers(SRC_DIR, &modules.collect(), LAYERS)
+    let check = |(dir, layers): (&str, &[&str])| {
+        let modules = sources
+            .iter()
+            .filter_map(|source| source.path.strip_prefix(dir))
+            .map(top_level_module)
+            .filter(|module| *module != "lib");
+        compare_with_layers(dir, &modules.collect(), layers)
+    };
+    CRATES.into_iter().flat_map(check).collect()
 }
 
 /// Reports the modules of `remote` that have no layer, and the layers that have no module.
@@ -165,11 +192,13 @@ fn remote_module(source: &Source) -> Option<&str> {
     (file != "mod.rs" && !source.is_test()).then(|| top_level_module(file))
 }
 
-/// Returns the path relative to `actor/src`, or `None` for exempt files: tests may import anything,
-/// and the crate root exports everything.
-fn checked_path(source: &Source) -> Option<&str> {
-    let file = source.path.strip_prefix(SRC_DIR)?;
-    (file != "lib.rs" && !source.is_test()).then_some(file)
+/// Returns the path relative to the source directory and the layers of the crate, or `None` for
+/// exempt files: tests may import anything, and the crate root exports everything.
+fn checked_path(source: &Source) -> Option<(&str, &'static [&'static str])> {
+    let (file, layers) = CRATES
+        .into_iter()
+        .find_map(|(dir, layers)| Some((source.path.strip_prefix(dir)?, layers)))?;
+    (file != "lib.rs" && !source.is_test()).then_some((file, layers))
 }
 
 fn top_level_module(file: &str) -> &str {
@@ -288,6 +317,13 @@ mod tests {
     }
 
     #[test]
+    fn upward_import_in_the_cluster_crate_is_reported() {
+        let source = Source::new("cluster/src/node/a.rs", "use crate::backend::Backend;\n");
+        let expected = ["cluster/src/node/a.rs:1: `node` is below `backend` and may not import it"];
+        assert_eq!(check_imports(&source), expected);
+    }
+
+    #[test]
     fn super_path_leaving_the_module_is_reported() {
         for file in ["id.rs", "mailbox/mod.rs"] {
             assert_eq!(
@@ -322,10 +358,11 @@ mod tests {
 
     #[test]
     fn module_without_a_layer_is_reported() {
-        let mut sources: Vec<_> = LAYERS
-            .iter()
-            .map(|layer| Source::new(&format!("{SRC_DIR}{layer}/mod.rs"), ""))
-            .collect();
+        let mut sources = Vec::new();
+        for (dir, layers) in CRATES {
+            let module = |layer| Source::new(&format!("{dir}{layer}/mod.rs"), "");
+            sources.extend(layers.iter().map(module));
+        }
         assert!(check_layer_list(&sources).is_empty());
         sources.push(Source::new("actor/src/new.rs", ""));
         sources.remove(0);

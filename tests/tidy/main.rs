@@ -47,12 +47,12 @@ fn no_banned_calls_are_used() {
 }
 
 #[test]
-fn actor_modules_import_only_lower_layers() {
+fn modules_import_only_lower_layers() {
     check(layers::check_imports);
 }
 
 #[test]
-fn layer_list_matches_the_actor_modules() {
+fn layer_list_matches_the_modules() {
     assert_no_violations(&layers::check_layer_list(&workspace_sources()));
 }
 
