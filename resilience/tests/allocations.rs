@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use allocation_counter::measure;
 use futures::FutureExt as _;
-use greenroom_resilience::breaker::ManualControl;
-use greenroom_resilience::pipeline::{CallError, Pipeline};
+use greenroom_resilience::breaker::{CircuitBreaker, HalfOpen, ManualControl};
+use greenroom_resilience::pipeline::{CallError, KeyedPipeline, Pipeline};
 use greenroom_resilience::rate_limit::KeyedRateLimiter;
-use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, RateLimiterConfig, RetryConfig};
+use greenroom_resilience::{
+    BulkheadConfig, CircuitBreakerConfig, Classification, RateLimiterConfig, RetryConfig,
+};
 
 const CALLS: u32 = 1_000;
 
@@ -108,4 +110,63 @@ fn keyed_rate_limiter_memory_is_bounded_by_capacity() {
     };
     // Peak usage can double while the hash table is rehashed.
     assert!(peak_memory(1_000_000) <= 2 * peak_memory(capacity as u64));
+}
+
+#[tokio::test(start_paused = true)]
+async fn breaker_state_transitions_allocate_nothing() {
+    let config = CircuitBreakerConfig::consecutive_failures(1)
+        .open_duration(Duration::from_secs(5))
+        .half_open(HalfOpen::Calls(1));
+    let breaker = CircuitBreaker::new(config, 1).expect("the config is valid");
+    let call = |classification| {
+        let permit = breaker.try_acquire().expect("the call is admitted");
+        breaker.record(permit, classification, None);
+    };
+    for _ in 0..100 {
+        let opens = measure(|| call(Classification::Unknown));
+        tokio::time::advance(Duration::from_secs(6)).await;
+        let closes = measure(|| call(Classification::Success));
+        assert_eq!((opens.count_total, closes.count_total), (0, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_pipeline_memory_is_bounded_by_capacity() {
+    let (keys, capacity) = (2_000, 100);
+    let template =
+        Pipeline::builder("each").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
+    let pipelines = KeyedPipeline::<u64>::new(template, capacity).expect("the config is valid");
+    let call = |key| {
+        let pipeline = pipelines.get(&key);
+        let result = pipeline.call(|| async { Ok::<_, &str>(key) });
+        assert_eq!(result.now_or_never(), Some(Ok(key)));
+    };
+    (0..keys).for_each(call);
+    let later = measure(|| (keys..10 * keys).for_each(call));
+    assert_eq!(pipelines.len(), capacity);
+    let bytes_per_key = later.bytes_total / (9 * keys);
+    assert!(
+        later.bytes_current.unsigned_abs() <= bytes_per_key,
+        "{later:?}"
+    );
+}
+
+#[cfg(feature = "tower")]
+#[tokio::test(start_paused = true)]
+async fn calls_through_a_tower_layer_allocate_nothing() {
+    use tower::{Layer as _, Service as _, service_fn};
+
+    let pipeline = Pipeline::builder("layer")
+        .timeout(Duration::from_secs(5))
+        .retry(RetryConfig::constant(Duration::from_millis(50)))
+        .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+        .idempotent();
+    let layer = pipeline.build().expect("the config is valid").layer();
+    let mut service = layer.layer(service_fn(async |value: u32| Ok::<_, &str>(value)));
+    let allocated = measure(|| {
+        for _ in 0..100 {
+            assert_eq!(service.call(1).now_or_never(), Some(Ok(1)));
+        }
+    });
+    assert_eq!(allocated.count_total, 0, "{allocated:?}");
 }

@@ -9,6 +9,7 @@ mod call_sync;
 mod calls;
 mod cancellation;
 mod combinations;
+mod concurrent_calls;
 mod defaults;
 mod errors;
 mod keyed;
