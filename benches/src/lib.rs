@@ -1,14 +1,14 @@
 //! Code shared by the benchmarks: a two-thread runtime, a counting actor, the clock, memory
 //! readings, result verification and SVG helpers.
 
-#[cfg(any(feature = "cache", feature = "transactions"))]
+#[cfg(feature = "cases")]
 pub mod cases;
 mod check;
 pub mod clock;
 mod counter;
 pub mod rss;
 pub mod svg;
-#[cfg(any(feature = "nodes", feature = "streams"))]
+#[cfg(feature = "tls")]
 pub mod tls;
 mod workers;
 

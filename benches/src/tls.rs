@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use greenroom::testkit::IssuedCertificate;
+use greenroom::remote::IssuedCertificate;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};

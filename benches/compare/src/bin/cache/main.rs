@@ -1,6 +1,6 @@
 //! Benchmarks remote hits of the distributed cache against Redis.
 //!
-//! This crate's `README.md` has the method.
+//! `benches/README.md` has the method.
 
 mod greenroom;
 mod redis;

@@ -1,6 +1,6 @@
 //! Benchmarks greenroom against other libraries on identical workloads.
 //!
-//! This crate's `README.md` describes the method.
+//! `benches/README.md` describes the method.
 
 mod allocations;
 mod chart;

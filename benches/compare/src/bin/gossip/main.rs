@@ -23,7 +23,7 @@ use greenroom_benches::BoxError;
 use crate::plan::{Plan, Results};
 
 /// The directory that contains `gossip.md` and its charts.
-const DOCS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+const DOCS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 
 const HELP: &str = "\
 Measures greenroom's and foca's gossip in the simulator and writes the results to docs/gossip.md.

@@ -1,6 +1,6 @@
 //! Benchmarks sagas and two-phase commit against steno and plain PostgreSQL.
 //!
-//! This crate's `README.md` has the method and results.
+//! `benches/README.md` has the method and results.
 
 mod sagas;
 mod steno;

@@ -139,10 +139,6 @@ where
     let actor = A::supervise_with(parent, factory)
         .spawn_with_mailbox(mailbox::bounded(CAPACITY))
         .await;
-    // With kameo's `remote` feature the registry is cluster-wide, and this node has no cluster.
-    #[cfg(feature = "kameo-nodes")]
-    drop(name);
-    #[cfg(not(feature = "kameo-nodes"))]
     actor.register(name)?;
     actor.wait_for_startup().await;
     Ok(actor)

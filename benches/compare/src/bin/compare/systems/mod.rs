@@ -6,17 +6,7 @@ use crate::measurement::RoundResult;
 use crate::policy::{Policy, Tasks};
 use crate::scenario::{Load, Scenario};
 
-#[cfg(feature = "actix")]
-mod actix;
-#[cfg(feature = "compare")]
-mod async_channel;
-#[cfg(feature = "backon")]
-mod backon;
-#[cfg(feature = "compare")]
-mod crossfire;
 mod erlang;
-#[cfg(feature = "failsafe")]
-mod failsafe;
 #[cfg(feature = "compare")]
 mod governor;
 mod greenroom;
@@ -35,10 +25,6 @@ mod remote;
 mod replicated_log;
 #[cfg(feature = "compare")]
 mod seatbelt;
-#[cfg(feature = "compare")]
-mod tachyonix;
-#[cfg(feature = "throttle-net")]
-mod throttle_net;
 mod tokio_mpsc;
 #[cfg(feature = "compare")]
 mod tower;
@@ -54,32 +40,20 @@ pub(crate) const ALL: &[SystemUnderTest] = &[
     ractor::SYSTEM,
     #[cfg(feature = "compare")]
     kameo::SYSTEM,
-    #[cfg(feature = "actix")]
-    actix::SYSTEM,
     #[cfg(feature = "compare")]
     xtra::SYSTEM,
     erlang::SYSTEM,
     tokio_mpsc::SYSTEM,
     #[cfg(feature = "compare")]
     kanal::SYSTEM,
-    #[cfg(feature = "compare")]
-    crossfire::SYSTEM,
-    #[cfg(feature = "compare")]
-    tachyonix::SYSTEM,
-    #[cfg(feature = "compare")]
-    async_channel::SYSTEM,
     #[cfg(feature = "nodes")]
     remote::raw_tls::SYSTEM,
     #[cfg(feature = "nodes")]
     remote::ractor_cluster::SYSTEM,
     #[cfg(feature = "nodes")]
     erlang::REMOTE_SYSTEM,
-    #[cfg(feature = "kameo-nodes")]
-    remote::kameo::SYSTEM,
     #[cfg(feature = "compare")]
     recloser::SYSTEM,
-    #[cfg(feature = "failsafe")]
-    failsafe::SYSTEM,
     #[cfg(feature = "compare")]
     seatbelt::SYSTEM,
     #[cfg(feature = "compare")]
@@ -91,10 +65,6 @@ pub(crate) const ALL: &[SystemUnderTest] = &[
     governor::SYSTEM,
     #[cfg(feature = "compare")]
     governor::STD_CLOCK_SYSTEM,
-    #[cfg(feature = "backon")]
-    backon::SYSTEM,
-    #[cfg(feature = "throttle-net")]
-    throttle_net::SYSTEM,
     #[cfg(feature = "logs")]
     replicated_log::openraft::SYSTEM,
     #[cfg(feature = "logs")]

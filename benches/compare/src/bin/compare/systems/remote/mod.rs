@@ -18,8 +18,6 @@ use crate::scenario::Load;
 use crate::tally::Counter;
 
 pub(super) mod greenroom;
-#[cfg(feature = "kameo-nodes")]
-pub(super) mod kameo;
 pub(super) mod ractor_cluster;
 pub(super) mod raw_tls;
 
@@ -91,8 +89,6 @@ pub(crate) async fn serve(system: &str) -> Result<(), BoxError> {
         "greenroom" => greenroom::serve(issued.identity()).await,
         // Run on a worker, like the other systems' actors, to avoid an extra cross-thread wakeup.
         "raw_tls" => tokio::spawn(async move { raw_tls::serve(&issued).await }).await?,
-        #[cfg(feature = "kameo-nodes")]
-        "kameo_remote" => kameo::serve().await,
         "ractor_cluster" => ractor_cluster::serve().await,
         other => Err(format!("system {other} has no remote process").into()),
     }

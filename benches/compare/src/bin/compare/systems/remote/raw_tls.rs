@@ -1,7 +1,7 @@
 //! Baseline for the remote scenarios: raw frames over tokio and rustls, without actors,
 //! serialization or flow control.
 
-use ::greenroom::testkit::IssuedCertificate;
+use ::greenroom::remote::IssuedCertificate;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter,
 };

@@ -10,8 +10,8 @@ use std::time::Duration;
 use std::{env, process, thread};
 
 use ::greenroom::System as Greenroom;
+use ::greenroom::remote::IssuedCertificate;
 use ::greenroom::remote::Node;
-use ::greenroom::testkit::IssuedCertificate;
 use greenroom_protocols::journal::{JournalStore, Storage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use tokio::time::sleep;
