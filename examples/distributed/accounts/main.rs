@@ -1,22 +1,14 @@
 //! Durable accounts sharded across three processes. Each account runs on one node at a time and
-//! moves when nodes join or fail. Kill, pause or isolate a node to see how long its accounts take
+//! moves when nodes join or fail. The program measures how long the accounts of a failed node take
 //! to become available on another node.
 //!
 //! ```sh
 //! cargo run --release --example accounts
 //! ```
 //!
-//! Every node serves the HTTP API of `http_service`, at the address shown in the terminal UI:
-//!
-//! ```sh
-//! curl 127.0.0.1:PORT/accounts/ann/deposits --json '{"amount":500}'
-//! curl 127.0.0.1:PORT/accounts/ann/transfers --json '{"to":"bob","amount":200}'
-//! curl 127.0.0.1:PORT/accounts/bob
-//! ```
-//!
-//! Every node deposits into every account in a closed loop. `--headless` injects each kind of fault
-//! into a random node and checks that no acknowledged deposit is lost. Whenever shards move, it
-//! prints a row with the number of the node that owns each shard:
+//! Every node serves the HTTP API of `http_service`, and deposits into every account in a closed
+//! loop. The program kills, pauses and isolates a random node, and checks that no acknowledged
+//! deposit is lost. Whenever shards move, it prints a row with the number of each shard's owner:
 //!
 //! ```text
 //!   1.4 s  2111111222222321112221221111122112122222211221121222111122221121
@@ -40,14 +32,12 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom_support::http::Client;
-use greenroom_support::processes::{Net, NodeSpec, ProcessCluster, View};
+use greenroom_support::processes::{Net, NodeSpec, ProcessCluster};
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use node::NodeStatus;
-use ratatui::widgets::Cell;
 use tokio::time::Instant;
 
 #[derive(Parser)]
-#[command(mut_arg("seconds", |seconds| seconds.requires("headless")))]
 struct Args {
     #[command(flatten)]
     scenario: ScenarioArgs,
@@ -78,9 +68,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return node::run(&node_args).await;
     }
     let args = Args::parse();
-    if !args.scenario.headless {
-        return run_tui(&mut ProcessCluster::start(NODES).await?).await;
-    }
     let mut script = ScenarioRunner::new(args.scenario);
     while script.next_round() {
         check(&args).await?;
@@ -279,29 +266,4 @@ fn majority_owners(cluster: &ProcessCluster<NodeStatus>) -> String {
         |candidate: &&&String| owners.iter().filter(|other| other == candidate).count() > NODES / 2;
     let majority = owners.iter().find(has_majority);
     majority.map_or(String::new(), |view| view.chars().step_by(4).collect())
-}
-
-async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
-    let title = |cluster: &ProcessCluster<NodeStatus>| {
-        let total: u64 = max_deposited(cluster).iter().sum();
-        format!(" {ACCOUNTS} accounts, {total} cents deposited ")
-    };
-    let view = View {
-        title: &title,
-        columns: ["Shards", "Deposits", "HTTP address"]
-            .map(str::to_owned)
-            .to_vec(),
-        cells: &|_, process| {
-            let Some(status) = &process.status else {
-                return Vec::new();
-            };
-            let node_digit = process.name.chars().last().unwrap_or_default();
-            let shards = status.owners.matches(node_digit).count();
-            let numbers = [shards as u64, status.acknowledged].map(|number| number.to_string());
-            let cells = numbers.into_iter().chain([status.http_address.clone()]);
-            cells.map(Cell::new).collect()
-        },
-        send_key_help: "stop the node's load",
-    };
-    greenroom_support::processes::run_tui(cluster, view).await
 }

@@ -1,14 +1,11 @@
-//! Gossip membership and failure detection across five processes, with a live display of each
-//! node's view. Kill, pause or isolate a node and watch the others detect it.
+//! Gossip membership and failure detection across five processes.
 //!
 //! ```sh
 //! cargo run --release --example gossip_cluster
 //! ```
 //!
-//! Each column is one node's view of the members: their state (alive, suspect or down), their
-//! incarnation number, which increases when they refute a suspicion, their phi accrual suspicion
-//! level, and the last message in their metadata. `--headless` injects the faults itself, checks
-//! that the views converge in time, and prints:
+//! The program kills, isolates and pauses nodes, checks that the views of the others converge in
+//! time, and prints:
 //!
 //! ```text
 //!   0.29 s  all 5 members have joined
@@ -27,14 +24,13 @@ use std::error::Error;
 use std::time::Duration;
 
 use clap::Parser;
-use greenroom_support::processes::{NodeSpec, ProcessCluster, View};
+use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use node::Members;
 use tokio::time::Instant;
 use views::{all_received, generation, views_agree};
 
 #[derive(Parser)]
-#[command(mut_arg("seconds", |seconds| seconds.requires("headless")))]
 struct Args {
     /// Number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(5..=9))]
@@ -49,24 +45,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return node::run(&node_args).await;
     }
     let args = Args::parse();
-    if args.scenario.headless {
-        let mut script = ScenarioRunner::new(args.scenario);
-        while script.next_round() {
-            check(&mut ProcessCluster::start(args.nodes.into()).await?).await?;
-        }
-        return Ok(());
+    let mut script = ScenarioRunner::new(args.scenario);
+    while script.next_round() {
+        check(&mut ProcessCluster::start(args.nodes.into()).await?).await?;
     }
-    let mut cluster = ProcessCluster::start(args.nodes.into()).await?;
-    let columns = cluster.nodes().iter();
-    let view = View {
-        title: &|_| " Members ".to_owned(),
-        columns: columns
-            .map(|observer| format!("Seen by {}", observer.name))
-            .collect(),
-        cells: &views::row,
-        send_key_help: "gossip a message",
-    };
-    greenroom_support::processes::run_tui(&mut cluster, view).await
+    Ok(())
 }
 
 /// The time limit for each step, generous enough for a loaded machine.

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom_protocols::membership::{GossipConfig, MemberState, Membership, Metadata};
+use greenroom_protocols::membership::{GossipConfig, Membership, Metadata};
 use greenroom_support::processes::NodeSpec;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
@@ -17,11 +17,8 @@ pub type Members = BTreeMap<String, MemberView>;
 /// A node's view of one member.
 #[derive(Serialize, Deserialize)]
 pub struct MemberView {
-    pub is_suspect: bool,
     /// The member's generation, which changes when it restarts or rejoins.
     pub generation: u64,
-    pub incarnation: u32,
-    pub phi: f64,
     pub message: String,
 }
 
@@ -68,14 +65,11 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
 }
 
 async fn member_views(membership: &Membership) -> Result<Members, Box<dyn Error>> {
-    let query = membership.query(|gossip, now| {
+    let query = membership.query(|gossip, _| {
         let views = gossip.members().map(|member| {
             let name = &member.id.name;
             let view = MemberView {
-                is_suspect: gossip.state(name) == Some(MemberState::Suspect),
                 generation: member.id.generation.number(),
-                incarnation: gossip.incarnation(name).unwrap_or_default(),
-                phi: gossip.phi(now, name).unwrap_or_default(),
                 message: member
                     .metadata
                     .get("message")

@@ -1,12 +1,10 @@
-//! Compares and renders the membership views of the nodes.
+//! Compares the membership views of the nodes.
 
 use std::collections::BTreeSet;
 
-use ratatui::style::Color;
-use ratatui::widgets::Cell;
+use greenroom_support::processes::ProcessCluster;
 
 use crate::node::{MemberView, Members};
-use greenroom_support::processes::{NodeHandle, ProcessCluster};
 
 fn member_view(
     cluster: &ProcessCluster<Members>,
@@ -56,30 +54,4 @@ pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
         .collect();
     let seen: BTreeSet<_> = views.iter().flatten().map(|(name, _)| *name).collect();
     views.len() == 1 && seen == names
-}
-
-/// Returns the table row for `subject`, with one cell per observer.
-pub fn row(cluster: &ProcessCluster<Members>, subject: &NodeHandle<Members>) -> Vec<Cell<'static>> {
-    let observers = cluster.nodes().iter();
-    observers
-        .map(|observer| {
-            observer
-                .status
-                .as_ref()
-                .map_or_else(Cell::default, |members| cell(members.get(&subject.name)))
-        })
-        .collect()
-}
-
-/// Renders one member. The state is shown as both text and color, so it does not rely on color.
-fn cell(view: Option<&MemberView>) -> Cell<'static> {
-    let Some(view) = view else {
-        return Cell::new("× down").style(Color::Red);
-    };
-    let (label, color) = match view.is_suspect {
-        true => ("? suspect", Color::Yellow),
-        false => ("● alive", Color::Green),
-    };
-    let (incarnation, phi, message) = (view.incarnation, view.phi, &view.message);
-    Cell::new(format!("{label} {incarnation}\nphi {phi:.1}\n{message}")).style(color)
 }

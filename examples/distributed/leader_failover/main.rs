@@ -1,13 +1,12 @@
-//! Raft leader election across five processes that replicate one log. Kill, pause or isolate the
-//! leader and see how long failover takes.
+//! Raft leader election across five processes that replicate one log. The program kills, pauses
+//! and isolates the leader, and measures how long failover takes.
 //!
 //! ```sh
 //! cargo run --release --example leader_failover
 //! ```
 //!
-//! Every node increments a replicated counter, waiting 5 ms between increments. `--headless`
-//! injects each kind of fault into the leader, checks that no acknowledged increment is lost, and
-//! prints:
+//! Every node increments a replicated counter, waiting 5 ms between increments. The program checks
+//! that no acknowledged increment is lost, and prints:
 //!
 //! ```text
 //! node-2 is the leader
@@ -22,24 +21,14 @@
 
 mod node;
 
-use std::cell::Cell;
 use std::error::Error;
 use std::time::Duration;
 
-use clap::Parser;
 use greenroom_protocols::FenceGuard;
-use greenroom_support::processes::{NodeHandle, NodeSpec, ProcessCluster, View};
-use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
+use greenroom_support::processes::{NodeSpec, ProcessCluster};
+use greenroom_support::script::ScenarioRunner;
 use node::NodeStatus;
-use ratatui::widgets::Cell as Text;
 use tokio::time::{Instant, timeout};
-
-#[derive(Parser)]
-#[command(mut_arg("seconds", |seconds| seconds.requires("headless")))]
-struct Args {
-    #[command(flatten)]
-    scenario: ScenarioArgs,
-}
 
 const NODES: usize = 5;
 
@@ -51,11 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(node_args) = NodeSpec::from_env() {
         return node::run(&node_args).await;
     }
-    let args = Args::parse();
-    if !args.scenario.headless {
-        return run_tui(&mut ProcessCluster::start(NODES).await?).await;
-    }
-    let mut script = ScenarioRunner::new(args.scenario);
+    let mut script = ScenarioRunner::from_args();
     while script.next_round() {
         check(&mut ProcessCluster::start(NODES).await?).await?;
     }
@@ -172,45 +157,4 @@ async fn wait_for_new_leader(
     };
     (*epoch, *leader_index) = cluster.wait_until(WAIT_TIMEOUT, newer_leader).await?;
     Ok(start.elapsed().as_secs_f64())
-}
-
-async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
-    let (last_count, last_progress, downtime) =
-        (Cell::new(0), Cell::new(Instant::now()), Cell::new(0.0));
-    let title = |cluster: &ProcessCluster<NodeStatus>| {
-        let count = max_count(cluster);
-        if count > last_count.replace(count) {
-            let waited = last_progress
-                .replace(Instant::now())
-                .elapsed()
-                .as_secs_f64();
-            if waited > 0.3 {
-                downtime.set(waited);
-            }
-        }
-        let downtime = downtime.get();
-        format!(" Counter: {count} · last failover: {downtime:.1} s ")
-    };
-    let columns = ["Role", "Term", "Last index", "Commit index"];
-    let view = View {
-        title: &title,
-        columns: columns.map(str::to_owned).to_vec(),
-        cells: &|_, process| row(process),
-        send_key_help: "pause the leader while it holds a fencing token (p twice resumes it)",
-    };
-    greenroom_support::processes::run_tui(cluster, view).await
-}
-
-fn row(process: &NodeHandle<NodeStatus>) -> Vec<Text<'static>> {
-    let Some(status) = &process.status else {
-        return Vec::new();
-    };
-    let role = match (&status.fencing_token, &status.leader) {
-        (Some(_), _) => "★ leader".to_owned(),
-        (None, Some(leader)) => format!("follower of {leader}"),
-        (None, None) => "? no leader".to_owned(),
-    };
-    let numbers =
-        [status.term, status.last_index, status.commit_index].map(|number| number.to_string());
-    [role].into_iter().chain(numbers).map(Text::new).collect()
 }

@@ -30,10 +30,6 @@ impl StateMachine for Counter {
 /// The status that a node reports to the parent process.
 #[derive(Serialize, Deserialize)]
 pub struct NodeStatus {
-    pub leader: Option<String>,
-    pub term: u64,
-    pub last_index: u64,
-    pub commit_index: u64,
     /// The counter value returned by this node's latest increment.
     pub count: u64,
     /// The number of this node's increments that were acknowledged.
@@ -69,12 +65,12 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
                 biased;
                 line = lines.next_line() => match line?.as_deref() {
                     Some("stop counting") => should_stop.set(true),
-                    // Any other line requests a pause. The terminal UI sends `message N`.
+                    // Any other line requests a pause.
                     Some(_) => should_pause = true,
                     None => return Ok(()),
                 },
                 _ = ticks.tick() => {
-                    let mut status = node_status(&log, count.get(), acknowledged.get()).await?;
+                    let mut status = node_status(&log, count.get(), acknowledged.get());
                     status.is_done = is_done.get();
                     // Pause between obtaining the token and using it, so that it becomes stale.
                     if status.fencing_token.is_some() && take(&mut should_pause) {
@@ -92,24 +88,11 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     }
 }
 
-async fn node_status(
-    log: &ReplicatedLog<Counter>,
-    count: u64,
-    acknowledged: u64,
-) -> Result<NodeStatus, Box<dyn Error>> {
-    let status = log
-        .raft_handle()
-        .ok_or("the log has no Raft handle")?
-        .status()
-        .await?;
-    Ok(NodeStatus {
-        leader: status.leader.map(|leader| leader.node.to_string()),
-        term: status.term,
-        last_index: status.last_index,
-        commit_index: status.commit_index,
+fn node_status(log: &ReplicatedLog<Counter>, count: u64, acknowledged: u64) -> NodeStatus {
+    NodeStatus {
         count,
         acknowledged,
         is_done: false,
         fencing_token: log.leadership().and_then(|leadership| leadership.fence(())),
-    })
+    }
 }

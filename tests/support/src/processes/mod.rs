@@ -1,5 +1,4 @@
-//! Support for multi-process examples: node processes, a network that can be partitioned, and a
-//! terminal UI for injecting faults.
+//! Support for multi-process examples: node processes and a network that can be partitioned.
 
 mod cluster;
 mod crashing_storage;
@@ -11,8 +10,6 @@ mod relay;
 mod replica;
 mod requests;
 mod signal;
-#[cfg(feature = "tui")]
-mod tui;
 
 pub use cluster::{NodeHandle, ProcessCluster};
 pub use crashing_storage::{CrashingStorage, describe_crash_point};
@@ -22,5 +19,3 @@ pub use node_spec::NodeSpec;
 pub use replica::{RunningNode, start_replica};
 pub use requests::serve_requests;
 pub use signal::{pause_self, wait_for_shutdown_signal};
-#[cfg(feature = "tui")]
-pub use tui::{View, run_tui};
