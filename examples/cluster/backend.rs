@@ -19,7 +19,8 @@ pub struct Backend {
     #[arg(long, value_name = "URL", requires = "postgres")]
     etcd: Option<String>,
     /// Store events, sagas and wallets in this PostgreSQL database. Each run creates a schema of
-    /// its own and leaves it behind. Paths in the URL must be absolute.
+    /// its own and leaves it behind. Paths in the URL must be absolute. Requires the cargo
+    /// feature `postgres`.
     #[arg(long, value_name = "URL", conflicts_with = "data")]
     postgres: Option<String>,
 }
@@ -27,10 +28,11 @@ pub struct Backend {
 impl Backend {
     /// Returns the name of the cluster and the contents of [`CONFIG_FILE`].
     pub fn config(&self) -> Result<(String, String), Box<dyn Error>> {
-        if self.etcd.is_some() && !cfg!(feature = "etcd") {
-            let command = "cargo run --release -p greenroom-cluster-example --features etcd \
-                           --example cluster -- --etcd URL --postgres URL";
-            return Err(format!("--etcd needs the `etcd` feature and protoc: {command}").into());
+        if self.etcd.is_some() {
+            require_feature("etcd", cfg!(feature = "etcd"))?;
+        }
+        if self.postgres.is_some() {
+            require_feature("postgres", cfg!(feature = "postgres"))?;
         }
         let mut name = "shop".to_owned();
         if self.postgres.is_some() {
@@ -47,5 +49,16 @@ impl Backend {
             config += &format!("postgres.url = {}\n", json!(url));
         }
         Ok((name, config))
+    }
+}
+
+/// Refuses the option `name`, unless the cargo feature of that name is enabled.
+pub fn require_feature(name: &str, is_enabled: bool) -> Result<(), String> {
+    match is_enabled {
+        true => Ok(()),
+        false => Err(format!(
+            "--{name} needs the `{name}` feature: \
+             cargo run -p greenroom-cluster-example --features {name} --example cluster -- OPTIONS"
+        )),
     }
 }

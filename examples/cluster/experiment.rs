@@ -10,7 +10,7 @@ use greenroom_protocols::replicated_log::LeaderInfo;
 use tokio::time::Instant;
 
 use crate::chaos::ScheduledFault;
-use crate::dashboard::{Dashboard, DashboardState, NodeView};
+use crate::dashboard::{Dashboard, DashboardState, NodeView, Sample};
 use crate::deployment::{Deployment, WAIT_TIMEOUT};
 use crate::fault::Fault;
 use crate::load::LoadGenerator;
@@ -218,10 +218,15 @@ impl Experiment {
         });
         self.state.nodes = nodes.collect();
         self.state.faults.clone_from(&self.deployment.active_faults);
-        self.state.uptime_secs = self.started_at.elapsed().as_secs_f64();
         let mut stats = self.load.stats();
         (self.state.completed, self.state.compensated) = (stats.completed, stats.compensated);
         [self.state.p50_ms, self.state.p99_ms] = stats.take_recent_percentiles();
+        self.state.history.push(Sample {
+            uptime_secs: self.started_at.elapsed().as_secs_f64(),
+            finished: stats.completed + stats.compensated,
+            p50_ms: self.state.p50_ms,
+            p99_ms: self.state.p99_ms,
+        });
         dashboard.state.send_replace(self.state.clone());
     }
 

@@ -2,12 +2,12 @@
 //! entities, orders are sagas, and transfers between the nodes' wallets use two-phase commit.
 //!
 //! ```sh
-//! cargo run --release -p greenroom-cluster-example --example cluster
+//! cargo run -p greenroom-cluster-example --example cluster
 //! ```
 //!
 //! The program replays orders from a CSV file and serves a dashboard that shows throughput,
-//! latency and the `Cluster::dashboard` of each node. With `--token TOKEN`, the dashboard can
-//! inject faults, such as killing, pausing or isolating a node.
+//! latency and the `Cluster::dashboard` of each node. The link that it prints has a token, with
+//! which the dashboard can inject faults, such as killing, pausing or isolating a node.
 //!
 //! After each fault the program drains the in-flight orders and checks its invariants: reserved
 //! stock and funds, bank payments and shipment records must match the completed orders, and the sum
@@ -19,7 +19,7 @@
 //! `--headless --rate 200,400,800` sends orders at each of these rates, whether or not the cluster
 //! keeps up, and reports goodput, refusals and latency.
 //!
-//! `--headless --chaos 1 --seconds 50` injects random faults and prints a report:
+//! `--headless --load 2 --chaos 1 --seconds 50` injects random faults and prints a report:
 //!
 //! ```text
 //! cluster of 5 nodes converged after 3.1 s
@@ -56,7 +56,7 @@ mod load;
 mod node;
 mod open_loop;
 mod order;
-#[path = "counter_service/prometheus.rs"]
+#[path = "../service/prometheus.rs"]
 mod prometheus;
 mod recovery;
 mod saga;
@@ -74,7 +74,7 @@ use backend::Backend;
 use chaos::FaultSchedule;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
-use dashboard::Dashboard;
+use dashboard::{Access, Dashboard};
 use deployment::Deployment;
 use experiment::Experiment;
 use greenroom_support::processes::{Net, NodeSpec, wait_for_shutdown_signal};
@@ -94,8 +94,8 @@ struct Args {
     /// smaller odd number.
     #[arg(long, default_value_t = 5, value_parser = parse_node_count)]
     nodes: u8,
-    /// Number of concurrent orders per node.
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Number of concurrent orders per node. Concurrent orders share their writes to disk.
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..))]
     load: u16,
     /// Send this many orders per second in total, without waiting for earlier ones. A refused order
     /// is not repeated. With a comma-separated list, each rate runs for --seconds.
@@ -135,7 +135,8 @@ struct Args {
     /// Port of the dashboard on 127.0.0.1.
     #[arg(long, default_value_t = 8080)]
     port: u16,
-    /// Enable fault injection from the dashboard for requests that carry this token.
+    /// The token that the dashboard needs to inject faults. Default: a random one, which is
+    /// printed. With --chaos or --script, the dashboard is read-only.
     #[arg(long, conflicts_with_all = ["chaos", "script"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     token: Option<String>,
@@ -165,9 +166,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         )?),
         (None, seed) => seed.map(FaultSchedule::from_seed),
     };
+    let access = Access::new(args.token, schedule.is_some())?;
     let dashboard = match args.headless {
         true => None,
-        false => Some(Dashboard::start(args.port, args.token).await?),
+        false => Some(Dashboard::start(args.port, access).await?),
     };
     let has_dashboard = dashboard.is_some();
 

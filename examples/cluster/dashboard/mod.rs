@@ -4,12 +4,15 @@
 //! Charts use a vendored copy of [uPlot](https://github.com/leeoniya/uPlot) 1.6, which redraws
 //! hundreds of points twice a second, takes 50 kB and needs no build step.
 
+mod access;
+mod history;
 mod state;
 
 use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 
+pub use access::Access;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -18,6 +21,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::Stream;
 use futures::stream::unfold;
+pub use history::Sample;
 use serde::Deserialize;
 use serde_json::{Value, json};
 pub use state::{DashboardState, NodeView};
@@ -46,27 +50,27 @@ struct FaultRequest {
 struct AppState {
     state: watch::Receiver<DashboardState>,
     fault_requests: mpsc::Sender<(Fault, bool)>,
-    /// The token that fault requests must carry. If `None`, all of them are rejected.
-    token: Option<Arc<str>>,
+    access: Arc<Access>,
 }
 
 impl Dashboard {
-    /// Starts the server on `127.0.0.1:port`. Without a `token`, the dashboard is read-only.
-    pub async fn start(port: u16, token: Option<String>) -> Result<Self, Box<dyn Error>> {
+    /// Starts the server on `127.0.0.1:port`.
+    pub async fn start(port: u16, access: Access) -> Result<Self, Box<dyn Error>> {
         let listener = TcpListener::bind(("127.0.0.1", port)).await;
         let listener = listener.map_err(|error| {
             format!("failed to bind dashboard port {port} (see --port): {error}")
         })?;
-        println!("dashboard listening on http://{}", listener.local_addr()?);
-        if token.is_none() {
-            println!("the dashboard is read-only; pass `--token TOKEN` to enable fault injection");
+        let link = access.link(listener.local_addr()?);
+        println!("dashboard listening on {link}");
+        if let Access::ReadOnly = access {
+            println!("the dashboard is read-only, because --chaos or --script injects the faults");
         }
         let (state, state_rx) = watch::channel(DashboardState::default());
         let (request_tx, fault_requests) = mpsc::channel(16);
         let app = AppState {
             state: state_rx,
             fault_requests: request_tx,
-            token: token.map(Arc::from),
+            access: Arc::new(access),
         };
         let script = (
             [(header::CONTENT_TYPE, "text/javascript")],
@@ -127,8 +131,8 @@ async fn set_fault(
     Json(request): Json<FaultRequest>,
 ) -> impl IntoResponse {
     let token = headers.get("x-token").and_then(|value| value.to_str().ok());
-    if app.token.is_none() || token != app.token.as_deref() {
-        let reason = "fault injection requires the token that was passed to --token";
+    if !app.access.allows(token) {
+        let reason = "fault injection requires the token of the printed link, or of --token";
         return (StatusCode::FORBIDDEN, reason.to_owned());
     }
     let node_count = app.state.borrow().nodes.len();

@@ -2,13 +2,13 @@
 
 use serde::Serialize;
 
+use super::history::History;
 use crate::fault::Fault;
 use crate::status::NodeStatus;
 
 /// A snapshot of the deployment and its load.
 #[derive(Clone, Default, Serialize)]
 pub struct DashboardState {
-    pub uptime_secs: f64,
     pub nodes: Vec<NodeView>,
     /// The active faults.
     pub faults: Vec<Fault>,
@@ -18,6 +18,7 @@ pub struct DashboardState {
     /// Order latency percentiles since the previous snapshot, in milliseconds.
     pub p50_ms: f64,
     pub p99_ms: f64,
+    pub history: History,
     /// Recent events, newest first.
     pub events: Vec<String>,
     /// Result of the latest invariant check. `None` before the first check and during a fault.

@@ -1,6 +1,19 @@
 //! Runs the `cluster` example through rolling upgrades, power loss, restarts and partitions. The
 //! program checks its own invariants and exits with an error if one is violated.
 
+#[allow(
+    dead_code,
+    unreachable_pub,
+    clippy::print_stdout,
+    reason = "a module of the program"
+)]
+#[path = "../../backend.rs"]
+mod backend;
+mod dashboard;
+#[allow(unreachable_pub, reason = "a module of the program")]
+#[path = "../../dashboard/history.rs"]
+mod history;
+
 use std::fs;
 use std::sync::{Mutex, PoisonError};
 
@@ -35,7 +48,7 @@ fn bundled_orders_match_generated_orders() {
     let output = cluster.arg("--generate").output();
     let generated = output.expect("run the example").stdout;
     assert!(
-        generated == include_bytes!("../orders.csv"),
+        generated == include_bytes!("../../orders.csv"),
         "orders.csv is out of date; regenerate it with --generate"
     );
 }
@@ -150,6 +163,13 @@ fn node_rejoins_after_partition_between_network_namespaces() {
         stdout.contains("isolate node-2 for 12.0 s: failure detected"),
         "{stdout}"
     );
+}
+
+/// Unlike the next test, this one also runs in a build with all features.
+#[test]
+fn missing_feature_is_reported_with_the_command() {
+    let error = backend::require_feature("postgres", false).unwrap_err();
+    assert!(error.contains("--features postgres --example"), "{error}");
 }
 
 #[test]

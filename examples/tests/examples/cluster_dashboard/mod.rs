@@ -3,9 +3,9 @@
 //! To update the screenshot in the README:
 //!
 //! ```sh
-//! cargo build --examples
+//! cargo build --workspace --examples
 //! export GREENROOM_SCREENSHOT=$PWD/docs/cluster.png
-//! cargo test --test examples cluster_dashboard -- --ignored
+//! cargo test --workspace --test examples cluster_dashboard -- --ignored
 //! ```
 
 mod process;
@@ -119,6 +119,19 @@ async fn assert_no_errors(browser: &WebDriver) -> WebDriverResult<()> {
     Ok(())
 }
 
+/// Checks that a page that is opened late charts the run from its start, and has the token.
+async fn check_history_survives_reload(browser: &WebDriver) -> WebDriverResult<()> {
+    let script = "return [plot.data[0][0], plot.data[0].at(-1)];";
+    let times = async || browser.execute(script, Vec::new()).await?.convert();
+    let [_, reloaded_at]: [f64; 2] = times().await?;
+    browser.refresh().await?;
+    wait_for_text(browser, "#nodes", "★").await?;
+    let [first, _] = times().await?;
+    assert!(first < reloaded_at / 2.0, "the chart starts at {first} s");
+    assert!(browser.find(By::Id("kill-3")).await?.is_enabled().await?);
+    Ok(())
+}
+
 /// Checks the `Cluster::dashboard` of a restarted node, which is nested under a prefix.
 async fn check_embedded_dashboard(browser: &WebDriver) -> WebDriverResult<()> {
     click(browser, "#nodes tr:nth-child(2) button").await?;
@@ -182,10 +195,15 @@ async fn take_screenshot(browser: &WebDriver, file: &Path) -> WebDriverResult<()
 async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Box<dyn Error>> {
     let (_driver, browser) = start_browser().await?;
     let mut cluster = programs::example("cluster");
-    let cluster = cluster.args(["--port", "0", "--token", "sesame", "--load", "1"]);
-    let (_cluster, address) = ProcessGuard::start(cluster, "dashboard listening on ")?;
+    let screenshot = env::var_os("GREENROOM_SCREENSHOT");
+    cluster.args(["--port", "0"]);
+    if screenshot.is_none() {
+        cluster.args(["--load", "1"]);
+    }
+    let (_cluster, link) = ProcessGuard::start(&mut cluster, "dashboard listening on ")?;
+    let (address, _) = link.split_once('#').ok_or("the link has no token")?;
 
-    browser.goto(&address).await?;
+    browser.goto(address).await?;
     wait_for_text(&browser, "#nodes tr:nth-child(5)", "✓ node-5").await?;
     let kill = browser.find(By::Id("kill-3")).await?;
     assert!(
@@ -193,10 +211,10 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         "fault injection requires a token"
     );
 
-    browser.goto(format!("{address}?token=sesame")).await?;
+    browser.goto(&link).await?;
     wait_for_text(&browser, "#nodes", "★").await?;
     wait_for_text(&browser, "#latency", "p50 ").await?;
-    if let Some(file) = env::var_os("GREENROOM_SCREENSHOT") {
+    if let Some(file) = screenshot {
         take_screenshot(&browser, Path::new(&file)).await?;
     }
     press_with_keyboard(&browser, "kill-3").await?;
@@ -221,8 +239,8 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✓ node-3").await?;
     wait_for_text(&browser, "#invariants", "invariants hold").await?;
 
+    check_history_survives_reload(&browser).await?;
     check_embedded_dashboard(&browser).await?;
-
     assert_no_errors(&browser).await?;
 
     let kill = r#"{ "fault": "kill", "node": 1, "active": true }"#;

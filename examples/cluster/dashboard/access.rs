@@ -1,0 +1,45 @@
+//! Who may inject faults from the dashboard.
+
+use std::net::SocketAddr;
+
+/// The token that fault requests must carry, and where it came from.
+pub enum Access {
+    /// All fault requests are rejected.
+    ReadOnly,
+    Given(String),
+    Generated(String),
+}
+
+impl Access {
+    /// Generates a token if the user gave none, unless the program injects the faults itself.
+    pub fn new(token: Option<String>, has_schedule: bool) -> Result<Self, String> {
+        Ok(match token {
+            _ if has_schedule => Self::ReadOnly,
+            Some(token) => Self::Given(token),
+            None => {
+                let mut bytes = [0; 16];
+                getrandom::fill(&mut bytes).map_err(|error| {
+                    format!("failed to generate a token (see --token): {error}")
+                })?;
+                Self::Generated(format!("{:032x}", u128::from_le_bytes(bytes)))
+            }
+        })
+    }
+
+    /// Returns the link to the dashboard at `address`. A generated token is in the fragment, which
+    /// browsers do not send to any server.
+    pub fn link(&self, address: SocketAddr) -> String {
+        match self {
+            Self::Generated(token) => format!("http://{address}/#token={token}"),
+            Self::ReadOnly | Self::Given(_) => format!("http://{address}/"),
+        }
+    }
+
+    /// Returns whether a request that carries `token` may inject faults.
+    pub fn allows(&self, token: Option<&str>) -> bool {
+        match self {
+            Self::ReadOnly => false,
+            Self::Given(expected) | Self::Generated(expected) => token == Some(expected),
+        }
+    }
+}
