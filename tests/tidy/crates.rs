@@ -21,7 +21,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "greenroom-protocols",
-        // The last three are used only by tests.
+        // The last two are used only by tests.
         &[
             "greenroom-actor",
             "greenroom-machine",
@@ -29,21 +29,19 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-resilience",
             "greenroom",
             "greenroom-sim",
-            "greenroom-support",
         ],
     ),
     (
         "greenroom-cluster",
-        // The last two are used only by tests.
+        // The last one is used only by tests.
         &[
             "greenroom-actor",
             "greenroom-protocols",
             "greenroom-resilience",
             "greenroom",
-            "greenroom-support",
         ],
     ),
-    ("greenroom-cli", LIBRARIES),
+    ("greenroom-cli", FACADE),
     ("greenroom-machine", &[]),
     ("greenroom-sim", &["greenroom-machine"]),
     ("greenroom-resilience", &[]),
@@ -72,26 +70,22 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-sim",
         ],
     ),
-    ("greenroom-support", &["greenroom", "greenroom-protocols"]),
-    ("greenroom-benches", LIBRARIES),
-    ("greenroom-client-tests", LIBRARIES),
-    ("greenroom-cluster-example", LIBRARIES),
+    ("greenroom-support", &["greenroom"]),
+    ("greenroom-benches", FACADE_AND_CORE),
+    ("greenroom-cluster-example", FACADE),
     ("greenroom-compile-fail", &["greenroom"]),
-    ("greenroom-examples", LIBRARIES),
-    ("greenroom-gateway", LIBRARIES),
-    ("greenroom-tests", LIBRARIES),
+    ("greenroom-examples", FACADE),
+    ("greenroom-gateway", FACADE),
+    ("greenroom-integration-tests", FACADE_AND_CORE),
+    ("greenroom-service-example", &["greenroom"]),
+    ("greenroom-tests", FACADE_AND_CORE),
 ];
 
-const LIBRARIES: &[&str] = &[
-    "greenroom",
-    "greenroom-cluster",
-    "greenroom-machine",
-    "greenroom-protocols",
-    "greenroom-protocols-core",
-    "greenroom-resilience",
-    "greenroom-sim",
-    "greenroom-support",
-];
+/// Programs and tests use the facade, as users do.
+const FACADE: &[&str] = &["greenroom", "greenroom-support"];
+
+/// For tests and benchmarks of the state machines, which the facade does not export.
+const FACADE_AND_CORE: &[&str] = &["greenroom", "greenroom-protocols-core", "greenroom-support"];
 
 /// The sans-I/O crates, which must not wait, read a clock or generate randomness themselves.
 const SANS_IO_CRATES: [&str; 2] = ["greenroom-machine", "greenroom-protocols-core"];
@@ -105,10 +99,6 @@ const NONDETERMINISTIC_CRATES: [&str; 6] = [
     "rand",
     "tokio",
 ];
-
-/// The only crate that may pin exact versions, for the libraries that it benchmarks against. No
-/// other crate uses them.
-const BENCH_CRATE: &str = "greenroom-benches";
 
 /// Reads the manifests of all workspace members.
 pub(crate) fn manifests() -> Vec<Manifest> {
@@ -205,10 +195,9 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
         for (name, value) in manifest.dependencies() {
             let is_inherited = name.ends_with(".workspace") && value == "true"
                 || value.contains("workspace = true");
-            let pinned = package == BENCH_CRATE && value.contains("\"=");
             // Only a development dependency without a version may form a cycle.
             let is_cycle = name == package || name == "greenroom" && value.contains("path = ");
-            if !is_inherited && !pinned && !is_cycle {
+            if !is_inherited && !is_cycle {
                 violations.push(format!(
                     "`{package}`: `{name}` must inherit its version from `[workspace.dependencies]`"
                 ));
@@ -261,6 +250,7 @@ mod tests {
     fn version_not_inherited_from_the_workspace_is_reported() {
         for line in [
             "tokio = \"1\"",
+            "tokio = \"=1.0.0\"",
             "tokio = { version = \"1\" }",
             "tokio.version = \"1\"",
         ] {
@@ -269,14 +259,5 @@ mod tests {
         }
         let tables = "[dependencies.tokio]\nversion = \"1\"\n";
         assert_eq!(check_versions(&manifest("greenroom", tables)).len(), 1);
-    }
-
-    #[test]
-    fn only_the_bench_crate_may_pin_versions() {
-        let tables = "[dependencies]\nactix = \"=0.13.5\"\ntokio = { workspace = true }\n";
-        assert!(check_versions(&manifest(BENCH_CRATE, tables)).is_empty());
-        assert_eq!(check_versions(&manifest("greenroom", tables)).len(), 1);
-        let tables = "[dependencies]\nactix = \"0.13.5\"\n";
-        assert_eq!(check_versions(&manifest(BENCH_CRATE, tables)).len(), 1);
     }
 }

@@ -16,8 +16,6 @@ mod macros;
 mod pools;
 mod random_ops;
 mod soak;
-#[cfg(all(feature = "axum", feature = "tonic"))]
-mod status;
 mod supervision;
 mod support;
 mod tell_ask;

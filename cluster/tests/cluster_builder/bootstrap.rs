@@ -13,6 +13,8 @@ use greenroom::testkit::{MemoryNetwork, TestCluster, for_seeds, run_cluster};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{add, assert_contains, counters, eventually, start, stop, wait_until_ready};
@@ -416,14 +418,18 @@ async fn voter_changes_through_the_admin_api_survive_the_loss_of_a_disk() {
     };
     let mut nodes = join_all(all.map(start_empty)).await;
     wait_until_ready(&nodes).await;
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let api = nodes[1].admin_address().unwrap();
     for (method, node) in [("PUT", 1), ("PUT", 2), ("PUT", 3), ("DELETE", 0)] {
-        let url = format!("http://{api}/v1/voters/n{node}");
+        let request = format!(
+            "{method} /v1/voters/n{node} HTTP/1.1\r\nhost: {api}\r\nconnection: close\r\n\
+             authorization: Bearer {token}\r\ncontent-length: 0\r\n\r\n"
+        );
         let succeeds = async || {
-            let request = client.request(method.parse().unwrap(), url.as_str());
-            let response = request.bearer_auth(token).send().await;
-            response.is_ok_and(|response| response.status().is_success())
+            let mut stream = TcpStream::connect(api).await.unwrap();
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut response = String::new();
+            let read = stream.read_to_string(&mut response).await;
+            read.is_ok() && response.starts_with("HTTP/1.1 2")
         };
         eventually("the voters have changed", succeeds).await;
     }

@@ -122,22 +122,6 @@ const BAD_TOML: &[(&str, &[&str])] = &[
         &["`cluster.voters` is also set"],
     ),
     (
-        "cluster.expected_voters = 3\ndiscovery.dns = 'shop'",
-        &["`node.name`: not set"],
-    ),
-    (
-        "cluster.expected_voters = 3\ndiscovery.dns = 'shop'\nnode.name = 'a'",
-        &["`node.listen`: not set"],
-    ),
-    (
-        "cluster.voters.a = '127.0.0.1:1'\nnode.name = 'b'\ndiscovery.dns = 'shop:7000'",
-        &["`discovery.dns`", "without a port"],
-    ),
-    (
-        "discovery.dns = 'shop'",
-        &["`cluster.expected_voters`: not set"],
-    ),
-    (
         "discovery.addresses = ['shop']",
         &["`discovery.addresses`: expected HOST:PORT"],
     ),
@@ -148,14 +132,6 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     (
         "discovery = {dns = 'a', pod_selector = 'b'}",
         &["only one source"],
-    ),
-    (
-        "discovery = {dns_srv = 'a', port = 1}",
-        &["`discovery.port`: applies only"],
-    ),
-    (
-        "discovery = {dns = 'a', port = 70000}",
-        &["`discovery.port`", "from 1 to"],
     ),
     (
         "discovery.name_servers = ['ns']",
@@ -180,10 +156,6 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "kubernetes.lease_duration = '5s'",
-        &["`kubernetes.lease`: not set"],
-    ),
-    (
-        "kubernetes.namespace = 'shop'",
         &["`kubernetes.lease`: not set"],
     ),
     (

@@ -11,8 +11,6 @@ mod inspect;
 mod journal;
 mod membership;
 mod operations;
-#[cfg(feature = "postgres")]
-mod postgres;
 mod replicated_log;
 mod saga;
 mod saga_retention;

@@ -1,13 +1,13 @@
 //! Tests of `greenroom-cluster` against real servers.
 
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 mod admin;
 mod conformance;
 #[cfg(unix)]
 mod discovery;
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 mod etcd;
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 mod etcd_logs;
 #[cfg(unix)]
 mod lease;
@@ -17,12 +17,13 @@ mod lost_writes;
 #[cfg(target_os = "linux")]
 mod manifest;
 #[allow(dead_code, reason = "shared with another test target")]
-#[path = "../cluster_builder/orders.rs"]
+#[path = "../../../cluster/tests/cluster_builder/orders.rs"]
 mod orders;
 #[cfg(unix)]
 mod postgres;
+mod settings;
 #[allow(dead_code, reason = "shared with another test target")]
-#[path = "../cluster_builder/shop.rs"]
+#[path = "../../../cluster/tests/cluster_builder/shop.rs"]
 mod shop;
 #[cfg(unix)]
 mod takeover;

@@ -20,7 +20,7 @@ async fn apply(server: &Server) -> BTreeMap<String, Value> {
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
     let namespace = json!({ "metadata": { "name": NAMESPACE, "labels": labels } });
     server.create("/api/v1/namespaces", &namespace).await;
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes.yaml");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/kubernetes.yaml");
     let manifest = fs::read_to_string(path).expect("read the manifest");
     let mut objects = BTreeMap::new();
     for document in manifest.split("\n---\n") {

@@ -1,5 +1,6 @@
 //! Tests of the gRPC server layer, with generated tonic clients and Python's grpcio.
 
+mod ask_errors;
 mod conversions;
 mod deadlines;
 mod grpcio;

@@ -18,9 +18,19 @@ use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use greenroom_protocols::sharding::Sharding;
 use greenroom_protocols::{Epoch, Fenced};
 use greenroom_support::postgres::Server;
+use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 
-use super::Sum;
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl EventSourced for Sum {
+    type Event = u64;
+
+    fn apply(&mut self, event: &u64) {
+        self.0 += event;
+    }
+}
 
 async fn connect(address: &str) -> Result<Client, tokio_postgres::Error> {
     let (client, connection) = tokio_postgres::connect(address, NoTls).await?;

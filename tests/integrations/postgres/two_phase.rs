@@ -98,7 +98,7 @@ fn transfers_conserve_money_across_process_crashes() {
         (coordinator.expect("the coordinator opens"), participants)
     };
     let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
-    super::crashes::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
+    crate::transfers::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
     Runtime::new().expect("the runtime starts").block_on(async {
         let mut sum = 0;
         for key in &keys {

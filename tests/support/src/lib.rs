@@ -18,7 +18,7 @@ pub mod http;
 pub mod kubernetes;
 #[cfg(unix)]
 pub mod postgres;
-#[cfg(all(unix, feature = "examples"))]
+#[cfg(all(unix, feature = "processes"))]
 pub mod processes;
 pub mod programs;
 #[cfg(feature = "examples")]

@@ -11,7 +11,7 @@ pub fn example(name: &str) -> Command {
     let program = dir.join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     assert!(
         program.exists(),
-        "{} is missing: run `cargo build --examples` first",
+        "{} is missing: run `cargo build --workspace --examples` first",
         program.display()
     );
     Command::new(program)

@@ -2,8 +2,6 @@
 
 mod custom_store;
 mod outbox;
-#[cfg(feature = "postgres")]
-mod postgres;
 mod submit;
 
 use std::sync::Arc;

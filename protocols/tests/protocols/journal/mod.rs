@@ -3,8 +3,6 @@
 mod corruption;
 mod file_storage;
 mod group_commit;
-#[cfg(feature = "postgres")]
-mod postgres;
 mod power_loss;
 
 use greenroom::testkit;

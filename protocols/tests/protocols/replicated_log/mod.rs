@@ -10,6 +10,7 @@ mod linearizability;
 mod openraft;
 mod panics;
 mod power_loss;
+mod restarts;
 mod sessions_and_locks;
 mod snapshots;
 pub(crate) mod support;

@@ -6,5 +6,4 @@ mod coordinator_failover;
 mod crashes;
 mod errors;
 mod fault_injection;
-#[cfg(feature = "postgres")]
-mod postgres;
+mod transfers;

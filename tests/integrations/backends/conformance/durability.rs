@@ -230,7 +230,7 @@ async fn embedded_raft_and_postgres() {
     check(|builder| embedded(builder).postgres(&url), &[]).await;
 }
 
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 #[tokio::test]
 #[ignore = "requires etcd and PostgreSQL"]
 async fn etcd_and_postgres() {
@@ -240,7 +240,7 @@ async fn etcd_and_postgres() {
     check(backend, &["Paxos"]).await;
 }
 
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 #[tokio::test]
 #[ignore = "requires etcd"]
 async fn etcd_alone() {

@@ -171,7 +171,7 @@ async fn kubernetes_lease() {
     suite.fail_nodes().await;
 }
 
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 #[tokio::test]
 #[ignore = "requires etcd and PostgreSQL"]
 async fn etcd_and_postgres() {
@@ -196,7 +196,7 @@ async fn etcd_and_postgres() {
 }
 
 /// A new etcd leader resets every lease, so the TTL does not bound the failover time.
-#[cfg(all(unix, feature = "etcd"))]
+#[cfg(unix)]
 #[tokio::test]
 #[ignore = "requires etcd"]
 async fn etcd_leader_change_delays_the_takeover_safely() {

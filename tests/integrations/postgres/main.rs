@@ -1,0 +1,14 @@
+//! Tests of the protocols that store their state in PostgreSQL.
+
+mod connector;
+mod event_store;
+mod journal;
+mod replicated_log;
+#[path = "../../../protocols/tests/protocols/replicated_log/restarts.rs"]
+mod restarts;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../../../protocols/tests/protocols/replicated_log/support.rs"]
+mod support;
+#[path = "../../../protocols/tests/protocols/two_phase/transfers.rs"]
+mod transfers;
+mod two_phase;
