@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use greenroom::System;
-use greenroom_cluster::Cluster;
+use greenroom::cluster::Cluster;
 use greenroom_support::processes::NodeSpec;
 
 /// Starts the node that `spec` describes, in a cluster whose nodes are all voters (except the last

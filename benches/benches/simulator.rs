@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput};
+use greenroom::machine::Machine;
+use greenroom::sim::{Effect, Link, Node, NodeId, Received, World};
 use greenroom_benches::clock;
-use greenroom_machine::Machine;
-use greenroom_sim::{Effect, Link, Node, NodeId, Received, World};
 
 /// Messages in flight per node.
 const MESSAGES_PER_NODE: u32 = 4;

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand, value_parser};
-use greenroom_cluster::admin::BACKUP_WARNING_HEADER;
-use greenroom_cluster::backup::{self, BackupInfo, Recovery};
-use greenroom_protocols::backup::BackupError;
-use greenroom_protocols::replicated_log::NodeName;
+use greenroom::backup::BackupError;
+use greenroom::cluster::admin::BACKUP_WARNING_HEADER;
+use greenroom::cluster::backup::{self, BackupInfo, Recovery};
+use greenroom::replicated_log::NodeName;
 use indicatif::{HumanBytes, ProgressBarIter};
 use reqwest::Method;
 

@@ -7,7 +7,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
-use greenroom_cluster::admin::ErrorBody;
+use greenroom::cluster::admin::ErrorBody;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Certificate, Method, Response, StatusCode, Url, redirect};
 use serde::de::DeserializeOwned;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Subcommand;
-use greenroom_protocols::inspect::{DumpError, JournalItem, dump_journal, list_journals};
-use greenroom_protocols::journal::FileStorage;
+use greenroom::inspect::{DumpError, JournalItem, dump_journal, list_journals};
+use greenroom::journal::FileStorage;
 use serde_json::{Value, json};
 
 use crate::cbor;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use greenroom_cluster::admin::{Listing, UnfinishedSaga};
+use greenroom::cluster::admin::{Listing, UnfinishedSaga};
 use reqwest::Method;
 use serde_json::json;
 

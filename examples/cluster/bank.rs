@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom_protocols::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
+use greenroom::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use greenroom::remote::TestCa;
 use greenroom::remote::{Node, ReconnectingRef};
+use greenroom::saga::IdempotencyTable;
 use greenroom::{ActorRef, System};
-use greenroom_protocols::saga::IdempotencyTable;
 use greenroom_support::processes::{Net, ProcessCluster};
 use tokio::sync::watch;
 use tokio::time::timeout;

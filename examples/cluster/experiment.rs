@@ -6,7 +6,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_protocols::replicated_log::LeaderInfo;
+use greenroom::replicated_log::LeaderInfo;
 use tokio::time::Instant;
 
 use crate::chaos::ScheduledFault;

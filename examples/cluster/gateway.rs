@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::{join_all, select, try_join_all};
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom_protocols::saga::{SagaError, SagaOutcome, Sagas};
-use greenroom_protocols::two_phase::{Coordinator, TransactionalTable};
+use greenroom::saga::{SagaError, SagaOutcome, Sagas};
+use greenroom::two_phase::{Coordinator, TransactionalTable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

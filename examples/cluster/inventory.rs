@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use greenroom::event_sourcing::{EventSourced, Journaled};
 use greenroom::prelude::*;
-use greenroom_protocols::event_sourcing::{EventSourced, Journaled};
-use greenroom_protocols::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
+use greenroom::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

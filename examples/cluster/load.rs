@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use greenroom::remote::ReconnectingRef;
-use greenroom_protocols::saga::SagaOutcome;
+use greenroom::saga::SagaOutcome;
 use hdrhistogram::Histogram;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

@@ -4,10 +4,10 @@ use std::error::Error;
 use std::sync::Arc;
 use std::{fs, io};
 
+use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::prelude::*;
 use greenroom::remote::ReconnectingRef;
-use greenroom_cluster::{Cluster, ClusterBuilder};
-use greenroom_protocols::two_phase::TransactionalTable;
+use greenroom::two_phase::TransactionalTable;
 use greenroom_support::processes::NodeSpec;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

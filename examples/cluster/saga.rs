@@ -7,11 +7,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Entities;
 use greenroom::remote::ReconnectingRef;
-use greenroom_protocols::saga::{
-    SagaConfig, SagaDefinition, StepContext, StepError, StepGraphError,
-};
-use greenroom_resilience::pipeline::PipelineError;
-use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::resilience::pipeline::PipelineError;
+use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::saga::{SagaConfig, SagaDefinition, StepContext, StepError, StepGraphError};
 
 use crate::bank::{BankCalls as _, BankMsg};
 use crate::inventory::{InventoryCalls as _, InventoryMsg};

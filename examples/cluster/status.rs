@@ -4,8 +4,8 @@ use std::error::Error;
 use std::fs;
 use std::time::Duration;
 
-use greenroom_cluster::Cluster;
-use greenroom_protocols::inspect::ClusterInfo;
+use greenroom::cluster::Cluster;
+use greenroom::inspect::ClusterInfo;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, stdin, stdout};
 use tokio::time::interval;

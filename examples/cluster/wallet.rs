@@ -1,7 +1,7 @@
 //! Each node's wallet, a participant in two-phase commit. Transfers between wallets are atomic.
 
 use greenroom::prelude::*;
-use greenroom_protocols::two_phase::{ParticipantKey, TableOperation, TableTransaction};
+use greenroom::two_phase::{ParticipantKey, TableOperation, TableTransaction};
 use serde::{Deserialize, Serialize};
 
 /// The initial balance of each wallet.

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::Failure;
-use greenroom_protocols::cache::{CacheConfig, CacheError};
-use greenroom_protocols::inspect::Statistics;
+use greenroom::cache::{CacheConfig, CacheError};
+use greenroom::inspect::Statistics;
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
 use greenroom_support::script::ScenarioRunner;
 use serde::{Deserialize, Serialize};

@@ -12,9 +12,9 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use greenroom::rate_limit::GlobalRateLimitConfig;
+use greenroom::resilience::Pipeline;
 use greenroom_examples::start_node;
-use greenroom_protocols::rate_limit::GlobalRateLimitConfig;
-use greenroom_resilience::Pipeline;
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
 use greenroom_support::script::ScenarioRunner;
 use serde::{Deserialize, Serialize};

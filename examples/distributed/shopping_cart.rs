@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom_protocols::crdt::{
+use greenroom::crdt::{
     Consistency, MapOp, MvRegister, OrMap, Replicator, ReplicatorConfig, RequestError,
 };
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};

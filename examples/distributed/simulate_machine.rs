@@ -24,8 +24,8 @@
 use std::panic::catch_unwind;
 use std::time::Duration;
 
-use greenroom_machine::Machine;
-use greenroom_sim::{
+use greenroom::machine::Machine;
+use greenroom::sim::{
     Boot, Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World,
     for_schedules,
 };

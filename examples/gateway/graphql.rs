@@ -10,8 +10,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
+use greenroom::resilience::Deadline;
 use greenroom::{AskError, Outcome};
-use greenroom_resilience::Deadline;
 use tokio::sync::Mutex;
 
 use crate::inventory::{Error, Inventory, Stock};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use greenroom::DEFAULT_TIMEOUT;
 use greenroom::prelude::*;
-use greenroom_resilience::Deadline;
+use greenroom::resilience::Deadline;
 use serde::Serialize;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};

@@ -40,9 +40,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use greenroom_resilience::Registry;
-use greenroom_resilience::pipeline::{CallError, Pipeline, Rejected};
-use greenroom_resilience::registry::config::{ConfigChanges, ConfigError};
+use greenroom::resilience::Registry;
+use greenroom::resilience::pipeline::{CallError, Pipeline, Rejected};
+use greenroom::resilience::registry::config::{ConfigChanges, ConfigError};
 use greenroom_support::script::ScenarioRunner;
 use tokio::time::{sleep, timeout};
 

@@ -24,12 +24,12 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
+use greenroom::cluster::Cluster;
+use greenroom::cluster::timers::{DurableTimers, Schedule, TimerError};
+use greenroom::lock::LockLease;
 use greenroom::prelude::*;
+use greenroom::replicated_log::{KeyValue, KvCommand, ProposeError, ReplicatedLog};
 use greenroom::{Entities, EntityError};
-use greenroom_cluster::Cluster;
-use greenroom_cluster::timers::{DurableTimers, Schedule, TimerError};
-use greenroom_protocols::lock::LockLease;
-use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ProposeError, ReplicatedLog};
 use serde::Deserialize;
 use tokio::time::timeout;
 

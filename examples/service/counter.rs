@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::UNIX_EPOCH;
 
+use greenroom::cluster::timers::Tick;
+use greenroom::event_sourcing::{EventError, EventSourced, Journaled};
 use greenroom::prelude::*;
-use greenroom_cluster::timers::Tick;
-use greenroom_protocols::event_sourcing::{EventError, EventSourced, Journaled};
 use serde::{Deserialize, Serialize};
 
 /// How many idempotency keys each counter remembers. A retry must arrive within that many

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
-use greenroom_cluster::Cluster;
+use greenroom::cluster::Cluster;
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder};
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::Machine;
+use greenroom::machine::Machine;
 use greenroom_protocols_core::saga::{
     Input, Output, Saga, SagaConfig, SagaLogRecord, SagaOutcome, StepGraph, StepKind, StepOutcome,
 };

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom::System;
+use greenroom::inspect::Statistics;
+use greenroom::membership::Membership;
+use greenroom::rate_limit::{GlobalRateLimitConfig, GlobalRateLimiter};
 use greenroom::remote::Node;
+use greenroom::resilience::{Pipeline, RateLimiterConfig};
 use greenroom_benches::{BenchRuntime, BoxError, clock};
-use greenroom_protocols::Membership;
-use greenroom_protocols::inspect::Statistics;
-use greenroom_protocols::rate_limit::{GlobalRateLimitConfig, GlobalRateLimiter};
-use greenroom_resilience::{Pipeline, RateLimiterConfig};
 use tokio::time::{sleep, timeout};
 
 const NODES: u64 = 5;

@@ -4,8 +4,8 @@ use std::future::ready;
 use std::path::Path;
 
 use greenroom::System;
-use greenroom_cluster::{Cluster, backup};
-use greenroom_protocols::saga::{
+use greenroom::cluster::{Cluster, backup};
+use greenroom::saga::{
     IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
 };
 use greenroom_support::postgres::Server;

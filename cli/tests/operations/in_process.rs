@@ -1,8 +1,8 @@
 //! Nodes that run in the test's process, on real sockets, for components that need Rust code.
 
 use greenroom::System;
-use greenroom_cluster::{Cluster, ClusterBuilder};
-use greenroom_protocols::journal::MemoryStorage;
+use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::journal::MemoryStorage;
 
 use crate::rig::{Cli, TOKEN, eventually};
 

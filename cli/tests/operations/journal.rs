@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::pipe;
 
-use greenroom::{System, codec};
-use greenroom_protocols::journal::{FileStorage, JournalStore, WriteBatch};
-use greenroom_protocols::replicated_log::{
+use greenroom::journal::{FileStorage, JournalStore, WriteBatch};
+use greenroom::replicated_log::{
     InProcessNetwork, KeyValue, KvCommand, MemberKind, NodeName, ReplicatedLog,
 };
+use greenroom::{System, codec};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use greenroom_protocols::replicated_log::KeyValue;
+use greenroom::replicated_log::KeyValue;
 use serde_json::{Value, json};
 
 use crate::in_process;

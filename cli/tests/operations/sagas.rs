@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use greenroom_protocols::saga::{SagaConfig, SagaDefinition, SagaOutcome, StepError};
+use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, StepError};
 
 use crate::in_process;
 use crate::rig::{assert_contains, eventually};

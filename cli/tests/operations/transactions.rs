@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use greenroom::Failure;
-use greenroom_protocols::two_phase::{
+use greenroom::two_phase::{
     ParticipantKey, ParticipantLog, ParticipantRecord, ResourceManager, TransactionId,
     TwoPhaseConfig, Vote,
 };

@@ -4,11 +4,11 @@ use std::future::ready;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use greenroom::cluster::Cluster;
+use greenroom::cluster::timers::{DurableTimers, Schedule, Tick};
+use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
-use greenroom_cluster::Cluster;
-use greenroom_cluster::timers::{DurableTimers, Schedule, Tick};
-use greenroom_protocols::journal::WriteBatch;
-use greenroom_protocols::saga::{
+use greenroom::saga::{
     IdempotencyKey, SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError,
 };
 use tokio::sync::mpsc::{self, Receiver, Sender};

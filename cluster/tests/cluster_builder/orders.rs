@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use greenroom_cluster::Cluster;
-use greenroom_protocols::saga::{
+use greenroom::cluster::Cluster;
+use greenroom::saga::{
     IdempotencyKey, SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError,
 };
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! [`Account`]: an event-sourced entity whose balance survives the loss of its node.
 
+use greenroom::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
 use greenroom::prelude::*;
-use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]

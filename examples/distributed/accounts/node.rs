@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::Entities;
-use greenroom_protocols::event_sourcing::{Journaled, OutboxRelay, ReplicatedEventStore};
-use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
-use greenroom_protocols::sharding::{MemberId, Sharding};
+use greenroom::event_sourcing::{Journaled, OutboxRelay, ReplicatedEventStore};
+use greenroom::replicated_log::{ReplicatedLog, StateMachine};
+use greenroom::sharding::{MemberId, Sharding};
 use greenroom_support::processes::{NodeSpec, RunningNode};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, stdin};

@@ -3,10 +3,10 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use greenroom::journal::JournalStore;
+use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
-use greenroom_protocols::journal::JournalStore;
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::two_phase::{
+use greenroom::two_phase::{
     Participant, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
     TransactionalTable, TwoPhaseConfig,
 };

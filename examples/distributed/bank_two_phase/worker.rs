@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::path::PathBuf;
 
+use greenroom::journal::{FileStorage, JournalStore};
 use greenroom::prelude::*;
-use greenroom_protocols::journal::{FileStorage, JournalStore};
-use greenroom_protocols::two_phase::{Coordinator, ParticipantKey, TwoPhaseConfig};
+use greenroom::two_phase::{Coordinator, ParticipantKey, TwoPhaseConfig};
 use greenroom_support::processes::{CrashingStorage, run_job};
 use serde::{Deserialize, Serialize};
 

@@ -5,9 +5,9 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use greenroom_protocols::inspect::Statistics;
-use greenroom_protocols::pbft::{PbftConfig, SigningKey};
-use greenroom_protocols::replicated_log::StateMachine;
+use greenroom::inspect::Statistics;
+use greenroom::pbft::{PbftConfig, SigningKey};
+use greenroom::replicated_log::StateMachine;
 use greenroom_support::processes::{NodeSpec, serve_requests};
 use serde::{Deserialize, Serialize};
 

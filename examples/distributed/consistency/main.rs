@@ -16,11 +16,9 @@ use std::time::Duration;
 
 use Log::{Posts, Replies};
 use Step::{Read, ReadPartitioned, Write};
-use greenroom_protocols::consistency::Consistency::{
-    self, Causal, Eventual, Linearizable, Sequential,
-};
-use greenroom_protocols::consistency::SessionToken;
-use greenroom_sim::check::{self, History, KeyValue, RegisterOp, RegisterRet, Violation};
+use greenroom::consistency::Consistency::{self, Causal, Eventual, Linearizable, Sequential};
+use greenroom::consistency::SessionToken;
+use greenroom::sim::check::{self, History, KeyValue, RegisterOp, RegisterRet, Violation};
 use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use greenroom_support::script::ScenarioRunner;
 use node::{Log, Request, Response};

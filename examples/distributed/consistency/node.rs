@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom_protocols::consistency::{Consistency, ConsistentLog, SessionToken};
-use greenroom_protocols::replicated_log::{KeyValue, KvCommand};
+use greenroom::consistency::{Consistency, ConsistentLog, SessionToken};
+use greenroom::replicated_log::{KeyValue, KvCommand};
 use greenroom_support::processes::{NodeSpec, serve_requests};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! [`Store`]: the resource that the lock protects.
 
 use greenroom::prelude::*;
-use greenroom_protocols::{FenceGuard, Fenced};
+use greenroom::{FenceGuard, Fenced};
 
 /// An actor that stores one string and accepts both fenced and unfenced writes.
 pub struct Store {

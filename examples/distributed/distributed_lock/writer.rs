@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::time::Duration;
 
+use greenroom::lock::{self, LockLease, Locks};
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::lock::{self, LockLease, Locks};
 use greenroom_support::processes::{NodeSpec, pause_self, start_replica};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};

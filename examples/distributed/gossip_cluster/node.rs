@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom_protocols::membership::{GossipConfig, Membership, Metadata};
+use greenroom::membership::{GossipConfig, Membership, Metadata};
 use greenroom_support::processes::NodeSpec;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};

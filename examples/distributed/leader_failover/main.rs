@@ -24,7 +24,7 @@ mod node;
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom_protocols::FenceGuard;
+use greenroom::FenceGuard;
 use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use greenroom_support::script::ScenarioRunner;
 use node::NodeStatus;

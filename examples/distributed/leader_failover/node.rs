@@ -6,8 +6,8 @@ use std::future::pending;
 use std::mem::take;
 use std::time::Duration;
 
-use greenroom_protocols::Fenced;
-use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog, StateMachine};
+use greenroom::Fenced;
+use greenroom::replicated_log::{GroupId, ReplicatedLog, StateMachine};
 use greenroom_support::processes::{NodeSpec, pause_self, start_replica};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::replicated_log::{
+use greenroom::replicated_log::{
     KvActorCalls as _, KvActorMsg, KvCommand, ProposeError, SessionRequest, SessionResponse,
     VersionConflict, Versioned,
 };

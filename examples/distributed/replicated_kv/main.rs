@@ -23,7 +23,7 @@ use std::io::Write;
 
 use clap::Parser;
 use client::Client;
-use greenroom_protocols::replicated_log::{KvActor, KvCommand};
+use greenroom::replicated_log::{KvActor, KvCommand};
 use greenroom_support::processes::{NodeSpec, ProcessCluster, start_replica};
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};

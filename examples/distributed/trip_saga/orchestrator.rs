@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use greenroom::journal::JournalStore;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::journal::JournalStore;
-use greenroom_protocols::saga::{
+use greenroom::saga::{
     IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
 };
 use greenroom_support::processes::{CrashingStorage, run_job};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
+use greenroom::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
 use tokio::time::{Instant, sleep};
 
 use crate::chart::{Span, Timeline};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Error, Result};
-use greenroom_resilience::pipeline::{CallOptions, PipelineError};
-use greenroom_resilience::{Pipeline, RetryConfig};
+use greenroom::resilience::pipeline::{CallOptions, PipelineError};
+use greenroom::resilience::{Pipeline, RetryConfig};
 use reqwest_middleware::ClientBuilder;
 use serde_json::json;
 use tonic::transport::Endpoint;

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom::prelude::*;
-use greenroom_resilience::Criticality;
+use greenroom::resilience::Criticality;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use chart::{Series, bar_chart, svg};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom::resilience::shed::CodelConfig;
+use greenroom::resilience::{Classification, Criticality, Pipeline, RetryConfig};
 use greenroom::{GuardedRef, PoolError};
-use greenroom_resilience::shed::CodelConfig;
-use greenroom_resilience::{Classification, Criticality, Pipeline, RetryConfig};
 use tokio::time::sleep;
 
 /// The timeout of a client request, and of each call from one service to the next.

@@ -6,9 +6,9 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::journal::MemoryStorage;
 use greenroom::testkit::MemoryNetwork;
-use greenroom_cluster::{Cluster, ClusterBuilder};
-use greenroom_protocols::journal::MemoryStorage;
 use greenroom_support::kubernetes;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

@@ -7,15 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use greenroom::Epoch;
 use greenroom::System;
-use greenroom_protocols::Epoch;
-use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizable, Sequential};
-use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog, LogSet, SessionToken};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::replicated_log::external::{
-    Election, LogStore, Position, PostgresLogStore,
-};
-use greenroom_protocols::replicated_log::{
+use greenroom::consistency::Consistency::{Causal, Eventual, Linearizable, Sequential};
+use greenroom::consistency::{ConsistencyError, ConsistentLog, LogSet, SessionToken};
+use greenroom::postgres::Postgres;
+use greenroom::replicated_log::external::{Election, LogStore, Position, PostgresLogStore};
+use greenroom::replicated_log::{
     GroupId, LeaderInfo, LeaderLease, ProposeError, ReplicatedLog, StateMachine,
 };
 use greenroom_support::{etcd, postgres};

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use greenroom_cluster::{Cluster, ClusterBuilder, Election};
-use greenroom_protocols::journal::WriteBatch;
-use greenroom_protocols::replicated_log::{KeyValue, Leadership};
+use greenroom::cluster::{Cluster, ClusterBuilder, Election};
+use greenroom::journal::WriteBatch;
+use greenroom::replicated_log::{KeyValue, Leadership};
 use greenroom_support::kubernetes::Server;
 use rustls::crypto::CryptoProvider;
 use serde_json::{Value, json};

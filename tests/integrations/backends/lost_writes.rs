@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use greenroom_cluster::Cluster;
-use greenroom_protocols::event_sourcing::{Journaled, PostgresEventStore};
-use greenroom_protocols::journal::{JournalError, RecordKey};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::saga::{Orchestrator, Sagas};
+use greenroom::cluster::Cluster;
+use greenroom::event_sourcing::{Journaled, PostgresEventStore};
+use greenroom::journal::{JournalError, RecordKey};
+use greenroom::postgres::Postgres;
+use greenroom::saga::{Orchestrator, Sagas};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};

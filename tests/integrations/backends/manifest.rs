@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use futures::future::join_all;
-use greenroom_cluster::Cluster;
+use greenroom::cluster::Cluster;
 use greenroom_support::kubernetes::Server;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use greenroom_cluster::{Cluster, ClusterBuilder};
-use greenroom_protocols::journal::WriteBatch;
+use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::journal::WriteBatch;
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::timeout;

@@ -4,11 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom::postgres::Postgres;
+use greenroom::two_phase::{ParticipantKey, PostgresResource, SqlOperation, TwoPhaseConfig};
 use greenroom::{ActorResult, System};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::two_phase::{
-    ParticipantKey, PostgresResource, SqlOperation, TwoPhaseConfig,
-};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};

@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom_resilience::pipeline::{CallOptions, RejectReason, Rejected};
-use greenroom_resilience::{BulkheadConfig, Deadline, Pipeline};
+use greenroom::resilience::pipeline::{CallOptions, RejectReason, Rejected};
+use greenroom::resilience::{BulkheadConfig, Deadline, Pipeline};
 use tonic::transport;
 use tonic::{Code, Request, Status, Streaming};
 use tower::limit::ConcurrencyLimit;

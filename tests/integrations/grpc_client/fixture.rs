@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use greenroom_resilience::grpc::{self, GrpcClient};
-use greenroom_resilience::pipeline::PipelineBuilder;
-use greenroom_resilience::{CircuitBreakerConfig, Jitter, Pipeline, RetryConfig};
+use greenroom::resilience::grpc::{self, GrpcClient};
+use greenroom::resilience::pipeline::PipelineBuilder;
+use greenroom::resilience::{CircuitBreakerConfig, Jitter, Pipeline, RetryConfig};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time;
@@ -87,7 +87,7 @@ pub(crate) fn counting() -> PipelineBuilder {
 }
 
 pub(crate) fn counting_breaker() -> CircuitBreakerConfig {
-    let window = greenroom_resilience::breaker::Window::Calls(100);
+    let window = greenroom::resilience::breaker::Window::Calls(100);
     CircuitBreakerConfig::failure_rate(1.0)
         .window(window)
         .min_calls(100)

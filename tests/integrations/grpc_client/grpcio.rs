@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use greenroom_resilience::{HedgeConfig, Pipeline};
+use greenroom::resilience::{HedgeConfig, Pipeline};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tonic::{Code, Request};

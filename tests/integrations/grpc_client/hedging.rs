@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use greenroom_resilience::pipeline::EventKind;
-use greenroom_resilience::{HedgeConfig, Pipeline};
+use greenroom::resilience::pipeline::EventKind;
+use greenroom::resilience::{HedgeConfig, Pipeline};
 use tokio::sync::mpsc::UnboundedSender;
 use tonic::{Status, Streaming};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use greenroom_resilience::Pipeline;
-use greenroom_resilience::pipeline::{CallOptions, EventKind};
+use greenroom::resilience::Pipeline;
+use greenroom::resilience::pipeline::{CallOptions, EventKind};
 use tonic::{Code, Request, Status};
 
 use crate::fixture::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use greenroom_resilience::{BulkheadConfig, Pipeline};
+use greenroom::resilience::{BulkheadConfig, Pipeline};
 use tonic::{Code, Request, transport};
 use tower::Layer;
 

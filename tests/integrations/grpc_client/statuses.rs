@@ -3,9 +3,9 @@
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom_resilience::breaker::BreakerState;
-use greenroom_resilience::pipeline::{RejectReason, Rejected};
-use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Classification, Pipeline};
+use greenroom::resilience::breaker::BreakerState;
+use greenroom::resilience::pipeline::{RejectReason, Rejected};
+use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Classification, Pipeline};
 use tonic::metadata::AsciiMetadataKey;
 use tonic::transport;
 use tonic::{Code, Request, Status};

@@ -4,9 +4,9 @@ use std::error::Error;
 use std::future::ready;
 use std::time::Duration;
 
-use greenroom_resilience::grpc::{CodeClassifier, RETRY_PUSHBACK};
-use greenroom_resilience::pipeline::{CallError, Classify, Rejected};
-use greenroom_resilience::{CircuitBreakerConfig, Classification, RetryConfig};
+use greenroom::resilience::grpc::{CodeClassifier, RETRY_PUSHBACK};
+use greenroom::resilience::pipeline::{CallError, Classify, Rejected};
+use greenroom::resilience::{CircuitBreakerConfig, Classification, RetryConfig};
 use http::HeaderValue;
 use tonic::{Code, Status};
 

@@ -1,6 +1,6 @@
 //! The client's deadline and the pipeline's timeouts.
 
-use greenroom_resilience::BulkheadConfig;
+use greenroom::resilience::BulkheadConfig;
 use tonic::{Code, Request};
 use tower::limit::ConcurrencyLimitLayer;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use greenroom_resilience::pipeline::CallOptions;
-use greenroom_resilience::{CircuitBreakerConfig, RateLimiterConfig};
+use greenroom::resilience::pipeline::CallOptions;
+use greenroom::resilience::{CircuitBreakerConfig, RateLimiterConfig};
 use tokio::process::Command;
 
 use crate::server::*;

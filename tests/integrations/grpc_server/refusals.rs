@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use greenroom_resilience::grpc::Pushback;
-use greenroom_resilience::pipeline::CallOptions;
-use greenroom_resilience::{
+use greenroom::resilience::grpc::Pushback;
+use greenroom::resilience::pipeline::CallOptions;
+use greenroom::resilience::{
     AdaptiveLimiterConfig, CircuitBreakerConfig, Criticality, LoadShedderConfig, RateLimiterConfig,
 };
 use tonic::body::Body;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use greenroom::prelude::*;
-use greenroom_resilience::grpc::{GrpcServerLayer, RETRY_PUSHBACK};
-use greenroom_resilience::pipeline::PipelineBuilder;
-use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Deadline, Pipeline};
+use greenroom::resilience::grpc::{GrpcServerLayer, RETRY_PUSHBACK};
+use greenroom::resilience::pipeline::PipelineBuilder;
+use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Deadline, Pipeline};
 use http::{HeaderMap, HeaderValue};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::body::Body;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use greenroom_resilience::{
+use greenroom::resilience::{
     AdaptiveLimiterConfig, Classification, HedgeConfig, RateLimiterConfig, RetryConfig,
 };
 use tonic::Code;

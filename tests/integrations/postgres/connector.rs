@@ -4,18 +4,16 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom::event_sourcing::{self, PostgresEventStore};
+use greenroom::journal::{Journal, JournalError, JournalStore, PostgresStorage, WriteBatch};
+use greenroom::postgres::Postgres;
 use greenroom::remote::TestCa;
-use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols::event_sourcing::{self, PostgresEventStore};
-use greenroom_protocols::journal::{
-    Journal, JournalError, JournalStore, PostgresStorage, WriteBatch,
-};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaOutcome};
-use greenroom_protocols::two_phase::{
+use greenroom::saga::{Orchestrator, SagaDefinition, SagaOutcome};
+use greenroom::two_phase::{
     Coordinator, Decision, Participant, ParticipantKey, ParticipantRecord, PostgresResource,
     ResourceManager, SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
 };
+use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols_core::two_phase::BranchOutcome;
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};

@@ -5,18 +5,18 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::{Either, join, join_all, select};
-use greenroom::prelude::*;
-use greenroom::remote::Node;
-use greenroom::{Entities, System};
-use greenroom_protocols::event_sourcing::{
+use greenroom::event_sourcing::{
     AppendRequest, EncodedRecord, EventError, EventStore, Journaled, OutboxBatch,
     PostgresEventStore, run_conformance_suite,
 };
-use greenroom_protocols::journal::{JournalStore, MemoryStorage};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom_protocols::sharding::Sharding;
-use greenroom_protocols::{Epoch, Fenced};
+use greenroom::journal::{JournalStore, MemoryStorage};
+use greenroom::postgres::Postgres;
+use greenroom::prelude::*;
+use greenroom::remote::Node;
+use greenroom::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom::sharding::Sharding;
+use greenroom::{Entities, System};
+use greenroom::{Epoch, Fenced};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};

@@ -5,11 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom_protocols::journal::{
+use greenroom::journal::{
     JournalError, JournalStore, PostgresStorage, RecordKey, Storage as _, WriteBatch, WriteOp,
     run_conformance_suite,
 };
-use greenroom_protocols::postgres::Postgres;
+use greenroom::postgres::Postgres;
 use greenroom_support::postgres::Server;
 use tokio::runtime::{Handle, Runtime};
 

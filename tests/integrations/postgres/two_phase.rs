@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::two_phase::{
+use greenroom::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom::postgres::Postgres;
+use greenroom::two_phase::{
     Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
     run_conformance_suite,
 };
+use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;

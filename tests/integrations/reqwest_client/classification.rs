@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse, Redirect};
 use futures::stream;
-use greenroom_resilience::reqwest::ErrorExt;
-use greenroom_resilience::{CircuitBreakerConfig, Classification, Pipeline};
+use greenroom::resilience::reqwest::ErrorExt;
+use greenroom::resilience::{CircuitBreakerConfig, Classification, Pipeline};
 use reqwest::{Body, Client};
 use tokio::time::Instant;
 

@@ -7,9 +7,9 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect};
 use futures::future::join_all;
 use futures::stream;
-use greenroom_resilience::pipeline::{CallOptions, RejectReason};
-use greenroom_resilience::reqwest::ErrorExt;
-use greenroom_resilience::{BulkheadConfig, Deadline, Outcome, Pipeline};
+use greenroom::resilience::pipeline::{CallOptions, RejectReason};
+use greenroom::resilience::reqwest::ErrorExt;
+use greenroom::resilience::{BulkheadConfig, Deadline, Outcome, Pipeline};
 use reqwest::Client;
 use reqwest_middleware::RequestBuilder;
 

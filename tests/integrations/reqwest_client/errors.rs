@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use greenroom_resilience::Pipeline;
-use greenroom_resilience::pipeline::{RejectReason, Rejected};
-use greenroom_resilience::reqwest::ErrorExt;
+use greenroom::resilience::Pipeline;
+use greenroom::resilience::pipeline::{RejectReason, Rejected};
+use greenroom::resilience::reqwest::ErrorExt;
 use http::{Extensions, StatusCode};
 use reqwest::{Client, Request, Response};
 use reqwest_middleware::{ClientWithMiddleware, Error, Next, Result};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use greenroom_resilience::Pipeline;
-use greenroom_resilience::breaker::BreakerState;
-use greenroom_resilience::pipeline::KeyedPipeline;
-use greenroom_resilience::reqwest::{ErrorExt, PipelineMiddleware};
+use greenroom::resilience::Pipeline;
+use greenroom::resilience::breaker::BreakerState;
+use greenroom::resilience::pipeline::KeyedPipeline;
+use greenroom::resilience::reqwest::{ErrorExt, PipelineMiddleware};
 use reqwest::Client;
 
 use crate::fixtures::*;

@@ -4,8 +4,8 @@ use std::io;
 
 use axum::extract::Request;
 use futures::stream;
-use greenroom_resilience::pipeline::CallOptions;
-use greenroom_resilience::{HedgeConfig, Pipeline};
+use greenroom::resilience::pipeline::CallOptions;
+use greenroom::resilience::{HedgeConfig, Pipeline};
 use http::{Method, StatusCode};
 use reqwest::Body;
 

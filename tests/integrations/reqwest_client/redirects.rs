@@ -2,9 +2,9 @@
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Redirect};
-use greenroom_resilience::pipeline::RejectReason;
-use greenroom_resilience::reqwest::ErrorExt;
-use greenroom_resilience::{Classification, Outcome};
+use greenroom::resilience::pipeline::RejectReason;
+use greenroom::resilience::reqwest::ErrorExt;
+use greenroom::resilience::{Classification, Outcome};
 use http::{Method, StatusCode};
 use reqwest::{Client, redirect};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

@@ -1,8 +1,10 @@
 //! Serialization failures, deadlocks and lock timeouts are retried, and do not open the breaker.
 
 use anyhow::Result;
-use greenroom_resilience::Outcome;
-use greenroom_resilience::postgres::IsolationLevel::{ReadCommitted, RepeatableRead, Serializable};
+use greenroom::resilience::Outcome;
+use greenroom::resilience::postgres::IsolationLevel::{
+    ReadCommitted, RepeatableRead, Serializable,
+};
 
 use crate::database::{Database, is_open, pipeline};
 use crate::driver::Step::{Concurrently, Sql};

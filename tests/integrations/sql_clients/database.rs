@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deadpool_postgres::{Manager, Pool};
-use greenroom_resilience::pipeline::PipelineBuilder;
-use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::resilience::pipeline::PipelineBuilder;
+use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use greenroom_support::postgres::{PgBouncer, Server};
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};

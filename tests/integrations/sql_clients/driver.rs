@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use anyhow::{Context, Result};
-use greenroom_resilience::pipeline::CallError;
-use greenroom_resilience::postgres::TransactionBuilder;
+use greenroom::resilience::pipeline::CallError;
+use greenroom::resilience::postgres::TransactionBuilder;
 use sqlx::Executor;
 use tokio_postgres::Client;
 

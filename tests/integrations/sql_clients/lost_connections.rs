@@ -1,8 +1,8 @@
 //! A connection lost before `COMMIT` is refused. One lost during `COMMIT` has an unknown outcome.
 
 use anyhow::Result;
-use greenroom_resilience::Outcome;
-use greenroom_resilience::postgres::IsolationLevel::ReadCommitted;
+use greenroom::resilience::Outcome;
+use greenroom::resilience::postgres::IsolationLevel::ReadCommitted;
 
 use crate::database::{Database, is_open, pipeline};
 use crate::driver::Step::{Sql, Terminate};

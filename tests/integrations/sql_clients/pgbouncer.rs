@@ -1,8 +1,8 @@
 //! Transactions behind PgBouncer in transaction mode.
 
 use anyhow::Result;
-use greenroom_resilience::Outcome;
-use greenroom_resilience::postgres::IsolationLevel::{ReadCommitted, RepeatableRead};
+use greenroom::resilience::Outcome;
+use greenroom::resilience::postgres::IsolationLevel::{ReadCommitted, RepeatableRead};
 
 use crate::database::{Database, pipeline};
 use crate::driver::Step::{Concurrently, Sql, Swallow, Terminate};

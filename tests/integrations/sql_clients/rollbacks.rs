@@ -3,8 +3,8 @@
 use std::mem::ManuallyDrop;
 
 use anyhow::Result;
-use greenroom_resilience::Outcome;
-use greenroom_resilience::postgres::IsolationLevel::ReadCommitted;
+use greenroom::resilience::Outcome;
+use greenroom::resilience::postgres::IsolationLevel::ReadCommitted;
 use sqlx::{Connection, Executor};
 
 use crate::database::{Database, PATIENCE, is_open, pipeline};

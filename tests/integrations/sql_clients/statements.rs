@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use deadpool_postgres::{PoolError, Timeouts};
-use greenroom_resilience::Classification::{self, Conflict, Ignored, Refused, Unknown};
-use greenroom_resilience::Outcome;
-use greenroom_resilience::postgres::classify;
+use greenroom::resilience::Classification::{self, Conflict, Ignored, Refused, Unknown};
+use greenroom::resilience::Outcome;
+use greenroom::resilience::postgres::classify;
 use sqlx::Executor;
 
 use crate::database::{Database, PATIENCE, connect, is_open, pipeline};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use greenroom_resilience::postgres::IsolationLevel::ReadCommitted;
-use greenroom_resilience::postgres::classify;
-use greenroom_resilience::{Classification, Outcome};
+use greenroom::resilience::postgres::IsolationLevel::ReadCommitted;
+use greenroom::resilience::postgres::classify;
+use greenroom::resilience::{Classification, Outcome};
 use tokio::net::TcpSocket;
 
 use crate::database::{Database, connect, is_open, pipeline, start_server};

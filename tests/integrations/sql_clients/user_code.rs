@@ -4,9 +4,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use anyhow::Result;
-use greenroom_resilience::pipeline::CallError;
-use greenroom_resilience::postgres::IsolationLevel::Serializable;
-use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::resilience::pipeline::CallError;
+use greenroom::resilience::postgres::IsolationLevel::Serializable;
+use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use tokio::task::JoinSet;
 use tokio_postgres::error::DbError;
 

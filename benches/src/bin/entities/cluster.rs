@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use greenroom::journal::{JournalStore, MemoryStorage};
 use greenroom::prelude::*;
 use greenroom::remote::Node;
+use greenroom::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 use greenroom::{Entities, System};
 use greenroom_benches::BoxError;
-use greenroom_protocols::journal::{JournalStore, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 use greenroom_protocols_core::sharding::shard_of;
 use tokio::time::sleep;
 

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use greenroom::event_sourcing::{
+    EventSourced, EventStore, Journaled, LocalEventStore, PostgresEventStore, ReplicatedEventStore,
+};
+use greenroom::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
+use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
+use greenroom::replicated_log::{InProcessNetwork, MemberKind, NodeName, ReplicatedLog};
 use greenroom::{Entities, System};
 use greenroom_benches::cases::{Summary, measure};
 use greenroom_benches::{BoxError, check_eq};
-use greenroom_protocols::event_sourcing::{
-    EventSourced, EventStore, Journaled, LocalEventStore, PostgresEventStore, ReplicatedEventStore,
-};
-use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::replicated_log::{InProcessNetwork, MemberKind, NodeName, ReplicatedLog};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 

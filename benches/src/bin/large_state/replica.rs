@@ -9,14 +9,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::System;
 use greenroom::codec::CodecError;
+use greenroom::journal::{FileStorage, JournalStore};
 use greenroom::remote::IssuedCertificate;
 use greenroom::remote::Node;
-use greenroom_benches::BoxError;
-use greenroom_benches::{clock, rss};
-use greenroom_protocols::journal::{FileStorage, JournalStore};
-use greenroom_protocols::replicated_log::{
+use greenroom::replicated_log::{
     KeyValue, KvCommand, MemberKind, ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine,
 };
+use greenroom_benches::BoxError;
+use greenroom_benches::{clock, rss};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;

@@ -2,9 +2,9 @@
 
 use futures::future::join_all;
 use greenroom::System;
+use greenroom::journal::Journal;
 use greenroom::remote::Node;
-use greenroom_protocols::journal::Journal;
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom::replicated_log::{MemberKind, ReplicatedLog};
 
 use super::support::{Command, NODES, Registers};
 

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use greenroom::System;
+use greenroom::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
 use greenroom::remote::NodeBuilder;
+use greenroom::replicated_log::{MemberKind, RaftConfig, ReplicatedLog, StateMachine};
 use greenroom::testkit::TestCluster;
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, Storage};
-use greenroom_protocols::replicated_log::{MemberKind, RaftConfig, ReplicatedLog, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -5,18 +5,16 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all, try_join_all};
+use greenroom::cluster::timers::Schedule;
+use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::consistency::SessionToken;
+use greenroom::crdt::{Consistency, GCounter, ReplicatorConfig};
+use greenroom::journal::WriteBatch;
+use greenroom::pbft::{PbftConfig, SigningKey};
+use greenroom::replicated_log::StateMachine;
 use greenroom::testkit::MemoryNetwork;
+use greenroom::two_phase::{ParticipantKey, TableOperation, TableTransaction, TransactionalTable};
 use greenroom::{ActorResult, Failure};
-use greenroom_cluster::timers::Schedule;
-use greenroom_cluster::{Cluster, ClusterBuilder};
-use greenroom_protocols::consistency::SessionToken;
-use greenroom_protocols::crdt::{Consistency, GCounter, ReplicatorConfig};
-use greenroom_protocols::journal::WriteBatch;
-use greenroom_protocols::pbft::{PbftConfig, SigningKey};
-use greenroom_protocols::replicated_log::StateMachine;
-use greenroom_protocols::two_phase::{
-    ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
-};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::time::timeout;

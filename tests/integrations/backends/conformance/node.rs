@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use greenroom::cluster::{Cluster, ClusterBuilder, ClusterError, Election};
+use greenroom::lock::LockLease;
 use greenroom::prelude::*;
-use greenroom_cluster::{Cluster, ClusterBuilder, ClusterError, Election};
-use greenroom_protocols::lock::LockLease;
-use greenroom_protocols::replicated_log::Leadership;
-use greenroom_protocols::sharding::ShardLease;
+use greenroom::replicated_log::Leadership;
+use greenroom::sharding::ShardLease;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::sleep;

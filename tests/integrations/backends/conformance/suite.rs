@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 
-use greenroom_cluster::{Cluster, ClusterBuilder};
-use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
+use greenroom::cluster::{Cluster, ClusterBuilder};
+use greenroom::journal::{MemoryDisk, MemoryStorage};
 
 use super::grants::{Grants, Holder, Resource};
 use super::node::Node;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process;
 use std::thread;
 
-use greenroom_protocols::journal::{FileStorage, RecordKey, Storage, StorageError, WriteOp};
+use greenroom::journal::{FileStorage, RecordKey, Storage, StorageError, WriteOp};
 
 use super::signal::{Signal, send_signal};
 

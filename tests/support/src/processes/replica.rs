@@ -5,9 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use greenroom::System;
+use greenroom::journal::{FileStorage, Journal, JournalStore, StorageError};
 use greenroom::remote::Node;
-use greenroom_protocols::journal::{FileStorage, Journal, JournalStore, StorageError};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
+use greenroom::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use tokio::time::{Instant, sleep};
 
 use super::node_spec::NodeSpec;

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ::greenroom::System;
+use ::greenroom::cache::{CacheConfig, DistributedCache};
+use ::greenroom::inspect::Statistics;
+use ::greenroom::membership::Membership;
 use ::greenroom::remote::Node;
 use greenroom_benches::cases::{Summary, measure};
 use greenroom_benches::{BoxError, check_eq};
-use greenroom_protocols::Membership;
-use greenroom_protocols::cache::{CacheConfig, DistributedCache};
-use greenroom_protocols::inspect::Statistics;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 

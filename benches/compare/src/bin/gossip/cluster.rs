@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use greenroom_sim::{Fault, NodeId, World};
+use ::greenroom::sim::{Fault, NodeId, World};
 
 use crate::host::{Host, HostInput};
 use crate::link::LinkKind;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use greenroom_sim::{Fault, NodeId, Schedule, ScheduledFault};
+use ::greenroom::sim::{Fault, NodeId, Schedule, ScheduledFault};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 

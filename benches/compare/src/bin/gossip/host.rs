@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use greenroom_machine::Machine;
-use greenroom_sim::{Effect, Node, NodeId, Received};
+use ::greenroom::machine::Machine;
+use ::greenroom::sim::{Effect, Node, NodeId, Received};
 
 use crate::link::LinkKind;
 use crate::systems::{Input, MembershipProtocol, Observation, Output};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ::greenroom::sim::{Fault, NodeId};
 use greenroom_benches::rss;
-use greenroom_sim::{Fault, NodeId};
 
 use crate::cluster::{GOSSIP_INTERVAL, SimCluster, Traffic};
 use crate::link::LinkKind;

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use ::greenroom::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
+use ::greenroom::saga::{Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError};
 use greenroom::System;
 use greenroom_benches::{BoxError, check_eq};
-use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
-use greenroom_protocols::saga::{
-    Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
-};
 
 use greenroom_benches::cases::{Summary, measure};
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::{ActorResult, System};
-use greenroom_benches::BoxError;
-use greenroom_protocols::journal::{FileStorage, Journal, JournalStore, MemoryStorage};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::two_phase::{
+use ::greenroom::journal::{FileStorage, Journal, JournalStore, MemoryStorage};
+use ::greenroom::postgres::Postgres;
+use ::greenroom::two_phase::{
     Coordinator, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
     TransactionalTable, TwoPhaseConfig,
 };
+use greenroom::{ActorResult, System};
+use greenroom_benches::BoxError;
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_resilience::breaker::Window;
-use greenroom_resilience::pipeline::{CallError, PipelineBuilder, RejectReason};
-use greenroom_resilience::rate_limit::RateLimiter;
-use greenroom_resilience::{
+use ::greenroom::resilience::breaker::Window;
+use ::greenroom::resilience::pipeline::{CallError, PipelineBuilder, RejectReason};
+use ::greenroom::resilience::rate_limit::RateLimiter;
+use ::greenroom::resilience::{
     BulkheadConfig, CircuitBreakerConfig, Pipeline, RateLimiterConfig, RetryConfig,
 };
 

@@ -9,13 +9,13 @@ use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ::greenroom::machine::Machine;
+use ::greenroom::sim::NodeId;
 use bytes::Bytes;
 use foca::{
     AccumulatingRuntime, BroadcastHandler, Config, Identity, Invalidates, Member,
     OwnedNotification as Notification, PostcardCodec, Timer,
 };
-use greenroom_machine::Machine;
-use greenroom_sim::NodeId;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use serde::{Deserialize, Serialize};

@@ -4,12 +4,12 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeGeneration};
+use ::greenroom::machine::{Machine, NodeGeneration};
+use ::greenroom::sim::NodeId;
 use greenroom_protocols_core::gossip::{
     BroadcastPayload, Event, Gossip, GossipConfig, Input as GossipInput, Member, MemberId, Message,
     Metadata, Output as GossipOutput,
 };
-use greenroom_sim::NodeId;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 

@@ -6,8 +6,8 @@ mod greenroom;
 use std::hash::Hash;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use greenroom_machine::Machine;
-use greenroom_sim::NodeId;
+use ::greenroom::machine::Machine;
+use ::greenroom::sim::NodeId;
 
 pub(crate) use self::foca::Foca;
 pub(crate) use self::greenroom::Greenroom;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use ::greenroom::journal::{JournalStore, MemoryStorage};
+use ::greenroom::replicated_log::{MemberKind, ReplicatedLog};
 use ::greenroom::testkit::{TestCluster, run_cluster};
 use futures::future::try_join_all;
-use greenroom_protocols::journal::{JournalStore, MemoryStorage};
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 

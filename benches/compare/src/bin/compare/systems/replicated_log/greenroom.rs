@@ -1,12 +1,10 @@
 //! Adapter for greenroom's replicated log, with three replicas in one actor system.
 
 use ::greenroom::System as Greenroom;
+use ::greenroom::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
+use ::greenroom::replicated_log::{InProcessNetwork, MemberKind, ReplicatedLog, StateMachine};
 use futures::FutureExt;
 use futures::future::{select_all, try_join_all};
-use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
-use greenroom_protocols::replicated_log::{
-    InProcessNetwork, MemberKind, ReplicatedLog, StateMachine,
-};
 use serde::{Deserialize, Serialize};
 
 use super::NODE_NAMES;

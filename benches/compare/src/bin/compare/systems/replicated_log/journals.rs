@@ -2,9 +2,9 @@
 //! parallel. This is a lower bound on the commit latency of a replicated log that uses them.
 
 use ::greenroom::System as Greenroom;
+use ::greenroom::journal::{FileStorage, JournalStore, WriteBatch};
 use futures::future::try_join_all;
 use greenroom_benches::clock;
-use greenroom_protocols::journal::{FileStorage, JournalStore, WriteBatch};
 
 use super::NODE_NAMES;
 use crate::measurement::{Measurement, RoundResult};

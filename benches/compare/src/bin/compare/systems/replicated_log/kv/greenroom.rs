@@ -3,9 +3,9 @@
 use std::future::pending;
 
 use ::greenroom::ActorRef;
+use ::greenroom::journal::FileStorage;
 use ::greenroom::remote::TestCa;
-use greenroom_protocols::journal::FileStorage;
-use greenroom_protocols::replicated_log::{
+use ::greenroom::replicated_log::{
     KvActor, KvActorCalls as _, KvActorMsg, KvCommand, SessionRequest, SessionResponse,
 };
 
