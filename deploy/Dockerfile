@@ -9,7 +9,7 @@ WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked -p greenroom-cluster-example --example counter_service \
+    cargo build --release --locked -p greenroom-service-example --example counter_service \
         --features dns,etcd,kubernetes \
     && cargo build --release --locked -p greenroom-cli \
     && install -s -D -t /out target/release/examples/counter_service target/release/greenroom

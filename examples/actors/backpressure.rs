@@ -10,7 +10,7 @@
 //!    are counted as dead letters, so every message is accounted for.
 //!
 //! ```sh
-//! cargo run --example backpressure
+//! cargo run -p greenroom-examples --example backpressure
 //! ```
 //!
 //! Output (times vary):

@@ -5,7 +5,7 @@
 //! waits for the response.
 //!
 //! ```sh
-//! cargo run --example counter
+//! cargo run -p greenroom-examples --example counter
 //! ```
 //!
 //! ```text

@@ -1,7 +1,7 @@
 //! Exports an OpenTelemetry span per message, linked to the span that sent the message.
 //!
 //! ```sh
-//! cargo run --example opentelemetry
+//! cargo run -p greenroom-examples --example opentelemetry
 //! ```
 //!
 //! The spans are sent to `OTEL_EXPORTER_OTLP_ENDPOINT`, or by default to a collector such as Jaeger

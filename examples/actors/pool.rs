@@ -9,7 +9,7 @@
 //!    continue, and the failed worker is restarted, so the pool keeps its size.
 //!
 //! ```sh
-//! cargo run --example pool
+//! cargo run -p greenroom-examples --example pool
 //! ```
 //!
 //! Output (times vary):

@@ -9,7 +9,7 @@
 //!   stops.
 //!
 //! ```sh
-//! cargo run --example stash_and_timers
+//! cargo run -p greenroom-examples --example stash_and_timers
 //! ```
 //!
 //! ```text

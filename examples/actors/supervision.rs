@@ -9,7 +9,7 @@
 //!    root stops the system, which reports the reason.
 //!
 //! ```sh
-//! cargo run --example supervision
+//! cargo run -p greenroom-examples --example supervision
 //! ```
 //!
 //! ```text

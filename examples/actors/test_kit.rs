@@ -13,7 +13,7 @@
 //! `[dev-dependencies]`.
 //!
 //! ```sh
-//! cargo run --example test_kit
+//! cargo run -p greenroom-examples --example test_kit
 //! ```
 //!
 //! ```text

@@ -1,7 +1,7 @@
 //! A distributed cache of prices on three processes, in front of a slow database.
 //!
 //! ```sh
-//! cargo run --example distributed_cache
+//! cargo run -p greenroom-examples --example distributed_cache
 //! ```
 //!
 //! The database is a file that all processes read, and each query is appended to another file, so

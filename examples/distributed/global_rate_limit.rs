@@ -3,7 +3,7 @@
 //! The nodes are offered twice the limit, and one of them receives 80 % of the calls. Then the
 //! coordinator is isolated.
 //!
-//! Run it with `cargo run --example global_rate_limit`.
+//! Run it with `cargo run -p greenroom-examples --example global_rate_limit`.
 
 use std::error::Error;
 use std::io;

@@ -2,7 +2,7 @@
 //! a crash nor a lost disk changes it.
 //!
 //! ```sh
-//! cargo run --example paxos
+//! cargo run -p greenroom-examples --example paxos
 //! ```
 //!
 //! Output (the chosen values vary):

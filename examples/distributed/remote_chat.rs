@@ -3,8 +3,8 @@
 //! Run the example once per participant, each in its own terminal and with a different name:
 //!
 //! ```sh
-//! cargo run --example remote_chat -- ada
-//! cargo run --example remote_chat -- bob
+//! cargo run -p greenroom-examples --example remote_chat -- ada
+//! cargo run -p greenroom-examples --example remote_chat -- bob
 //! ```
 //!
 //! Every line typed is broadcast to all participants. The room watches each participant's screen

@@ -4,7 +4,7 @@
 //! then kills the child and observes that the account has terminated.
 //!
 //! ```sh
-//! cargo run --example remote_pair
+//! cargo run -p greenroom-examples --example remote_pair
 //! ```
 //!
 //! Output:

@@ -6,7 +6,7 @@
 //! it kills the child while a second stream is open, which ends that stream with an error.
 //!
 //! ```sh
-//! cargo run --example remote_stream
+//! cargo run -p greenroom-examples --example remote_stream
 //! ```
 
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! the partition heals.
 //!
 //! ```sh
-//! cargo run --release --example shopping_cart
+//! cargo run --release -p greenroom-examples --example shopping_cart
 //! ```
 //!
 //! Three processes replicate the cart as an observed-remove map from products to multi-value

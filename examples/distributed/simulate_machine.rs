@@ -12,7 +12,7 @@
 //! passes the same seeds.
 //!
 //! ```sh
-//! cargo run --example simulate_machine
+//! cargo run -p greenroom-examples --example simulate_machine
 //! ```
 //!
 //! ```text

@@ -23,8 +23,8 @@
 //! second runs clients for all three protocols (`check/`) and verifies the responses.
 //!
 //! ```sh
-//! cargo run --example gateway
-//! cargo run --example gateway -- --headless
+//! cargo run -p greenroom-gateway --example gateway
+//! cargo run -p greenroom-gateway --example gateway -- --headless
 //! ```
 //!
 //! Output of the second command (times vary):

@@ -12,7 +12,7 @@
 //!    rejected request, which succeeds, and the breaker closes.
 //!
 //! ```sh
-//! cargo run --example axum_tower
+//! cargo run -p greenroom-examples --example axum_tower
 //! ```
 //!
 //! ```text

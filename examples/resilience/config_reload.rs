@@ -11,7 +11,7 @@
 //! The example uses virtual time, so it does not actually wait for 30 seconds.
 //!
 //! ```sh
-//! cargo run --example config_reload
+//! cargo run -p greenroom-examples --example config_reload
 //! ```
 //!
 //! ```text

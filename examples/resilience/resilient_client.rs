@@ -11,7 +11,7 @@
 //! 4. The server recovers. The next trial calls succeed, and the breaker closes.
 //!
 //! ```sh
-//! cargo run --example resilient_client
+//! cargo run -p greenroom-examples --example resilient_client
 //! ```
 //!
 //! ```text

@@ -1,8 +1,8 @@
 //! An HTTP service with sharded counters, a key-value store and locks. The same program runs as one
-//! node or as many: see the guide of `greenroom-cluster` for the configuration keys.
+//! node or as many: see the guide of `greenroom::cluster` for the configuration keys.
 //!
 //! ```sh
-//! cargo run -p greenroom-cluster-example --example counter_service
+//! cargo run -p greenroom-service-example --example counter_service
 //! curl -X POST -H 'idempotency-key: 1' localhost:8080/counters/visits
 //! ```
 //!

@@ -1,7 +1,7 @@
 //! Tests the compile errors for misuse of `#[actor]`, and that valid uses produce no warnings.
 //!
-//! After changing a diagnostic, run `TRYBUILD=overwrite cargo test --test compile_fail` and review
-//! the diff from a user's point of view.
+//! After changing a diagnostic, run `TRYBUILD=overwrite cargo test -p greenroom-compile-fail` and
+//! review the diff from a user's point of view.
 
 #[test]
 fn compile_errors_point_at_user_code() {

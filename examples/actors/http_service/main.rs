@@ -17,7 +17,7 @@
 //!   and exits.
 //!
 //! ```sh
-//! cargo run --release --example http_service -- --data accounts.redb
+//! cargo run --release -p greenroom-examples --example http_service -- --data accounts.redb
 //! curl localhost:8080/accounts/ann/deposits --json '{"amount":500}'
 //! curl localhost:8080/accounts/ann/transfers --json '{"to":"bob","amount":200}'
 //! curl localhost:8080/accounts/bob
@@ -26,7 +26,7 @@
 //! With `--headless`, the example runs its own clients and checks the balances:
 //!
 //! ```sh
-//! cargo run --release --example http_service -- --headless --seconds 3
+//! cargo run --release -p greenroom-examples --example http_service -- --headless --seconds 3
 //! ```
 //!
 //! Output (numbers vary):

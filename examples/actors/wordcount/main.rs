@@ -25,9 +25,10 @@
 //! [Apache DataFusion](https://datafusion.apache.org/).
 //!
 //! ```sh
-//! cargo run --release --example wordcount
-//! cargo run --release --example wordcount -- --fail-every 3 --check ~/some/directory
-//! cargo run --release --example wordcount -- --nodes 3 --kill-worker --check
+//! cargo run --release -p greenroom-examples --example wordcount
+//! cargo run --release -p greenroom-examples --example wordcount -- \
+//!     --fail-every 3 --check ~/some/directory
+//! cargo run --release -p greenroom-examples --example wordcount -- --nodes 3 --kill-worker --check
 //! ```
 //!
 //! Output of the second command (numbers vary):

@@ -3,7 +3,7 @@
 //! to become available on another node.
 //!
 //! ```sh
-//! cargo run --release --example accounts
+//! cargo run --release -p greenroom-examples --example accounts
 //! ```
 //!
 //! Every node serves the HTTP API of `http_service`, and deposits into every account in a closed

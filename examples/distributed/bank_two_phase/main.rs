@@ -2,8 +2,8 @@
 //! and after each of its writes, and the total balance never changes.
 //!
 //! ```sh
-//! cargo run --release --example bank_two_phase
-//! cargo run --release --example bank_two_phase -- --kill 3
+//! cargo run --release -p greenroom-examples --example bank_two_phase
+//! cargo run --release -p greenroom-examples --example bank_two_phase -- --kill 3
 //! ```
 //!
 //! The example starts a PostgreSQL server with two databases. It uses two files instead if

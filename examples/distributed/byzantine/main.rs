@@ -1,7 +1,7 @@
 //! A ledger that is replicated with PBFT on four processes, one of which is corrupt.
 //!
 //! ```sh
-//! cargo run --example byzantine
+//! cargo run -p greenroom-examples --example byzantine
 //! ```
 //!
 //! The corrupt replica diverts a tenth of each deposit, and signs false balances with its valid

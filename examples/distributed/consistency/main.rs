@@ -1,7 +1,7 @@
 //! The anomalies that weaker consistency levels allow, on three processes with two replicated logs.
 //!
 //! ```sh
-//! cargo run --release --example consistency
+//! cargo run --release -p greenroom-examples --example consistency
 //! ```
 //!
 //! One node is partitioned, and clients send some of their reads to it. Each scenario runs at two

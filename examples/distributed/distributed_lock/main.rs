@@ -2,7 +2,7 @@
 //! after another node has acquired the lock.
 //!
 //! ```sh
-//! cargo run --release --example distributed_lock
+//! cargo run --release -p greenroom-examples --example distributed_lock
 //! ```
 //!
 //! Three processes replicate the lock, and two of them write prices to a store in turn. The first

@@ -1,7 +1,7 @@
 //! Gossip membership and failure detection across five processes.
 //!
 //! ```sh
-//! cargo run --release --example gossip_cluster
+//! cargo run --release -p greenroom-examples --example gossip_cluster
 //! ```
 //!
 //! The program kills, isolates and pauses nodes, checks that the views of the others converge in

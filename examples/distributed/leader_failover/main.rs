@@ -2,7 +2,7 @@
 //! and isolates the leader, and measures how long failover takes.
 //!
 //! ```sh
-//! cargo run --release --example leader_failover
+//! cargo run --release -p greenroom-examples --example leader_failover
 //! ```
 //!
 //! Every node increments a replicated counter, waiting 5 ms between increments. The program checks

@@ -1,7 +1,7 @@
 //! A key-value store replicated on three processes, with a shell to query it and to kill nodes.
 //!
 //! ```sh
-//! cargo run --release --example replicated_kv
+//! cargo run --release -p greenroom-examples --example replicated_kv
 //! ```
 //!
 //! ```text

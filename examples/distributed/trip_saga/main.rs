@@ -2,8 +2,9 @@
 //! trip is either completed or fully compensated, even if the orchestrator is killed.
 //!
 //! ```sh
-//! cargo run --release --example trip_saga
-//! cargo run --release --example trip_saga -- --fault car=refuse --fault flight=drop-reply
+//! cargo run --release -p greenroom-examples --example trip_saga
+//! cargo run --release -p greenroom-examples --example trip_saga -- \
+//!     --fault car=refuse --fault flight=drop-reply
 //! ```
 //!
 //! The example prints a timeline for each service, with `█` for steps and `░` for compensations:

@@ -15,8 +15,8 @@
 //! identical.
 //!
 //! ```sh
-//! cargo run --release --example cascade
-//! cargo run --release --example cascade -- --svg cascade.svg
+//! cargo run --release -p greenroom-examples --example cascade
+//! cargo run --release -p greenroom-examples --example cascade -- --svg cascade.svg
 //! ```
 
 mod chart;
