@@ -171,7 +171,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         true => None,
         false => Some(Dashboard::start(args.port, access).await?),
     };
-    let has_dashboard = dashboard.is_some();
 
     let boot_start = Instant::now();
     let net = match args.netns {
@@ -215,7 +214,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Err(error) = &result {
         experiment.log_event(&format!("✗ {error}"));
         experiment.refresh_dashboard();
-        if has_dashboard {
+        if !args.headless {
             println!("the dashboard stays available; press Ctrl-C to exit");
             wait_for_shutdown_signal().await?;
         }

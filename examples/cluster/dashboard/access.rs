@@ -39,7 +39,7 @@ impl Access {
     pub fn allows(&self, token: Option<&str>) -> bool {
         match self {
             Self::ReadOnly => false,
-            Self::Given(expected) | Self::Generated(expected) => token == Some(expected),
+            Self::Given(expected) | Self::Generated(expected) => token == Some(expected.as_str()),
         }
     }
 }
