@@ -3,7 +3,7 @@
 //! The nodes are offered twice the limit, and one of them receives 80 % of the calls. Then the
 //! coordinator is isolated.
 //!
-//! Run it with `cargo run --example global_rate_limit`.
+//! Run it with `cargo run -p greenroom-examples --example global_rate_limit`.
 
 use std::error::Error;
 use std::io;
@@ -12,9 +12,9 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use greenroom::rate_limit::GlobalRateLimitConfig;
+use greenroom::resilience::Pipeline;
 use greenroom_examples::start_node;
-use greenroom_protocols::rate_limit::GlobalRateLimitConfig;
-use greenroom_resilience::Pipeline;
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};
 use greenroom_support::script::ScenarioRunner;
 use serde::{Deserialize, Serialize};

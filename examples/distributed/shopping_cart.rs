@@ -2,7 +2,7 @@
 //! the partition heals.
 //!
 //! ```sh
-//! cargo run --release --example shopping_cart
+//! cargo run --release -p greenroom-examples --example shopping_cart
 //! ```
 //!
 //! Three processes replicate the cart as an observed-remove map from products to multi-value
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
-use greenroom_protocols::crdt::{
+use greenroom::crdt::{
     Consistency, MapOp, MvRegister, OrMap, Replicator, ReplicatorConfig, RequestError,
 };
 use greenroom_support::processes::{NodeSpec, ProcessCluster, serve_requests};

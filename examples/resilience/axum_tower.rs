@@ -12,7 +12,7 @@
 //!    rejected request, which succeeds, and the breaker closes.
 //!
 //! ```sh
-//! cargo run --example axum_tower
+//! cargo run -p greenroom-examples --example axum_tower
 //! ```
 //!
 //! ```text
@@ -33,8 +33,8 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Request, Response, StatusCode, header};
 use axum::routing::get;
-use greenroom_resilience::http::{StatusClassifier, rejection_response};
-use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::resilience::http::{StatusClassifier, rejection_response};
+use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
 use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
 use hyper_util::client::legacy;

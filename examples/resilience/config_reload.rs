@@ -11,7 +11,7 @@
 //! The example uses virtual time, so it does not actually wait for 30 seconds.
 //!
 //! ```sh
-//! cargo run --example config_reload
+//! cargo run -p greenroom-examples --example config_reload
 //! ```
 //!
 //! ```text
@@ -36,9 +36,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use greenroom_resilience::Registry;
-use greenroom_resilience::pipeline::{CallError, Pipeline, Rejected};
-use greenroom_resilience::registry::config::{ConfigChanges, ConfigError};
+use greenroom::resilience::Registry;
+use greenroom::resilience::pipeline::{CallError, Pipeline, Rejected};
+use greenroom::resilience::registry::config::{ConfigChanges, ConfigError};
 use greenroom_support::script::ScenarioRunner;
 use tokio::time::{sleep, timeout};
 

@@ -11,7 +11,7 @@
 //! 4. The server recovers. The next trial calls succeed, and the breaker closes.
 //!
 //! ```sh
-//! cargo run --example resilient_client
+//! cargo run -p greenroom-examples --example resilient_client
 //! ```
 //!
 //! ```text
@@ -44,10 +44,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Request, StatusCode};
 use axum::routing::get;
-use greenroom_resilience::breaker::{HalfOpen, Window};
-use greenroom_resilience::http::StatusClassifier;
-use greenroom_resilience::pipeline::{CallError, EventKind, Events, Snapshot};
-use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom::resilience::breaker::{HalfOpen, Window};
+use greenroom::resilience::http::StatusClassifier;
+use greenroom::resilience::pipeline::{CallError, EventKind, Events, Snapshot};
+use greenroom::resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
 use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
 use hyper_util::client::legacy;

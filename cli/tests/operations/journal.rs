@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::pipe;
 
+use greenroom::journal::{FileStorage, JournalStore, WriteBatch};
 use greenroom::remote::Node;
+use greenroom::replicated_log::{KeyValue, KvCommand, MemberKind, NodeName, ReplicatedLog};
 use greenroom::{System, codec};
-use greenroom_protocols::journal::{FileStorage, JournalStore, WriteBatch};
-use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, MemberKind, NodeName, ReplicatedLog,
-};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! A key-value store replicated on three processes, with a shell to query it and to kill nodes.
 //!
 //! ```sh
-//! cargo run --release --example replicated_kv
+//! cargo run --release -p greenroom-examples --example replicated_kv
 //! ```
 //!
 //! ```text
@@ -23,7 +23,7 @@ use std::io::Write;
 
 use clap::Parser;
 use client::Client;
-use greenroom_protocols::replicated_log::{KvActor, KvCommand};
+use greenroom::replicated_log::{KvActor, KvCommand};
 use greenroom_support::processes::{NodeSpec, ProcessCluster, start_replica};
 use greenroom_support::script::{ScenarioArgs, ScenarioRunner};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};

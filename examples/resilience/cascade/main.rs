@@ -15,8 +15,8 @@
 //! identical.
 //!
 //! ```sh
-//! cargo run --release --example cascade
-//! cargo run --release --example cascade -- --svg cascade.svg
+//! cargo run --release -p greenroom-examples --example cascade
+//! cargo run --release -p greenroom-examples --example cascade -- --svg cascade.svg
 //! ```
 
 mod chart;
@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom::prelude::*;
-use greenroom_resilience::Criticality;
+use greenroom::resilience::Criticality;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use chart::{Series, bar_chart, svg};

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use greenroom::event_sourcing::{
+    EventSourced, EventStore, Journaled, LocalEventStore, PostgresEventStore, ReplicatedEventStore,
+};
+use greenroom::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
+use greenroom::postgres::Postgres;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
+use greenroom::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogBuilder};
 use greenroom::{Entities, System};
 use greenroom_benches::cases::{Summary, measure};
 use greenroom_benches::{BoxError, check_eq};
-use greenroom_protocols::event_sourcing::{
-    EventSourced, EventStore, Journaled, LocalEventStore, PostgresEventStore, ReplicatedEventStore,
-};
-use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
-use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, ReplicatedLogBuilder};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 

@@ -8,6 +8,7 @@ mod failover;
 mod linearizability;
 mod panics;
 mod power_loss;
+mod restarts;
 mod sessions_and_locks;
 mod snapshots;
 pub(crate) mod support;

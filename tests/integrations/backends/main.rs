@@ -1,0 +1,29 @@
+//! Tests of `greenroom-cluster` against real servers.
+
+#[cfg(unix)]
+mod admin;
+mod conformance;
+#[cfg(unix)]
+mod discovery;
+#[cfg(unix)]
+mod etcd;
+#[cfg(unix)]
+mod etcd_logs;
+#[cfg(unix)]
+mod lease;
+#[cfg(unix)]
+mod lost_writes;
+// Other systems have only one loopback address.
+#[cfg(target_os = "linux")]
+mod manifest;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../../../cluster/tests/cluster_builder/orders.rs"]
+mod orders;
+#[cfg(unix)]
+mod postgres;
+mod settings;
+#[allow(dead_code, reason = "shared with another test target")]
+#[path = "../../../cluster/tests/cluster_builder/shop.rs"]
+mod shop;
+#[cfg(unix)]
+mod takeover;

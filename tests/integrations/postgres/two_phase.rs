@@ -1,0 +1,253 @@
+//! PostgreSQL databases as two-phase commit participants. Each test starts its own server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom::postgres::Postgres;
+use greenroom::two_phase::{
+    Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
+    run_conformance_suite,
+};
+use greenroom::{ActorResult, Failure, System};
+use greenroom_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Runtime;
+use tokio_postgres::{Client, NoTls};
+
+/// An operation that adds cents to an account, and fails if the balance would become negative.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Adjust(String, i64);
+
+impl SqlOperation for Adjust {
+    async fn execute(&self, client: &Client) -> ActorResult {
+        let Self(account, cents) = self;
+        let upsert_sql = "INSERT INTO accounts VALUES ($1, $2)
+            ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + excluded.cents";
+        if *cents == 0 {
+            client
+                .query("SELECT * FROM accounts WHERE name = $1", &[account])
+                .await?;
+            return Ok(());
+        }
+        let debit_sql =
+            "UPDATE accounts SET cents = cents + $2 WHERE name = $1 AND cents + $2 >= 0";
+        match cents {
+            ..0 if client.execute(debit_sql, &[account, cents]).await? == 0 => {
+                Err(Failure::message(format!("{account} has too little money")))
+            }
+            ..0 => Ok(()),
+            _ => {
+                client.execute(upsert_sql, &[account, cents]).await?;
+                Ok(())
+            }
+        }
+    }
+}
+
+async fn connect(address: String) -> Result<Client, tokio_postgres::Error> {
+    let (client, connection) = tokio_postgres::connect(&address, NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+fn address(server: &Server, name: &str) -> String {
+    server
+        .connection_string()
+        .replace("dbname=postgres", &format!("dbname={name}"))
+}
+
+/// Creates the database `name` with an accounts table, and returns a resource for it.
+async fn create_resource(server: &Server, name: &str) -> PostgresResource<Adjust> {
+    let client = connect(server.connection_string())
+        .await
+        .expect("connect succeeds");
+    // Ignores the error, because the database may already exist.
+    let _ = client
+        .execute(&format!("CREATE DATABASE {name}"), &[])
+        .await;
+    let address = address(server, name);
+    let client = connect(address.clone()).await.expect("connect succeeds");
+    let create_table_sql =
+        "CREATE TABLE IF NOT EXISTS accounts (name text PRIMARY KEY, cents bigint)";
+    client
+        .batch_execute(create_table_sql)
+        .await
+        .expect("the table is created");
+    PostgresResource::new(&Postgres::new(&address).expect("the URL is valid"))
+}
+
+#[test]
+#[ignore = "requires PostgreSQL"]
+fn transfers_conserve_money_across_process_crashes() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
+    let disk = MemoryDisk::default();
+    let open = async |system: &System| {
+        let store = JournalStore::open(system, "journals", MemoryStorage::with_disk(&disk)).await;
+        let journal = store.expect("the store opens").journal(1);
+        let coordinator =
+            Coordinator::open(system, "bank", journal, TwoPhaseConfig::default()).await;
+        let mut participants = Vec::new();
+        for key in &keys {
+            let resource = Arc::new(create_resource(&server, key.name()).await);
+            let participant = key.open(system, resource, TwoPhaseConfig::default()).await;
+            participants.push(participant.expect("the participant name is free"));
+        }
+        let participants: [_; 2] = participants.try_into().expect("there are two keys");
+        (coordinator.expect("the coordinator opens"), participants)
+    };
+    let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
+    crate::transfers::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
+    Runtime::new().expect("the runtime starts").block_on(async {
+        let mut sum = 0;
+        for key in &keys {
+            let client = connect(address(&server, key.name())).await;
+            let client = client.expect("connect succeeds");
+            let total_sql = "SELECT sum(cents)::bigint FROM accounts";
+            let row = client
+                .query_one(total_sql, &[])
+                .await
+                .expect("the query succeeds");
+            sum += row.get::<_, i64>(0);
+        }
+        assert_eq!(sum, 5_000);
+    });
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn disabled_prepared_transactions_error_names_the_setting() {
+    let server = Server::start_with_options("-c max_prepared_transactions=0")
+        .expect("PostgreSQL is installed");
+    let system = System::new("bank");
+    let key = ParticipantKey::<Adjust>::from_static("north");
+    let opened = key.open(
+        &system,
+        Arc::new(create_resource(&server, key.name()).await),
+        TwoPhaseConfig::default(),
+    );
+    let error = opened
+        .await
+        .map(drop)
+        .expect_err("prepared transactions are disabled")
+        .to_string();
+    assert!(error.contains("set `max_prepared_transactions`"), "{error}");
+}
+
+async fn balance(server: &Server, name: &str, account: &str) -> i64 {
+    let client = connect(address(server, name))
+        .await
+        .expect("connect succeeds");
+    let balance_sql = "SELECT cents FROM accounts WHERE name = $1";
+    let row = client
+        .query_opt(balance_sql, &[&account])
+        .await
+        .expect("the query succeeds");
+    row.map_or(0, |row| row.get(0))
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn postgres_resource_passes_conformance_suite() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let add = |account: &str, cents| Adjust(account.to_owned(), cents);
+    run_conformance_suite(
+        async || create_resource(&server, "north").await,
+        add,
+        async |_, account| balance(&server, "north", account).await,
+    )
+    .await;
+}
+
+/// citusdata/citus#8855: recovery after a node change aborted transactions that other nodes had
+/// prepared.
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn recovery_ignores_transactions_of_other_participants() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let client = connect(server.connection_string())
+        .await
+        .expect("connect succeeds");
+    let foreign_prepare_sql = "CREATE TABLE other (); BEGIN; INSERT INTO other DEFAULT VALUES;
+        PREPARE TRANSACTION 'greenroom/southern/bank/1/0/0/a/'";
+    let resource = create_resource(&server, "north").await;
+    let north = connect(address(&server, "north"))
+        .await
+        .expect("connect succeeds");
+    north
+        .batch_execute(foreign_prepare_sql)
+        .await
+        .expect("the transaction is prepared");
+    let system = System::new("bank");
+    let key = ParticipantKey::<Adjust>::new("south".to_owned());
+    let participant = key
+        .open(&system, Arc::new(resource), TwoPhaseConfig::default())
+        .await;
+    participant
+        .expect("the participant opens")
+        .wait_idle()
+        .await
+        .expect("the participant is running");
+    let count_sql = "SELECT count(*) FROM pg_prepared_xacts";
+    let row = client
+        .query_one(count_sql, &[])
+        .await
+        .expect("the query succeeds");
+    assert_eq!(row.get::<_, i64>(0), 1);
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
+async fn resource_recovers_after_its_connections_are_terminated() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let system = System::new("bank");
+    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+    let store = store.expect("the store opens");
+    let coordinator =
+        Coordinator::open(&system, "bank", store.journal(1), TwoPhaseConfig::default()).await;
+    let coordinator = coordinator.expect("the coordinator opens");
+    let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
+    for key in &keys {
+        let resource = Arc::new(create_resource(&server, key.name()).await);
+        key.open(&system, resource, TwoPhaseConfig::default())
+            .await
+            .expect("the participant opens");
+    }
+    let [north, south] = &keys;
+    let adjust = |name: &str, delta| Adjust(name.to_owned(), delta);
+    let pay = async |cents: i64| {
+        let transfer = coordinator.begin().enlist(north, &adjust("ann", -cents));
+        transfer.enlist(south, &adjust("bob", cents)).commit().await
+    };
+    coordinator
+        .begin()
+        .enlist(north, &adjust("ann", 1_000))
+        .commit()
+        .await
+        .expect("the initial deposit commits");
+    let mut paid = 0;
+    for round in 0..20 {
+        if round % 5 == 4 {
+            let client = connect(server.connection_string())
+                .await
+                .expect("connect succeeds");
+            let terminate_sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+                WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'";
+            let (transfer, _) = tokio::join!(pay(7), client.execute(terminate_sql, &[]));
+            paid += if transfer.is_ok() { 7 } else { 0 };
+        }
+        match pay(7).await {
+            Ok(()) => paid += 7,
+            // The participants have not reconnected yet.
+            Err(TransactionError::PrepareTimeout(_)) => {}
+            Err(error) => panic!("{error}"),
+        }
+    }
+    assert!(paid >= 100, "only {paid} cents were paid");
+    let balances = (
+        balance(&server, "north", "ann").await,
+        balance(&server, "south", "bob").await,
+    );
+    assert_eq!(balances, (1_000 - paid, paid));
+}
