@@ -28,8 +28,8 @@ use crate::node::{LocalNode, Topology};
 /// reported by [`start`](Self::start). The [guide](crate#configuration) lists the keys.
 ///
 /// ```no_run
-/// # async fn demo(system: greenroom::System) -> Result<(), greenroom_cluster::ClusterError> {
-/// let cluster = greenroom_cluster::Cluster::builder()
+/// # async fn demo(system: greenroom::System) -> Result<(), greenroom::cluster::ClusterError> {
+/// let cluster = greenroom::cluster::Cluster::builder()
 ///     .cluster_name("shop")
 ///     .file("/etc/shop/cluster.toml")
 ///     .env(std::env::vars_os())

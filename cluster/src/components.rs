@@ -64,9 +64,9 @@ impl Cluster {
     ///
     /// ```no_run
     /// use futures::FutureExt;
-    /// use greenroom_protocols::replicated_log::KeyValue;
+    /// use greenroom::replicated_log::KeyValue;
     ///
-    /// # fn demo(cluster: greenroom_cluster::Cluster) {
+    /// # fn demo(cluster: greenroom::cluster::Cluster) {
     /// let prices = cluster.log_in_background::<KeyValue>("prices");
     /// // In a request handler:
     /// if prices.clone().now_or_never().is_none() {

@@ -206,7 +206,7 @@ impl<M> MailboxConfig<M> {
     /// ```
     /// # use std::time::Duration;
     /// # use greenroom::prelude::*;
-    /// # use greenroom_resilience::shed::CodelConfig;
+    /// # use greenroom::resilience::shed::CodelConfig;
     /// # struct Shop; #[actor] impl Shop { #[message] fn buy(&mut self) {} }
     /// # async fn demo(system: System) -> Result<(), SpawnError> {
     /// let target = CodelConfig::target(Duration::from_millis(20));

@@ -25,7 +25,7 @@ impl Cluster {
     /// entity keys, so expose it only to trusted clients.
     ///
     /// ```
-    /// # fn routes(api: axum::Router, cluster: &greenroom_cluster::Cluster) -> axum::Router {
+    /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
     /// api.nest("/admin", cluster.dashboard()) // Serves /admin/dashboard.
     /// # }
     /// ```

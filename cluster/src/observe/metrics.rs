@@ -19,7 +19,7 @@ impl Cluster {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// # fn demo(cluster: &greenroom_cluster::Cluster) {
+    /// # fn demo(cluster: &greenroom::cluster::Cluster) {
     /// tokio::spawn(cluster.report_metrics(Duration::from_secs(5)));
     /// # }
     /// ```

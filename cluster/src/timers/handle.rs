@@ -41,7 +41,7 @@ pub struct DurableTimers<K> {
 ///
 /// ```
 /// # use std::time::Duration;
-/// use greenroom_cluster::timers::Schedule;
+/// use greenroom::cluster::timers::Schedule;
 ///
 /// let minute = Duration::from_secs(60);
 /// let once = Schedule::after(minute);

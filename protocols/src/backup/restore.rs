@@ -202,8 +202,8 @@ impl Restore {
 /// first. Local journals are not changed. It blocks the calling thread, and writes atomically.
 ///
 /// ```no_run
-/// use greenroom_protocols::backup;
-/// use greenroom_protocols::journal::FileStorage;
+/// use greenroom::backup;
+/// use greenroom::journal::FileStorage;
 ///
 /// let mut storage = FileStorage::open("journals")?;
 /// for log in backup::force_new_cluster(1, &mut storage)? {

@@ -47,7 +47,7 @@ pub struct OutboxMessageId(pub String);
 /// to consume.
 ///
 /// ```
-/// use greenroom_protocols::event_sourcing::OutboxBatch;
+/// use greenroom::event_sourcing::OutboxBatch;
 ///
 /// let outbox = OutboxBatch::default().send("accounts", "ann", &-5).send("orders", &17, &true);
 /// # let _ = outbox;

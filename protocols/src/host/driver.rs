@@ -144,8 +144,8 @@ impl<H: Host> DriverMsg<H> {
 /// use greenroom::prelude::*;
 /// use greenroom::supervision::RestartType;
 /// use greenroom::testkit;
-/// use greenroom_machine::Machine;
-/// use greenroom_protocols::{DriverMsg, Driver, Host};
+/// use greenroom::machine::Machine;
+/// use greenroom::machine::{DriverMsg, Driver, Host};
 ///
 /// /// A lamp that switches itself off after 90 s.
 /// #[derive(Default)]

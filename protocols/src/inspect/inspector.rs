@@ -388,7 +388,7 @@ impl Inspector {
     ///
     /// ```
     /// # use greenroom::System;
-    /// # use greenroom_protocols::inspect::Inspector;
+    /// # use greenroom::inspect::Inspector;
     /// # fn routes(system: &System, inspector: &Inspector) -> axum::Router {
     /// axum::Router::new().nest("/admin", system.routes().merge(inspector.routes()))
     /// # }

@@ -35,7 +35,7 @@ impl Inspector {
     ///
     /// use greenroom::System;
     /// use greenroom::remote::Node;
-    /// use greenroom_protocols::inspect::Inspector;
+    /// use greenroom::inspect::Inspector;
     ///
     /// # fn report(system: System, node: &Node) {
     /// let inspector = Inspector::default().node(node);

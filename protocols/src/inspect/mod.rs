@@ -10,8 +10,8 @@
 //! ```
 //! use greenroom::System;
 //! use greenroom::remote::Node;
-//! use greenroom_protocols::Membership;
-//! use greenroom_protocols::inspect::Inspector;
+//! use greenroom::membership::Membership;
+//! use greenroom::inspect::Inspector;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {

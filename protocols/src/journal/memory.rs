@@ -12,7 +12,7 @@ use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 /// disk outlives a process. Clones share the same data.
 ///
 /// ```
-/// use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
+/// use greenroom::journal::{MemoryDisk, MemoryStorage};
 ///
 /// let disk = MemoryDisk::default();
 /// let storage = MemoryStorage::with_disk(&disk);
@@ -45,7 +45,7 @@ impl MemoryDisk {
     /// Replaces all records with those of `source`, to simulate a copy of a disk.
     ///
     /// ```
-    /// # use greenroom_protocols::journal::MemoryDisk;
+    /// # use greenroom::journal::MemoryDisk;
     /// let (disk, backup) = (MemoryDisk::default(), MemoryDisk::default());
     /// backup.copy_from(&disk);
     /// ```

@@ -30,7 +30,7 @@ impl Membership {
     /// use std::time::Duration;
     ///
     /// use greenroom::System;
-    /// use greenroom_protocols::membership::{SplitBrainStrategy, Membership, NotAMember};
+    /// use greenroom::membership::{SplitBrainStrategy, Membership, NotAMember};
     ///
     /// async fn watch(system: System, membership: Membership) -> Result<(), NotAMember> {
     ///     let strategy = SplitBrainStrategy::keep_majority();

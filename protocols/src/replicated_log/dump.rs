@@ -92,8 +92,8 @@ pub fn list_journals(storage: &mut impl Storage) -> Result<Vec<JournalInfo>, Dum
 /// snapshot and then the entries that it has retained. Blocks the calling thread.
 ///
 /// ```no_run
-/// use greenroom_protocols::inspect::dump_journal;
-/// use greenroom_protocols::journal::Storage;
+/// use greenroom::inspect::dump_journal;
+/// use greenroom::journal::Storage;
 ///
 /// # fn demo(storage: &mut impl Storage) -> Result<(), Box<dyn std::error::Error>> {
 /// dump_journal(storage, "stock", |item| println!("{item:?}"))?;

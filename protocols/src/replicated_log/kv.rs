@@ -18,8 +18,8 @@ use super::state_machine::StateMachine;
 /// A [`StateMachine`] that implements a versioned key-value store with compare-and-swap.
 ///
 /// ```no_run
-/// # use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ProposeError};
-/// # use greenroom_protocols::replicated_log::{ReplicatedLog, Sessions};
+/// # use greenroom::replicated_log::{KeyValue, KvCommand, ProposeError};
+/// # use greenroom::replicated_log::{ReplicatedLog, Sessions};
 /// # async fn demo(log: ReplicatedLog<Sessions<KeyValue>>) -> Result<(), ProposeError> {
 /// let mut session = log.session().await?;
 /// session.propose(KvCommand::Put("price/apple".to_owned(), b"3".to_vec())).await?;
@@ -147,9 +147,9 @@ impl StateMachine for KeyValue {
 /// ```
 /// # use greenroom::System;
 /// # use greenroom::remote::Node;
-/// use greenroom_protocols::replicated_log::{KeyValue, KvActor, KvActorCalls as _, KvCommand};
-/// use greenroom_protocols::replicated_log::{ReplicatedLog, SessionRequest, SessionResponse};
-/// use greenroom_protocols::replicated_log::Sessions;
+/// use greenroom::replicated_log::{KeyValue, KvActor, KvActorCalls as _, KvCommand};
+/// use greenroom::replicated_log::{ReplicatedLog, SessionRequest, SessionResponse};
+/// use greenroom::replicated_log::Sessions;
 ///
 /// # async fn publish(
 /// #     system: System, node: Node, log: ReplicatedLog<Sessions<KeyValue>>

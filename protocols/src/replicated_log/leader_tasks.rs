@@ -81,7 +81,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// ```no_run
     /// # use greenroom::prelude::*;
-    /// # use greenroom_protocols::replicated_log::{KeyValue, Leadership, ReplicatedLog};
+    /// # use greenroom::replicated_log::{KeyValue, Leadership, ReplicatedLog};
     /// struct Scheduler(Leadership);
     ///
     /// #[actor]

@@ -42,7 +42,7 @@ use crate::inspect::Sample;
 ///
 /// use bytes::Bytes;
 /// use greenroom::codec::CodecError;
-/// use greenroom_protocols::replicated_log::{SnapshotReader, SnapshotWriter, StateMachine};
+/// use greenroom::replicated_log::{SnapshotReader, SnapshotWriter, StateMachine};
 ///
 /// #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 /// struct Images(BTreeMap<u64, Bytes>);

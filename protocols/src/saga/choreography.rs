@@ -39,8 +39,8 @@ use crate::journal::Journal;
 ///
 /// ```
 /// use greenroom::testkit;
-/// use greenroom_protocols::journal::{JournalStore, MemoryStorage};
-/// use greenroom_protocols::saga::{Choreography, SagaOutcome, SagaDefinition, StepError};
+/// use greenroom::journal::{JournalStore, MemoryStorage};
+/// use greenroom::saga::{Choreography, SagaOutcome, SagaDefinition, StepError};
 ///
 /// fn trip() -> SagaDefinition<u32> {
 ///     let trip = SagaDefinition::builder("trip").compensatable(

@@ -224,7 +224,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     /// their dependencies require. A later step can depend on `name` to wait for all of them.
     ///
     /// ```
-    /// use greenroom_protocols::saga::{SagaDefinition, StepError};
+    /// use greenroom::saga::{SagaDefinition, StepError};
     ///
     /// # async fn book<T>(_: T) -> Result<(), StepError> { Ok(()) }
     /// let travel = SagaDefinition::<u32>::builder("travel")
@@ -236,7 +236,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     ///     .compensatable("hotel", ["travel"], book, book)
     ///     .build()?;
     /// # let _ = trip;
-    /// # Ok::<(), greenroom_protocols::saga::StepGraphError>(())
+    /// # Ok::<(), greenroom::saga::StepGraphError>(())
     /// ```
     pub fn subsaga<'a, J: Send + Sync + 'static>(
         mut self,

@@ -68,11 +68,11 @@ const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// work on any node. The [module](super#sagas-in-a-cluster) lists the guarantees.
 ///
 /// ```no_run
-/// use greenroom_protocols::saga::{SagaDefinition, SagaOutcome, SagaStore, Sagas};
-/// # use greenroom_protocols::{replicated_log::ReplicatedLog, saga::SagaStoreState};
+/// use greenroom::saga::{SagaDefinition, SagaOutcome, SagaStore, Sagas};
+/// # use greenroom::{replicated_log::ReplicatedLog, saga::SagaStoreState};
 /// # async fn demo(
 /// #     system: &greenroom::System,
-/// #     sharding: &greenroom_protocols::sharding::Sharding,
+/// #     sharding: &greenroom::sharding::Sharding,
 /// #     log: &ReplicatedLog<SagaStoreState>,
 /// #     trip: SagaDefinition<u32>,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {

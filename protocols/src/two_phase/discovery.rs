@@ -31,7 +31,7 @@ pub(super) type ProtocolMessage = Message<EndpointName, EncodedOperations>;
 /// participant and its clients share.
 ///
 /// ```
-/// use greenroom_protocols::two_phase::ParticipantKey;
+/// use greenroom::two_phase::ParticipantKey;
 ///
 /// /// Withdraws an amount from the named account.
 /// #[derive(serde::Serialize, serde::Deserialize)]

@@ -111,8 +111,8 @@ impl<W: SqlOperation> PostgresResource<W> {
     /// fencing and connection poolers.
     ///
     /// ```
-    /// # use greenroom_protocols::postgres::{Postgres, PostgresError};
-    /// # use greenroom_protocols::two_phase::{PostgresResource, SqlOperation};
+    /// # use greenroom::postgres::{Postgres, PostgresError};
+    /// # use greenroom::two_phase::{PostgresResource, SqlOperation};
     /// # fn demo<Transfer: SqlOperation>() -> Result<(), PostgresError> {
     /// let north = PostgresResource::<Transfer>::new(&Postgres::new("postgres://shop@db/north")?);
     /// # Ok(()) }

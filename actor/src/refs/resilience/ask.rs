@@ -70,7 +70,7 @@ where
     /// ```
     /// # use greenroom::prelude::*;
     /// # use greenroom::{GuardedRef, GuardedError};
-    /// # use greenroom_resilience::Classification;
+    /// # use greenroom::resilience::Classification;
     /// # struct Busy;
     /// # enum Msg { Get(Reply<Result<u64, Busy>>) }
     /// # async fn demo(stock: GuardedRef<Msg>) -> Result<(), GuardedError<Msg>> {

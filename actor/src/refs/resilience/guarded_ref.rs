@@ -43,7 +43,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// ```
     /// # use std::time::Duration;
     /// # use greenroom::prelude::*;
-    /// use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
+    /// use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
     /// # #[derive(Default)] struct Counter { count: u64 }
     /// # #[actor] impl Counter {
     /// #     #[message(idempotent)] fn get(&mut self) -> u64 { self.count }
