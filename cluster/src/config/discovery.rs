@@ -53,10 +53,10 @@ impl DiscoveryConfig {
                 return refuse(key, &format!("`{other}` is also set; use only one source"));
             }
             if key.starts_with("discovery.dns") && !cfg!(feature = "dns") {
-                return refuse(key, "enable the `dns` feature of greenroom-cluster");
+                return refuse(key, "enable the `dns` feature of greenroom");
             }
             if self.pod_selector.is_some() && !cfg!(feature = "kubernetes") {
-                return refuse(key, "enable the `kubernetes` feature of greenroom-cluster");
+                return refuse(key, "enable the `kubernetes` feature of greenroom");
             }
         }
         if !self.name_servers.is_empty() && self.dns.is_none() && self.dns_srv.is_none() {

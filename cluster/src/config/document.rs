@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use greenroom_resilience::parsing;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
@@ -123,8 +124,8 @@ struct HumanDuration(Duration);
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
         let text = String::deserialize(value).unwrap_or_default();
-        let duration = humantime::parse_duration(&text).map(Self);
-        duration.map_err(|_| Error::custom(r#"expected a duration with a unit, such as "500ms""#))
+        let duration = parsing::duration(&text).map(Self);
+        duration.ok_or_else(|| Error::custom(r#"expected a duration with a unit, such as "500ms""#))
     }
 }
 
@@ -179,7 +180,7 @@ fn name_servers(servers: Vec<String>) -> Result<Vec<SocketAddr>, String> {
 fn admin_listen(address: String) -> Result<String, String> {
     match cfg!(feature = "axum") {
         true => text(address),
-        false => Err("enable the `axum` feature of greenroom-cluster".to_owned()),
+        false => Err("enable the `axum` feature of greenroom".to_owned()),
     }
 }
 
@@ -190,5 +191,5 @@ fn postgres(Secret(url): Secret) -> Result<greenroom_protocols::postgres::Postgr
 
 #[cfg(not(feature = "postgres"))]
 fn postgres(_: Secret) -> Result<std::convert::Infallible, String> {
-    Err("enable the `postgres` feature of greenroom-cluster".to_owned())
+    Err("enable the `postgres` feature of greenroom".to_owned())
 }

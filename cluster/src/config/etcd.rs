@@ -45,7 +45,7 @@ pub(super) enum Endpoints {
 impl Endpoints {
     pub(super) fn check(self) -> Result<Vec<String>, String> {
         if !cfg!(feature = "etcd") {
-            return Err("enable the `etcd` feature of greenroom-cluster".to_owned());
+            return Err("enable the `etcd` feature of greenroom".to_owned());
         }
         let text = match self {
             Self::Joined(text) => text,

@@ -42,7 +42,7 @@ impl KubernetesConfig {
         if let Some((key, _)) = keys.into_iter().find(|(_, is_set)| *is_set)
             && !cfg!(feature = "kubernetes")
         {
-            return refuse(key, "enable the `kubernetes` feature of greenroom-cluster");
+            return refuse(key, "enable the `kubernetes` feature of greenroom");
         }
         // Without its Lease, each Pod would be the leader of a cluster of its own.
         let has_client_keys = self.kubeconfig.is_some() || self.namespace.is_some();

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::iter::once;
 
+use greenroom_resilience::parsing::{MAX_NESTING, excessive_nesting};
 use serde::Deserialize;
 use serde::de::value::MapDeserializer;
 use toml::de::{DeTable, Deserializer};
@@ -23,6 +24,12 @@ impl Config {
             let newlines = text.bytes().take(offset).filter(|byte| *byte == b'\n');
             format!("{source}, line {}", newlines.count() + 1)
         };
+        if let Some(offset) = excessive_nesting(text) {
+            return Err(ClusterError::Read {
+                location: location(offset),
+                reason: format!("values are nested more than {MAX_NESTING} levels deep"),
+            });
+        }
         // The `Display` of a TOML error quotes the line, which may contain a secret.
         let root = DeTable::parse(text).map_err(|error| ClusterError::Read {
             location: location(error.span().map_or(text.len(), |span| span.start)),

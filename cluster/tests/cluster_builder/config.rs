@@ -38,6 +38,14 @@ async fn later_sources_override_earlier_ones() {
 /// Each case is a document, and parts of its error message.
 const BAD_TOML: &[(&str, &[&str])] = &[
     (
+        "[node]\nname = [[[[[[[[[1]]]]]]]]]",
+        &["nested more than 8 levels", "line 2"],
+    ),
+    (
+        "[raft]\nheartbeat_interval = '10000000000ns'",
+        &["`raft.heartbeat_interval`", "expected a duration"],
+    ),
+    (
         "[node]\n\nlisen = 'x'",
         &["`node.lisen`: unknown field", "`listen`", "line 3"],
     ),
