@@ -130,7 +130,9 @@ impl Manifest {
         let mut dependencies = Vec::new();
         for line in self.text.lines() {
             if let Some(table) = line.strip_prefix('[') {
-                in_dependencies = table.trim_end_matches(']').ends_with("dependencies");
+                // The facade's manifest also declares the versions for the whole workspace.
+                in_dependencies = table.trim_end_matches(']').ends_with("dependencies")
+                    && !table.starts_with("workspace.");
             } else if in_dependencies
                 && !line.starts_with(['#', ' '])
                 && let Some((name, value)) = line.split_once('=')
