@@ -88,8 +88,6 @@ pub(super) struct TaskCore {
     /// The channel that reports the first start to the spawner. `None` once it has been used, or if
     /// the actor is spawned passivated.
     ready: Option<ReadySender>,
-    /// Whether no instance has started since the last one failed.
-    is_recovering: bool,
 }
 
 /// A type-erased view of an [`ActorTask`], which implements everything but the message loop.
@@ -181,7 +179,6 @@ impl TaskCore {
             current: CurrentMessage::new(header.spec.traced),
             cell,
             sampler: Sampler::default(),
-            is_recovering: false,
             ready,
         }
     }
@@ -265,7 +262,6 @@ impl<'a> Lifecycle<'a> {
             }
             Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
         }
-        self.core.is_recovering = false;
         let is_restart = match self.core.ready.take() {
             Some(ready) => {
                 drop(ready.send(Ok(())));
@@ -276,6 +272,7 @@ impl<'a> Lifecycle<'a> {
         };
         let header = self.core.cell.header();
         if is_restart {
+            header.clear_flags(flag::RECOVERING);
             header.stats.restarts.fetch_add(1, Ordering::Relaxed);
             notify_parent(header, ChildEventKind::Restarted);
         }
@@ -333,7 +330,7 @@ impl<'a> Lifecycle<'a> {
                 self.record_and_report_failure(failure, health).await
             }
             Exit::StartFailed(failure) => {
-                let health = match self.core.is_recovering {
+                let health = match self.core.cell.header().has_flag(flag::RECOVERING) {
                     true => InstanceHealth::RestartFailed,
                     false => InstanceHealth::Poisoned,
                 };
@@ -464,7 +461,7 @@ impl<'a> Lifecycle<'a> {
             }
             ControlEvent::Halt => RestartWait::Supervisor,
         };
-        self.core.is_recovering = true;
+        self.core.cell.header().set_flags(flag::RECOVERING);
         let wait = match self.stop_instance(hook_reason).await {
             true => RestartWait::Supervisor,
             false => wait,

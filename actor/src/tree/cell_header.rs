@@ -44,6 +44,8 @@ pub(crate) mod flag {
     pub(crate) const FINALIZING: u16 = 1 << 9;
     /// A request to passivate: drop the instance once it is idle, until the next message arrives.
     pub(crate) const PASSIVATE: u16 = 1 << 10;
+    /// No instance has started since the last one failed.
+    pub(crate) const RECOVERING: u16 = 1 << 11;
 }
 
 /// The options that an actor was spawned with.

@@ -203,7 +203,7 @@ async fn lock_excludes_other_nodes() {
         };
         lock.run(Duration::from_secs(10), task).await.unwrap();
     };
-    let all = other.run(Duration::MAX, async |_| {
+    let all = other.run(Duration::from_hours(24), async |_| {
         join_all(nodes.iter().map(take)).await
     });
     timeout(Duration::from_secs(60), all)

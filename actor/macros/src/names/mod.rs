@@ -13,6 +13,7 @@ mod tests;
 /// list against the sources of `ActorRef`, `GuardedRef` and `Target`.
 pub(crate) const RESERVED: &[&str] = &[
     // Inherent methods of `ActorRef` and `GuardedRef`
+    "adapt",
     "ask",
     "ask_retryable",
     "blocking_ask",
