@@ -189,7 +189,8 @@ pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
     let mut violations = Vec::new();
     for manifest in manifests {
         let package = &manifest.package;
-        if manifest.text.contains("dependencies.") {
+        let mut tables = manifest.text.lines().filter(|line| line.starts_with('['));
+        if tables.any(|table| table.contains("dependencies.")) {
             violations.push(format!(
                 "`{package}`: write each dependency on one line, so that this check can parse it"
             ));
