@@ -49,6 +49,9 @@ impl Endpoints {
         }
         let text = match self {
             Self::Joined(text) => text,
+            Self::List(urls) if urls.is_empty() => {
+                return Err("the array is empty; add an entry, or remove the key".to_owned());
+            }
             Self::List(urls) => urls.join(","),
         };
         if text.contains('@') {
