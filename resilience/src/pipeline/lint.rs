@@ -1,7 +1,7 @@
 //! [`Lint`]: warnings about pipeline configurations that are valid but probably unintended.
 
+use std::iter;
 use std::time::Duration;
-use std::{fmt, iter};
 
 use super::builder::PolicySpec;
 use crate::breaker::CircuitBreakerConfig;
@@ -13,11 +13,15 @@ use crate::retry::RetryConfig;
 /// Logged by [`build`](super::PipelineBuilder::build), and returned by
 /// [`Pipeline::lints`](super::Pipeline::lints). An invalid configuration produces a
 /// [`PipelineError`](super::PipelineError) instead.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Lint {
     /// The attempts and backoff delays together can exceed the call timeout, so the last attempts
     /// may be cut short or never start.
+    #[error(
+        "retry: {max_attempts} attempts of {attempt_timeout:?} plus {total_backoff:?} of \
+         backoff exceed the timeout of {timeout:?}"
+    )]
     AttemptsExceedTimeout {
         /// The configured `max_attempts`, not all of which may fit in the call timeout.
         max_attempts: u32,
@@ -29,6 +33,7 @@ pub enum Lint {
         timeout: Duration,
     },
     /// A single backoff delay can use up the whole call timeout.
+    #[error("retry: a backoff of {max_backoff:?} uses up the timeout of {timeout:?}")]
     BackoffExceedsTimeout {
         /// The longest backoff delay, which is at least as long as the call timeout.
         max_backoff: Duration,
@@ -37,6 +42,10 @@ pub enum Lint {
     },
     /// An attempt that hangs uses up the whole call timeout and is never retried. Add an
     /// `attempt_timeout`, unless the wrapped operation has its own timeout.
+    #[error(
+        "retry: the first of {max_attempts} attempts can use up the timeout of \
+         {timeout:?}; set attempt_timeout"
+    )]
     MissingAttemptTimeout {
         /// The configured `max_attempts`, of which only the first runs if it hangs.
         max_attempts: u32,
@@ -44,6 +53,7 @@ pub enum Lint {
         timeout: Duration,
     },
     /// Waiting for a permit can use up the whole call timeout.
+    #[error("{policy}: a max_wait of {max_wait:?} uses up the timeout of {timeout:?}")]
     WaitExceedsTimeout {
         /// The name of the policy whose `max_wait` can use up the call timeout.
         policy: &'static str,
@@ -54,16 +64,25 @@ pub enum Lint {
     },
     /// A call holds its bulkhead permit while it is idle between attempts. Add the bulkhead after
     /// the retry.
+    #[error(
+        "bulkhead: a permit is held during up to {total_backoff:?} of backoff; add it \
+         after retry"
+    )]
     PermitHeldDuringBackoff {
         /// The maximum total time that one call can hold its bulkhead permit during backoff delays.
         total_backoff: Duration,
     },
     /// Retries do not count against the rate limit. Add the rate limit after the retry.
+    #[error("rate_limit: one permit covers up to {max_attempts} attempts; add it after retry")]
     RetriesBypassRateLimit {
         /// The maximum number of attempts that a call can make with one rate limit permit.
         max_attempts: u32,
     },
     /// Calls time out before they reach the circuit breaker's slow-call threshold.
+    #[error(
+        "circuit_breaker: slow-call threshold of {threshold:?} is not below the {policy} \
+         of {timeout:?}"
+    )]
     SlowThresholdAboveTimeout {
         /// The configured slow-call threshold, which calls time out before reaching.
         threshold: Duration,
@@ -74,6 +93,7 @@ pub enum Lint {
         timeout: Duration,
     },
     /// Calls time out before the hedge delay elapses, so a slow attempt is never hedged.
+    #[error("hedge: delay of {delay:?} is not below the {policy} of {timeout:?}")]
     HedgeDelayExceedsTimeout {
         /// The minimum hedge delay. Calls time out before it has passed.
         delay: Duration,
@@ -85,6 +105,10 @@ pub enum Lint {
     },
     /// The budget can stop a single call on an idle pipeline before it has made all its attempts.
     /// Raise the budget's `min_per_second`, or leave it unset.
+    #[error(
+        "{policy}: the budget can stop a single call after {allowed} of {max_attempts} \
+         attempts; raise min_per_second or leave it unset"
+    )]
     BudgetBelowMaxAttempts {
         /// The name of the policy that has the budget: `retry` or `hedge`.
         policy: &'static str,
@@ -94,6 +118,10 @@ pub enum Lint {
         max_attempts: u32,
     },
     /// No retry can start within `max_elapsed`, because the first backoff delay is as long.
+    #[error(
+        "retry: no retry can start, because a backoff of {min_backoff:?} uses up the \
+         max_elapsed of {max_elapsed:?}"
+    )]
     BackoffExceedsMaxElapsed {
         /// The shortest possible delay before the first retry.
         min_backoff: Duration,
@@ -103,6 +131,11 @@ pub enum Lint {
     /// The circuit breaker cannot open, because another policy lets fewer than `min_calls` calls
     /// complete within its time-based window. With a bulkhead, this applies to a service that
     /// hangs. Use the default window or a count-based one, or lower `min_calls`.
+    #[error(
+        "circuit_breaker: min_calls is {min_calls}, but the {policy} lets only {max_calls} \
+         calls to a hung service fail within the window of {window:?}; use the default \
+         window or a count-based one"
+    )]
     MinCallsUnreachable {
         /// The name of the policy that limits the calls: `bulkhead` or `rate_limit`.
         policy: &'static str,
@@ -113,101 +146,6 @@ pub enum Lint {
         /// The configured `min_calls`, which exceeds `max_calls`.
         min_calls: u32,
     },
-}
-
-impl fmt::Display for Lint {
-    #[expect(clippy::too_many_lines, reason = "one arm for each lint")]
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::AttemptsExceedTimeout {
-                max_attempts,
-                attempt_timeout,
-                total_backoff,
-                timeout,
-            } => write!(
-                f,
-                "retry: {max_attempts} attempts of {attempt_timeout:?} plus {total_backoff:?} of \
-                 backoff exceed the timeout of {timeout:?}"
-            ),
-            Self::BackoffExceedsTimeout {
-                max_backoff,
-                timeout,
-            } => write!(
-                f,
-                "retry: a backoff of {max_backoff:?} uses up the timeout of {timeout:?}"
-            ),
-            Self::MissingAttemptTimeout {
-                max_attempts,
-                timeout,
-            } => write!(
-                f,
-                "retry: the first of {max_attempts} attempts can use up the timeout of \
-                 {timeout:?}; set attempt_timeout"
-            ),
-            Self::WaitExceedsTimeout {
-                policy,
-                max_wait,
-                timeout,
-            } => write!(
-                f,
-                "{policy}: a max_wait of {max_wait:?} uses up the timeout of {timeout:?}"
-            ),
-            Self::PermitHeldDuringBackoff { total_backoff } => write!(
-                f,
-                "bulkhead: a permit is held during up to {total_backoff:?} of backoff; add it \
-                 after retry"
-            ),
-            Self::RetriesBypassRateLimit { max_attempts } => write!(
-                f,
-                "rate_limit: one permit covers up to {max_attempts} attempts; add it after retry"
-            ),
-            Self::SlowThresholdAboveTimeout {
-                threshold,
-                policy,
-                timeout,
-            } => write!(
-                f,
-                "circuit_breaker: slow-call threshold of {threshold:?} is not below the {policy} \
-                 of {timeout:?}"
-            ),
-            Self::HedgeDelayExceedsTimeout {
-                delay,
-                policy,
-                timeout,
-            } => write!(
-                f,
-                "hedge: delay of {delay:?} is not below the {policy} of {timeout:?}"
-            ),
-            Self::BudgetBelowMaxAttempts {
-                policy,
-                allowed,
-                max_attempts,
-            } => write!(
-                f,
-                "{policy}: the budget can stop a single call after {allowed} of {max_attempts} \
-                 attempts; raise min_per_second or leave it unset"
-            ),
-            Self::BackoffExceedsMaxElapsed {
-                min_backoff,
-                max_elapsed,
-            } => write!(
-                f,
-                "retry: no retry can start, because a backoff of {min_backoff:?} uses up the \
-                 max_elapsed of {max_elapsed:?}"
-            ),
-            Self::MinCallsUnreachable {
-                policy,
-                max_calls,
-                window,
-                min_calls,
-            } => write!(
-                f,
-                "circuit_breaker: min_calls is {min_calls}, but the {policy} lets only {max_calls} \
-                 calls to a hung service fail within the window of {window:?}; use the default \
-                 window or a count-based one"
-            ),
-        }
-    }
 }
 
 /// The pipeline-wide settings that each policy is checked against.
