@@ -3,6 +3,10 @@
 #![doc = include_str!("../docs/crate.md")]
 #![forbid(unsafe_code)]
 
+// Documented here, because rustdoc drops the text that another crate adds to a re-export.
+#[doc = include_str!("../docs/macro.md")]
+#[doc(inline)]
+pub use greenroom_actor::actor;
 #[doc(inline)]
 pub use greenroom_actor::*;
 #[cfg(feature = "cluster")]

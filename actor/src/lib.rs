@@ -47,11 +47,8 @@ pub use discovery::{
 pub use entities::{Entities, EntityError, SpawnEntities};
 pub use erased_key::Key;
 pub use failure::{ActorResult, Failure, panic};
-#[doc = include_str!("../docs/macro.md")]
 #[doc(inline)]
-pub use greenroom_macros::actor;
-#[doc(inline)]
-pub use greenroom_macros::{message, signal, started, stopped, supervision};
+pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
 pub use inspect::{ActorInfo, Snapshot};
