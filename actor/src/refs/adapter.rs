@@ -19,8 +19,9 @@ impl<M: Send + 'static> ActorRef<M> {
     /// adapted one. Watching or stopping the adapter watches or stops the actor.
     ///
     /// `convert` runs in the sender's task, after a mailbox slot has been reserved, so a refused
-    /// message is returned unconverted. If `convert` panics, the send fails with
-    /// [`SendError::Lost`](crate::SendError::Lost).
+    /// message is returned unconverted. A full mailbox that waits or rejects therefore does so even
+    /// if it could [coalesce](crate::MailboxConfig::coalesce) the message. If `convert` panics, the
+    /// send fails with [`SendError::Lost`](crate::SendError::Lost).
     ///
     /// Each call returns a distinct reference that does not compare equal to earlier ones. Clone an
     /// adapter instead of creating one per message.
@@ -121,13 +122,9 @@ where
         let mut reservation = Reservation::Idle;
         let mut cx = Context::from_waker(Waker::noop());
         let reason = match self.target.poll_reserve(&mut reservation, &mut cx) {
-            Poll::Ready(Ok(())) => return self.push_reserved(&mut reservation, envelope),
-            Poll::Ready(Err(RefusalReason::Overflow)) => {
-                if let Some(attachment) = &envelope.attachment {
-                    attachment.on_refused(RefusalReason::Overflow);
-                }
-                self.dead_letter(DeadLetterReason::Overflow, Some(envelope.message));
-                return Ok(());
+            // A mailbox that drops new messages returns none, and may still coalesce this one.
+            Poll::Ready(Ok(()) | Err(RefusalReason::Overflow)) => {
+                return self.push_reserved(&mut reservation, envelope);
             }
             Poll::Ready(Err(reason)) => reason,
             Poll::Pending => {
@@ -226,14 +223,9 @@ where
         if let Some(attachment) = attachment {
             attachment.on_refused(reason);
         }
-        self.dead_letter(DeadLetterReason::Lost, None);
-        Err(Undelivered::Lost(reason))
-    }
-
-    fn dead_letter(&self, reason: DeadLetterReason, message: Option<N>) {
         let variant = std::any::type_name::<N>();
-        self.environment()
-            .dead_letters
-            .record(|| self.path(), variant, reason, message);
+        let dead_letters = &self.environment().dead_letters;
+        dead_letters.record(|| self.path(), variant, DeadLetterReason::Lost, None::<N>);
+        Err(Undelivered::Lost(reason))
     }
 }

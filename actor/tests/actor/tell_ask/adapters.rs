@@ -137,7 +137,22 @@ async fn drop_newest_dead_letters_the_unconverted_message() {
     assert!(adapter.tell(7).await.is_ok());
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Overflow));
-    assert_eq!(dead_letter.take_message(), Some(7u32));
+    assert!(matches!(dead_letter.take_message(), Some(Msg::Text(text)) if text == "n7"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_mailbox_that_drops_messages_coalesces_adapted_ones() {
+    for overflow in [Overflow::DropNewest, Overflow::DropOldest] {
+        let system = System::new("adapters");
+        let key = |msg: &Msg| matches!(msg, Msg::Text(_)).then_some(0_u64);
+        let spawn = system.spawn("recorder", Recorder::default);
+        let spawn = spawn.mailbox(move |m| m.capacity(1).overflow(overflow).coalesce(key));
+        let actor = spawn.await.unwrap();
+        fill(&actor).await;
+        actor.adapt(text).try_tell(7).unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(actor.ask(Msg::GetTexts).await.unwrap(), ["n7"]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
