@@ -1,6 +1,6 @@
-//! Limits on configuration text, shared with the other Greenroom crates. Not a public API.
+//! Helpers for configuration text, shared with the other Greenroom crates. Not a public API.
 //!
-//! Without them, a malformed file can make humantime 2.4 panic, or toml 1.2 overflow the stack.
+//! Without the limits, a malformed file can make humantime 2.4 panic, or toml 1.2 overflow the stack.
 
 use std::time::Duration;
 
@@ -14,6 +14,26 @@ const MAX_DURATION_DIGITS: usize = 10;
 
 /// The maximum nesting of inline tables and arrays in TOML. A valid file needs at most 4 levels.
 pub const MAX_NESTING: u32 = 8;
+
+/// The names that serde and toml give to expected types, and their names in the documentation.
+const TYPE_NAMES: [(&str, &str); 6] = [
+    ("expected u32", "expected an integer from 0 to 4294967295"),
+    ("expected f64", "expected a number"),
+    ("expected a sequence", "expected an array"),
+    ("field `$__toml_private_datetime`", "value (a date)"),
+    ("expected a map", "expected a table"),
+    (
+        "expected any valid TOML value",
+        "expected a value or no key",
+    ),
+];
+
+/// Returns the error `message` of a deserializer, with the documentation's names for types.
+#[must_use]
+pub fn rename_types(message: &str) -> String {
+    let rename = |message: String, (name, plain)| message.replace::<&str>(name, plain);
+    TYPE_NAMES.into_iter().fold(message.to_owned(), rename)
+}
 
 /// Parses a duration with units, such as `1h 30m`. Returns `None` if it is malformed or too long.
 #[must_use]

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::iter::once;
 
-use greenroom_resilience::parsing::{MAX_NESTING, excessive_nesting};
+use greenroom_resilience::parsing::{MAX_NESTING, excessive_nesting, rename_types};
 use serde::Deserialize;
 use serde::de::value::MapDeserializer;
 use toml::de::{DeTable, Deserializer};
@@ -50,7 +50,14 @@ impl Config {
             return Err(refuse(key.get_ref(), reason));
         }
         let document: Document = serde_path_to_error::deserialize(Deserializer::from(root.clone()))
-            .map_err(|error| refuse(&error.path().to_string(), error.inner().message()))?;
+            .map_err(|error| {
+                let (key, reason) = (error.path().to_string(), error.inner().message());
+                let example = match key.as_str() {
+                    "cluster.voters" => r#" of NAME = "HOST:PORT""#,
+                    _ => "",
+                };
+                refuse(&key, &(rename_types(reason) + example))
+            })?;
         let applied = document.apply(self);
         applied.map_err(|(key, reason)| refuse(key, &reason))
     }
@@ -58,17 +65,15 @@ impl Config {
     /// Applies the environment variable `name`, unless it belongs to something else.
     pub(crate) fn apply_env(&mut self, name: &OsStr, value: &OsStr) -> Result<(), ClusterError> {
         let name = name.to_string_lossy();
+        // Ignoring a misspelled `cluster.voters` would start a separate cluster.
+        let collapse = |name: &str| name.replace("__", "_");
+        let is_misspelled = |known: &String| *known != name && collapse(known) == collapse(&name);
+        if let Some(variable) = KEYS.iter().copied().map(variable_of).find(is_misspelled) {
+            let reason = format!("unknown environment variable; rename it to {variable}");
+            return Err(ClusterError::config(&name, reason));
+        }
         let Some(key) = name.strip_prefix(ENV_PREFIX) else {
-            let mut variables = KEYS.iter().copied().map(variable_of);
-            // Ignoring a misspelled `cluster.voters` would start a separate cluster.
-            let collapse = |name: &str| name.replace("__", "_");
-            return match variables.find(|variable| collapse(variable) == collapse(&name)) {
-                Some(variable) => Err(ClusterError::config(
-                    &name,
-                    format!("unknown environment variable; rename it to {variable}"),
-                )),
-                None => Ok(()),
-            };
+            return Ok(());
         };
         let key = key.to_lowercase().replace("__", ".");
         let origin = format!("the environment variable {name}");

@@ -93,7 +93,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "sharding.weight = -1",
-        &["`sharding.weight`", "`-1`, expected u32"],
+        &["`sharding.weight`", "`-1`, expected an integer from 0"],
     ),
     (
         "sharding.shard_count = 0",
@@ -105,7 +105,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "cluster.voters = ['a:1']",
-        &["`cluster.voters`", "sequence, expected a map"],
+        &["`cluster.voters`", "expected a table of NAME = "],
     ),
     (
         "[cluster.voters]\nn1.eu = 'a:1'",
@@ -146,7 +146,7 @@ const BAD_TOML: &[(&str, &[&str])] = &[
     ),
     (
         "discovery.addresses = 'a:1'",
-        &["`discovery.addresses`", "expected a sequence"],
+        &["`discovery.addresses`", "expected an array"],
     ),
     (
         "discovery = {dns = 'a', pod_selector = 'b'}",
@@ -200,6 +200,7 @@ async fn bad_toml_is_refused_with_the_key_and_the_remedy() {
 async fn bad_environment_is_refused_with_the_variable() {
     for (name, value, expected) in [
         ("GREENROOM__NODE__NAM", "n1", "`node.nam`: unknown field"),
+        ("GREENROOM__NODE_NAME", "n1", "to GREENROOM__NODE__NAME"),
         ("GREENROOM__NODE__NAME", "", "not empty"),
         ("GREENROOM__NODE__INSECURE", "1", "expected true or false"),
         ("GREENROOM__CLUSTER__VOTERS", "a:1,b:1", "NAME=HOST:PORT"),

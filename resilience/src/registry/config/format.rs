@@ -6,18 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_path_to_error::{Deserializer, Track};
 
 use super::diagnostic::Diagnostic;
-use crate::parsing::{MAX_NESTING, excessive_nesting};
-
-/// The names that serde and toml give to expected types, and their names in the documentation.
-const TYPE_NAMES: [(&str, &str); 4] = [
-    ("expected u32", "expected an integer from 0 to 4294967295"),
-    ("expected f64", "expected a number"),
-    ("expected a map", "expected a table"),
-    (
-        "expected any valid TOML value",
-        "expected a value or no key",
-    ),
-];
+use crate::parsing::{MAX_NESTING, excessive_nesting, rename_types};
 
 /// The syntax of a configuration file.
 #[derive(Debug, Clone, Copy)]
@@ -47,16 +36,13 @@ impl Format {
             Self::Toml => from_toml(text, &mut track),
             Self::Json => from_json(text, &mut track),
         };
-        result.map_err(|(mut message, location)| {
-            for (name, replacement) in TYPE_NAMES {
-                message = message.replace(name, replacement);
-            }
+        result.map_err(|(message, location)| {
             let path = track.path().to_string();
             // The root is displayed as `.`, and a key that could not be parsed as `?`.
             let path = path.trim_end_matches(['.', '?']);
             Diagnostic {
                 location,
-                ..Diagnostic::new(file, path, &message)
+                ..Diagnostic::new(file, path, &rename_types(&message))
             }
         })
     }
