@@ -140,6 +140,7 @@ impl Experiment {
                 self.state.invariants_hold = None;
                 self.deployment.set_fault(fault, active).await?;
                 if self.deployment.active_faults.is_empty() {
+                    self.log_event("checking the invariants; further faults wait for the result");
                     self.verify_and_resume().await?;
                 }
             }

@@ -204,6 +204,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let elapsed_secs = start.elapsed().as_secs_f64();
     if result.is_ok() {
+        if !args.headless {
+            println!("checking the invariants; press Ctrl-C to quit at once");
+        }
         result = tokio::select! {
             biased;
             _ = wait_for_shutdown_signal() => return Err("final check interrupted".into()),
