@@ -2,7 +2,7 @@
 //!
 //! ```toml
 //! [dependencies]
-//! greenroom-resilience = { path = "greenroom/resilience" } # The path to your checkout.
+//! greenroom-resilience = { path = "../greenroom/resilience" } # The path to your checkout.
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!

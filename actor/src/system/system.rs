@@ -130,8 +130,9 @@ impl System {
     ///
     /// There is no second instance, so the actor is
     /// [temporary](crate::supervision::RestartType::Temporary): a failure is logged and terminates
-    /// it. It must not [passivate](Context::passivate) itself, or it fails on its next message. Its
-    /// name is generated, unless you set one with [`name`](Spawn::name).
+    /// it, whatever the parent's strategy. It must not [passivate](Context::passivate) itself, or
+    /// it fails on its next message. Its name is `$` and a number, unless you set one with
+    /// [`name`](Spawn::name). Do not give such names to its siblings.
     ///
     /// # Errors
     ///
