@@ -57,8 +57,8 @@ pub fn require_feature(name: &str, is_enabled: bool) -> Result<(), String> {
     match is_enabled {
         true => Ok(()),
         false => Err(format!(
-            "--{name} needs the `{name}` feature: \
-             cargo run -p greenroom-cluster-example --features {name} --example cluster -- OPTIONS"
+            "--{name} needs the `{name}` feature: cargo run --profile demo \
+             -p greenroom-cluster-example --features {name} --example cluster -- OPTIONS"
         )),
     }
 }

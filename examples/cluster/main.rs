@@ -2,7 +2,7 @@
 //! entities, orders are sagas, and transfers between the nodes' wallets use two-phase commit.
 //!
 //! ```sh
-//! cargo run -p greenroom-cluster-example --example cluster
+//! cargo run --profile demo -p greenroom-cluster-example --example cluster
 //! ```
 //!
 //! The program replays orders from a CSV file and serves a dashboard that shows throughput,
