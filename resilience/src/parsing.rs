@@ -1,6 +1,7 @@
 //! Helpers for configuration text, shared with the other Greenroom crates. Not a public API.
 //!
-//! Without the limits, a malformed file can make humantime 2.4 panic, or toml 1.2 overflow the stack.
+//! Without its limits, a malformed file can make humantime 2.4 panic, or toml 1.2 overflow the
+//! stack.
 
 use std::time::Duration;
 
