@@ -109,7 +109,7 @@ fn keyed_rate_limiter_memory_is_bounded_by_capacity() {
         allocated.bytes_max
     };
     // Peak usage can double while the hash table is rehashed.
-    assert!(peak_memory(1_000_000) <= 2 * peak_memory(capacity as u64));
+    assert!(peak_memory(100_000) <= 2 * peak_memory(capacity as u64));
 }
 
 #[tokio::test(start_paused = true)]

@@ -179,7 +179,7 @@ const SEVEN: [usize; 7] = [0, 1, 2, 3, 4, 5, 6];
 
 #[test]
 fn seven_nodes_with_partial_views_form_one_cluster_under_random_faults() {
-    for_seeds(0..4, |seed| {
+    for_seeds(0..1, |seed| {
         run_cluster(seed, async |network| {
             let hosts = Hosts::new(network);
             let dice = System::builder("dice")

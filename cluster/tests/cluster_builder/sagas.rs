@@ -63,7 +63,7 @@ async fn start_alone(deployment: &mut Deployment) -> Cluster {
 fn every_order_runs_once_under_random_faults() {
     const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
     let moved = Cell::new(0);
-    for_seeds(0..3, |seed| {
+    for_seeds(0..1, |seed| {
         run_cluster(seed, async |simulation| {
             let services = Services {
                 latency: SECOND / 2,

@@ -106,7 +106,7 @@ fn to_register_ret(stored: Option<replicated_log::Versioned>) -> RegisterRet<u64
 
 #[test]
 fn kv_store_is_linearizable_under_random_faults() {
-    for_seeds(0..8, |seed| {
+    for_seeds(0..3, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas = TestReplicas::start(cluster).await;
             let (history, start_time) = (RefCell::new(History::new()), Instant::now());

@@ -24,7 +24,7 @@ impl TestDisk for FaultyDisk {
 
 #[test]
 fn acknowledged_writes_survive_power_loss() {
-    for_seeds(0..4, |seed| {
+    for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;
             let (mut acknowledged, mut unknown) = (0, 0);

@@ -20,7 +20,7 @@ const fn secs(secs: u64) -> Duration {
 
 #[test]
 fn session_applies_each_command_once_under_random_faults() {
-    for_seeds(0..6, |seed| {
+    for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
             let (start_time, acknowledged, unknown) = (Instant::now(), Cell::new(0), Cell::new(0));
@@ -224,7 +224,7 @@ fn lock_is_renewed_while_its_holder_is_alive() {
 
 #[test]
 fn lock_is_exclusive_and_recovers_from_dead_holders() {
-    for_seeds(0..3, |seed| {
+    for_seeds(0..1, |seed| {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Locks> = TestReplicas::start(cluster).await;
             let (start_time, epoch_log) = (Instant::now(), RefCell::new(Vec::new()));

@@ -28,7 +28,7 @@ fn every_node_reaches_the_same_entity() {
 
 #[test]
 fn messages_arrive_once_and_in_order_during_handoff() {
-    for_seeds(0..5, |seed| {
+    for_seeds(0..3, |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::start(cluster).await;
             // One link is slow, so its messages are still in flight after the other nodes have

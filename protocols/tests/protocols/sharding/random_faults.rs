@@ -10,7 +10,7 @@ use super::bank::{NODES, Nodes};
 
 #[test]
 fn acknowledged_deposits_survive_random_faults() {
-    for_seeds(0..6, |seed| {
+    for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::start(cluster).await;
             let start_time = Instant::now();

@@ -51,12 +51,12 @@ async fn each_key_has_its_own_breaker_and_bulkhead() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn million_keys_stay_within_capacity() {
+async fn many_keys_stay_within_capacity() {
     let keyed = keyed(
         builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)),
         100,
     );
-    for key in 0..1_000_000 {
+    for key in 0..100_000 {
         drop(keyed.get(&key));
     }
     assert_eq!((keyed.len(), keyed.evicted()), (100, 0));

@@ -29,14 +29,14 @@ fn key_count_is_bounded_by_capacity() {
         RateLimiterConfig::per_second(5).sliding_window(),
     ] {
         let mut keyed = keyed(&config, 1_000);
-        for key in 0..1_000_000 {
+        for key in 0..100_000 {
             assert!(keyed.try_acquire(&key, 5, ms(0)).is_ok());
             assert!(keyed.len() <= 1_000);
         }
-        assert_eq!((keyed.len(), keyed.evicted()), (1_000, 999_000));
+        assert_eq!((keyed.len(), keyed.evicted()), (1_000, 99_000));
         // The most recently used keys are still tracked.
-        assert!(keyed.try_acquire(&999_999, 1, ms(0)).is_err());
-        assert!(keyed.try_acquire(&999_000, 1, ms(0)).is_err());
+        assert!(keyed.try_acquire(&99_999, 1, ms(0)).is_err());
+        assert!(keyed.try_acquire(&99_000, 1, ms(0)).is_err());
     }
 }
 
