@@ -197,14 +197,23 @@ async fn main() -> Result<(), Box<dyn Error>> {
             rates => open_loop::sweep(&mut experiment, rates, duration, args.chart).await,
         }
     };
-    let mut result = tokio::select! {
+    let result = tokio::select! {
         biased;
         signal = wait_for_shutdown_signal() => Ok(signal?),
         result = run => result,
     };
-    let elapsed_secs = start.elapsed().as_secs_f64();
+    finish(&mut experiment, result, start.elapsed(), args.headless).await
+}
+
+/// Checks the invariants after a run that took `elapsed` and had `result`, and prints the report.
+async fn finish(
+    experiment: &mut Experiment,
+    mut result: Result<(), Box<dyn Error>>,
+    elapsed: Duration,
+    is_headless: bool,
+) -> Result<(), Box<dyn Error>> {
     if result.is_ok() {
-        if !args.headless {
+        if !is_headless {
             println!("checking the invariants; press Ctrl-C to quit at once");
         }
         result = tokio::select! {
@@ -213,11 +222,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
             result = experiment.finish() => result,
         };
     }
-    report(&experiment, elapsed_secs);
+    report(experiment, elapsed.as_secs_f64());
     if let Err(error) = &result {
         experiment.log_event(&format!("✗ {error}"));
         experiment.refresh_dashboard();
-        if !args.headless {
+        if !is_headless {
             println!("the dashboard stays available; press Ctrl-C to exit");
             wait_for_shutdown_signal().await?;
         }
