@@ -3,10 +3,6 @@
 #![doc = include_str!("../docs/crate.md")]
 #![forbid(unsafe_code)]
 
-// Documented here, because rustdoc drops the text that another crate adds to a re-export.
-#[doc = include_str!("../docs/macro.md")]
-#[doc(inline)]
-pub use greenroom_actor::actor;
 #[doc(inline)]
 pub use greenroom_actor::*;
 #[cfg(feature = "cluster")]
@@ -95,3 +91,8 @@ struct OperationsDoctests;
 #[cfg(all(doctest, feature = "remote"))]
 #[doc = include_str!("../docs/security.md")]
 struct SecurityDoctests;
+
+/// Runs the examples of the `#[actor]` attribute, whose crate cannot depend on this one.
+#[cfg(doctest)]
+#[doc = include_str!("../actor/macros/docs/macro.md")]
+struct MacroDoctests;

@@ -1,4 +1,4 @@
-//! The `#[actor]` attribute of `greenroom`, which re-exports and documents it.
+//! The `#[actor]` attribute of `greenroom`, which re-exports it.
 //!
 //! [`actor`] parses an `impl` block (`parse`) into a model of the actor (`model`). From the model
 //! it generates the message enum, the `impl Actor` and the trait of call methods (`expand`).
@@ -15,7 +15,8 @@ mod model;
 mod names;
 mod parse;
 
-/// Generates an actor from an inherent `impl` block.
+// The links are relative to the page of `greenroom`, because this crate cannot name its items.
+#[doc = include_str!("../docs/macro.md")]
 #[proc_macro_attribute]
 pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::actor(arguments.into(), item.into()).into()
