@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -45,6 +45,8 @@ pub struct ProcessCluster<K> {
 pub struct NodeHandle<K> {
     pub name: String,
     process: Option<(Child, ChildStdin)>,
+    /// Dropped when the process is told to exit.
+    is_running: Option<oneshot::Receiver<()>>,
     is_paused: bool,
     is_isolated: bool,
     /// Whether the link between this node and the next one is partitioned.
@@ -84,6 +86,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let nodes = (0..count).map(|node| NodeHandle {
             name: node_name(node),
             process: None,
+            is_running: None,
             is_paused: false,
             is_isolated: false,
             is_partitioned_from_next: false,
@@ -147,12 +150,17 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
         let address = lines.next_line().await?.unwrap_or_default();
         self.net.set_target(node, address.parse()?);
         self.nodes[node].process = Some((child, stdin));
-        let status_tx = self.status_tx.clone();
+        let (status_tx, (mut exiting, is_running)) = (self.status_tx.clone(), oneshot::channel());
+        self.nodes[node].is_running = Some(is_running);
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
                 let status = serde_json::from_str(&line).ok();
-                if status_tx.send((node, status)).await.is_err() {
-                    return;
+                tokio::select! {
+                    biased;
+                    sent = status_tx.send((node, status)) => if sent.is_err() { return },
+                    // Nobody receives reports during a shutdown, and a node cannot exit while its
+                    // write to a full pipe is blocked.
+                    () = exiting.closed() => {}
                 }
             }
             // The cluster may have been dropped.
@@ -182,7 +190,7 @@ impl<K: DeserializeOwned + Send + 'static> ProcessCluster<K> {
             self.set_slow(node, false).await;
             self.set_paused(node, false)?;
             if let Some((child, stdin)) = self.nodes[node].process.take() {
-                drop(stdin);
+                drop((stdin, self.nodes[node].is_running.take()));
                 children.push(child);
             }
         }
