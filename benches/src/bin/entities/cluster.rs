@@ -72,9 +72,11 @@ impl Cluster {
             counters,
             shard_count,
         };
+        // A node that has not learned of its shards yet would leave without handing them off.
         while NODE_NAMES
             .iter()
             .any(|name| cluster.owned_shards(name) < shard_count as usize / 3)
+            || cluster.sharding[0].owners() != cluster.sharding[1].owners()
         {
             sleep(Duration::from_millis(10)).await;
         }
