@@ -165,7 +165,7 @@ impl<K, M> Entities<K, M> {
     /// Kills all current entities. A later [`get`](Self::get) creates a new entity for its key.
     pub fn kill_all(&self) {
         let children = self.supervisor.header.children.lock();
-        let entities = children.as_ref().map(|children| children.unordered());
+        let entities = children.as_ref().map(|children| children.in_start_order());
         drop(children);
         entities
             .into_iter()

@@ -162,6 +162,8 @@ impl EntitySupervisor {
             .map(|children| children.unordered());
         let mut entities = all_children.unwrap_or_default();
         entities.retain(|entity| predicate(&unescape_key(&entity.header().name)));
+        // A seeded run must be reproducible.
+        entities.sort_unstable_by_key(|entity| entity.header().id);
         for entity in &entities {
             entity.header().set_flags(flag::PASSIVATE);
             entity.wake();

@@ -104,14 +104,16 @@ impl Children {
         }
     }
 
-    /// Removes and returns the children that match `predicate`, which frees their names.
+    /// Removes and returns the children that match `predicate`, in start order. This frees their
+    /// names.
     #[must_use = "stop and drop these children after releasing the `children` lock"]
     pub(crate) fn extract_if(
         &mut self,
         mut predicate: impl FnMut(&Arc<dyn AnyCell>) -> bool,
     ) -> Vec<Arc<dyn AnyCell>> {
         let removed = self.table.extract_if(|child| predicate(&child.cell));
-        let removed = removed.map(|child| child.cell).collect();
+        let mut removed: Vec<_> = removed.map(|child| child.cell).collect();
+        removed.sort_unstable_by_key(|child| child.header().id);
         self.shrink();
         removed
     }

@@ -134,3 +134,42 @@ async fn wait_until_passivated(system: &System, path: &str) {
     }
     panic!("{path} was not passivated");
 }
+
+/// Records its key when it is dropped.
+struct Dropped(u32, Arc<Mutex<Vec<u32>>>);
+
+#[actor]
+impl Dropped {
+    #[message]
+    fn ping(&mut self) -> bool {
+        true
+    }
+}
+
+impl Drop for Dropped {
+    fn drop(&mut self) {
+        self.1.lock().push(self.0);
+    }
+}
+
+/// The order of a hash table would make a seeded run differ from its replay.
+#[test]
+fn entities_are_killed_and_drained_in_start_order() {
+    for is_killed in [true, false] {
+        greenroom::testkit::run(0, async |system| {
+            let dropped = Arc::<Mutex<Vec<u32>>>::default();
+            let log = Arc::clone(&dropped);
+            let entities = system.entities("all", move |key: &u32| Dropped(*key, Arc::clone(&log)));
+            let entities = entities.await.unwrap();
+            for key in 0..20 {
+                entities.get(&key).unwrap().ping().await.unwrap();
+            }
+            match is_killed {
+                true => entities.kill_all(),
+                false => entities.drain_where(|_| true).await,
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(*dropped.lock(), Vec::from_iter(0..20), "{is_killed}");
+        });
+    }
+}
