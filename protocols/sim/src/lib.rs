@@ -82,9 +82,9 @@ mod world;
 pub mod guide {}
 
 pub use coverage::Coverage;
-pub use faults::{Fault, FaultMix, FaultSampler, Schedule, ScheduledFault};
+pub use faults::{Fault, FaultMix, FaultSampler, Schedule, ScheduledFault, shrink};
 pub use link::Link;
 pub use link_delay::LinkDelayModel;
 pub use node::{Boot, DiskRecord, Effect, Node, NodeId, Received};
-pub use seed_runner::{for_schedules, for_seeds};
+pub use seed_runner::{for_schedules, for_seeds, without_panic_output};
 pub use world::World;

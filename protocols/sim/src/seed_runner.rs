@@ -138,8 +138,14 @@ fn repro_command(seed: u64) -> String {
     }
 }
 
-/// Calls `run` with panic messages suppressed on the current thread.
-fn without_panic_output<T>(run: impl FnOnce() -> T) -> T {
+/// Calls `run` with panic messages suppressed on the current thread, for the runs that
+/// [`shrink`] a failure. `run` must catch those panics.
+///
+/// ```
+/// let result = greenroom_sim::without_panic_output(|| std::panic::catch_unwind(|| panic!()));
+/// assert!(result.is_err());
+/// ```
+pub fn without_panic_output<T>(run: impl FnOnce() -> T) -> T {
     let previous_hook = Arc::new(take_hook());
     let silenced_thread = thread::current().id();
     let forward_hook = Arc::clone(&previous_hook);

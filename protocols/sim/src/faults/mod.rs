@@ -9,4 +9,4 @@ mod shrink;
 pub use fault::Fault;
 pub use sampler::{FaultMix, FaultSampler};
 pub use schedule::{Schedule, ScheduledFault};
-pub(crate) use shrink::shrink;
+pub use shrink::shrink;

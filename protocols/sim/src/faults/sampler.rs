@@ -10,7 +10,7 @@ use greenroom_machine::SeededRng;
 use super::{Fault, Schedule, ScheduledFault};
 use crate::node::NodeId;
 
-type FaultGenerator = Box<dyn Fn(&mut FaultSampler) -> Fault>;
+type FaultGenerator<F> = Box<dyn Fn(&mut FaultSampler) -> F>;
 
 const MIN_FAULT_DURATION: Duration = Duration::from_millis(1);
 
@@ -28,13 +28,13 @@ const MIN_FAULT_DURATION: Duration = Duration::from_millis(1);
 /// println!("{}", mix.sample(7));
 /// assert_eq!(mix.sample(7), mix.sample(7));
 /// ```
-pub struct FaultMix {
+pub struct FaultMix<F = Fault> {
     node_count: u32,
     duration: Duration,
-    generators: Vec<(u64, FaultGenerator)>,
+    generators: Vec<(u64, FaultGenerator<F>)>,
 }
 
-impl FaultMix {
+impl<F> FaultMix<F> {
     /// Creates an empty fault mix whose faults target the first `node_count` nodes of the simulated
     /// cluster and end within `duration`.
     #[must_use]
@@ -46,6 +46,55 @@ impl FaultMix {
         }
     }
 
+    /// Returns the time within which all faults of a schedule end.
+    #[must_use]
+    pub const fn duration(&self) -> Duration {
+        self.duration
+    }
+
+    /// Adds between 0 and `max_count` faults to each schedule, each created by `generator`.
+    #[must_use]
+    pub fn with(
+        mut self,
+        max_count: u32,
+        generator: impl Fn(&mut FaultSampler) -> F + 'static,
+    ) -> Self {
+        self.generators
+            .push((u64::from(max_count), Box::new(generator)));
+        self
+    }
+
+    /// Samples the schedule for `seed`.
+    ///
+    /// Most faults are short, and the longest last a third of the mix's duration. Half of them
+    /// start while another fault is active, because some bugs need a combination of faults. The
+    /// overlap also unclogs links in a different order than they were clogged (FoundationDB's
+    /// swizzle-clogging).
+    #[must_use]
+    pub fn sample(&self, seed: u64) -> Schedule<F> {
+        // Invert the seed to get a different random sequence than the world with the same seed.
+        let mut sampler = FaultSampler {
+            rng: SeededRng::new(!seed),
+            node_count: self.node_count,
+            minority: Vec::new(),
+        };
+        sampler.minority = sampler.shuffled_nodes();
+        sampler
+            .minority
+            .truncate(self.node_count.saturating_sub(1) as usize / 2);
+        let mut faults = Vec::new();
+        for (max_count, generator) in &self.generators {
+            for _ in 0..sampler.rng.random_below(max_count + 1) {
+                let scheduled = sampler.schedule_fault(self.duration, &faults, generator);
+                faults.push(scheduled);
+            }
+        }
+        faults.sort_by_key(|scheduled| scheduled.at);
+        Schedule(faults)
+    }
+}
+
+impl FaultMix {
     /// Creates a mix with a few faults of every built-in kind. Faults that destroy durable records
     /// target only a minority of the nodes.
     #[must_use]
@@ -83,50 +132,9 @@ impl FaultMix {
                 Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
             })
     }
-
-    /// Adds between 0 and `max_count` faults to each schedule, each created by `generator`.
-    #[must_use]
-    pub fn with(
-        mut self,
-        max_count: u32,
-        generator: impl Fn(&mut FaultSampler) -> Fault + 'static,
-    ) -> Self {
-        self.generators
-            .push((u64::from(max_count), Box::new(generator)));
-        self
-    }
-
-    /// Samples the schedule for `seed`.
-    ///
-    /// Most faults are short, and the longest last a third of the mix's duration. Half of them
-    /// start while another fault is active, because some bugs need a combination of faults. The
-    /// overlap also unclogs links in a different order than they were clogged (FoundationDB's
-    /// swizzle-clogging).
-    #[must_use]
-    pub fn sample(&self, seed: u64) -> Schedule {
-        // Invert the seed to get a different random sequence than the world with the same seed.
-        let mut sampler = FaultSampler {
-            rng: SeededRng::new(!seed),
-            node_count: self.node_count,
-            minority: Vec::new(),
-        };
-        sampler.minority = sampler.shuffled_nodes();
-        sampler
-            .minority
-            .truncate(self.node_count.saturating_sub(1) as usize / 2);
-        let mut faults = Vec::new();
-        for (max_count, generator) in &self.generators {
-            for _ in 0..sampler.rng.random_below(max_count + 1) {
-                let scheduled = sampler.schedule_fault(self.duration, &faults, generator);
-                faults.push(scheduled);
-            }
-        }
-        faults.sort_by_key(|scheduled| scheduled.at);
-        Schedule(faults)
-    }
 }
 
-impl fmt::Debug for FaultMix {
+impl<F> fmt::Debug for FaultMix<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut mix = f.debug_struct("FaultMix");
         mix.field("node_count", &self.node_count)
@@ -194,12 +202,12 @@ impl FaultSampler {
 
     /// Samples a fault with its start time and duration. The duration is log-uniform, so that
     /// faults both shorter and longer than a protocol's timeouts occur.
-    fn schedule_fault(
+    fn schedule_fault<F>(
         &mut self,
         horizon: Duration,
-        others: &[ScheduledFault],
-        generator: &FaultGenerator,
-    ) -> ScheduledFault {
+        others: &[ScheduledFault<F>],
+        generator: &FaultGenerator<F>,
+    ) -> ScheduledFault<F> {
         let max_secs = (horizon / 3).max(MIN_FAULT_DURATION).as_secs_f64();
         let min_secs = (horizon / 3_000).max(MIN_FAULT_DURATION).as_secs_f64();
         let duration = min_secs * (max_secs / min_secs).powf(self.rng.random_fraction());

@@ -24,30 +24,36 @@ use super::Fault;
 /// .collect();
 /// assert_eq!(schedule.to_string(), "  at 2.4s for 350ms: nodes 0 and 2 are partitioned\n");
 /// ```
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Schedule(pub(crate) Vec<ScheduledFault>);
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Schedule<F = Fault>(pub(crate) Vec<ScheduledFault<F>>);
 
 /// A fault with its start time and duration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct ScheduledFault {
+pub struct ScheduledFault<F = Fault> {
     /// Start time, relative to the start of the schedule.
     pub at: Duration,
     /// Time until the fault is cleared. Irrelevant for instantaneous faults such as a connection
     /// reset.
     pub duration: Duration,
     /// The fault to inject.
-    pub fault: Fault,
+    pub fault: F,
 }
 
-impl FromIterator<ScheduledFault> for Schedule {
-    fn from_iter<I: IntoIterator<Item = ScheduledFault>>(faults: I) -> Self {
+impl Default for Schedule {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<F> FromIterator<ScheduledFault<F>> for Schedule<F> {
+    fn from_iter<I: IntoIterator<Item = ScheduledFault<F>>>(faults: I) -> Self {
         Self(faults.into_iter().collect())
     }
 }
 
-impl<'a> IntoIterator for &'a Schedule {
-    type Item = &'a ScheduledFault;
-    type IntoIter = slice::Iter<'a, ScheduledFault>;
+impl<'a, F> IntoIterator for &'a Schedule<F> {
+    type Item = &'a ScheduledFault<F>;
+    type IntoIter = slice::Iter<'a, ScheduledFault<F>>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.iter()

@@ -2,7 +2,12 @@
 
 /// Returns a minimal subsequence of `items` for which `fails` still returns `true`. Removes halves
 /// first, then smaller chunks, and finally single items (Zeller's ddmin, complements only).
-pub(crate) fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
+///
+/// ```
+/// let needed = greenroom_sim::shrink(&[1, 2, 3, 4], |items| items.contains(&3));
+/// assert_eq!(needed, [3]);
+/// ```
+pub fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut remaining = items.to_vec();
     let mut chunk_size = remaining.len().div_ceil(2);
     while chunk_size > 0 && !remaining.is_empty() {
