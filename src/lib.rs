@@ -41,6 +41,23 @@ pub use greenroom_resilience as resilience;
 #[doc(inline)]
 pub use greenroom_sim as sim;
 
+/// Test utilities (feature `testkit`): virtual time, probes, fault injection and simulated
+/// clusters.
+///
+/// | To test | Use |
+/// | --- | --- |
+/// | Actors in one system | [`run`](testkit::run); see the [guide](guide::testing) |
+/// | Nodes that use only remote actors (feature `remote`) | `run_cluster` |
+/// | An application on a `Cluster` (feature `cluster`) | `Simulation` |
+#[cfg(feature = "testkit")]
+pub mod testkit {
+    #[doc(inline)]
+    pub use greenroom_actor::testkit::*;
+    #[cfg(feature = "cluster")]
+    #[doc(inline)]
+    pub use greenroom_cluster::testkit::*;
+}
+
 /// The building blocks of a protocol of your own: write it as a sans-I/O [`Machine`], and run it as
 /// an actor with a [`Driver`].
 ///

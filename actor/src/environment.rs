@@ -1,9 +1,10 @@
 //! State shared by all parts of one system: timers, RNG, dead letters, services and actor ids.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
@@ -32,6 +33,7 @@ pub(crate) struct Environment {
     /// The receptionist's services and the topics, by type and name.
     pub(crate) services: ServiceRegistry,
     pub(crate) origin: Instant,
+    pub(crate) wall_clock: WallClock,
     rng: Mutex<ChaCha12Rng>,
     next_id: AtomicU64,
     runtime: OnceLock<Handle>,
@@ -69,6 +71,25 @@ pub(crate) struct StreamTotals {
     pub(crate) failures: AtomicU64,
 }
 
+/// The source of the wall-clock time.
+pub(crate) struct WallClock(pub(crate) Box<dyn Fn() -> SystemTime + Send + Sync>);
+
+impl Default for WallClock {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "all components read the wall clock through this"
+    )]
+    fn default() -> Self {
+        Self(Box::new(SystemTime::now))
+    }
+}
+
+impl fmt::Debug for WallClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WallClock").finish_non_exhaustive()
+    }
+}
+
 type RuntimeReadyHook = Box<dyn FnOnce(&Handle) + Send>;
 
 impl Environment {
@@ -88,6 +109,7 @@ impl Environment {
             kill_grace,
             services: ServiceRegistry::default(),
             origin,
+            wall_clock: WallClock::default(),
             rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             next_id: AtomicU64::new(0),
             runtime: OnceLock::new(),

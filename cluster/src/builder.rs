@@ -2,8 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{fmt, fs};
 
 use greenroom::System;
@@ -18,7 +17,7 @@ use greenroom_protocols::two_phase::{self, TwoPhaseConfig};
 use crate::backend::storage::{self, OpenStores};
 use crate::backend::{Backend, Providers};
 use crate::cluster::Cluster;
-use crate::config::{Clock, Config, TlsConfig};
+use crate::config::{Config, TlsConfig};
 use crate::error::ClusterError;
 use crate::node::{LocalNode, Topology};
 
@@ -224,13 +223,6 @@ impl ClusterBuilder {
     /// such as its zone. Default: none.
     pub fn metadata(mut self, metadata: Metadata) -> Self {
         self.metadata = metadata;
-        self
-    }
-
-    /// Replaces the wall clock of the [durable timers](crate::timers#testing), for tests in virtual
-    /// time. Default: [`SystemTime::now`].
-    pub fn clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
-        self.config.clock = Clock(Arc::new(now));
         self
     }
 

@@ -31,6 +31,8 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
+#[cfg(feature = "testkit")]
+use crate::monitor;
 use crate::node::validate_name;
 use crate::timers::{Delivery, DurableTimers, Tick};
 
@@ -142,6 +144,8 @@ impl Cluster {
         A: Actor<Msg: RemoteMessage>,
     {
         let sharding = self.services().await?.sharding;
+        #[cfg(feature = "testkit")]
+        let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
         let entities = sharding.entities(name, factory).await?;
         self.host_shards(sharding).await;
         Ok(entities)
@@ -187,6 +191,8 @@ impl Cluster {
     {
         let start = async {
             let store = self.backend().event_store(name).await?;
+            #[cfg(feature = "testkit")]
+            let store = monitor::event_store(self.0.config.monitor.clone(), name, store);
             let factory = move |key: &K, lease| factory(key, Journaled::new(&store, key, lease));
             self.start_entities(name, factory).await
         };
@@ -237,7 +243,7 @@ impl Cluster {
     pub async fn timers<K>(&self, name: &str) -> Result<DurableTimers<K>, ClusterError> {
         validate_name("timers", name)?;
         let log = self.backend().checked_services().await?.timers;
-        Ok(DurableTimers::new(log, self.0.config.clock.clone(), name))
+        Ok(DurableTimers::new(log, self.system(), name))
     }
 
     /// Delivers the ticks of `timers` to `entities` until the node shuts down. `convert` makes the
@@ -336,6 +342,8 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let start = async {
             let election = self.backend().election().await?;
+            #[cfg(feature = "testkit")]
+            let factory = monitor::singleton(self.0.config.monitor.clone(), name, factory);
             self.registry()
                 .inspect(|inspector| inspector.singleton(name, &election));
             let (system, actor_name) = (self.system().clone(), format!("singleton-{name}"));

@@ -25,8 +25,12 @@ mod error;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod lock;
+#[cfg(feature = "testkit")]
+mod monitor;
 mod node;
 mod observe;
+#[cfg(feature = "testkit")]
+pub mod testkit;
 pub mod timers;
 
 pub use builder::ClusterBuilder;

@@ -37,7 +37,9 @@ impl Backend {
         let mut name = "shop".to_owned();
         if self.postgres.is_some() {
             // The servers outlive the run, and still have the state of earlier clusters.
-            name += &format!("_{:016x}", RandomState::new().hash_one(()));
+            #[expect(clippy::disallowed_methods, reason = "each run needs its own name")]
+            let suffix = RandomState::new().hash_one(());
+            name += &format!("_{suffix:016x}");
             println!("the cluster is named {name}");
         }
         // A JSON string is also a TOML string.

@@ -49,6 +49,10 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
             table: HashTable::new(),
             newest: NIL,
             oldest: NIL,
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the order of the table is never used"
+            )]
             hasher: RandomState::new(),
         }
     }

@@ -38,6 +38,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "greenroom-actor",
             "greenroom-protocols",
             "greenroom-resilience",
+            "greenroom-sim",
             "greenroom",
         ],
     ),

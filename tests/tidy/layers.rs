@@ -57,6 +57,7 @@ const REMOTE_LAYERS: &[&str] = &[
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
     "error",
+    "monitor",
     "config",
     "node",
     "kubernetes",
@@ -72,6 +73,7 @@ const CLUSTER_LAYERS: &[&str] = &[
     "observe",
     "admin",
     "builder",
+    "testkit",
 ];
 
 /// The source directory and the layers of each crate that is checked.

@@ -10,18 +10,23 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pin_project::pin_project;
+use tracing::{Dispatch, dispatcher};
 
 use crate::sync::Mutex;
 
 /// A group of tasks that can be paused, as with SIGSTOP, and killed, as with SIGKILL.
 #[derive(Debug, Default)]
-pub(crate) struct SimProcess(Mutex<State>);
+pub(crate) struct SimProcess {
+    state: Mutex<State>,
+    /// Receives the logs of the tasks, instead of the subscriber of the test.
+    pub(crate) subscriber: OnceLock<Dispatch>,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -45,6 +50,10 @@ impl SimProcess {
         self.set_phase(Phase::Paused);
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        self.state.lock().phase == Phase::Paused
+    }
+
     pub(crate) fn resume(&self) {
         self.set_phase(Phase::Running);
     }
@@ -56,7 +65,7 @@ impl SimProcess {
 
     fn set_phase(&self, phase: Phase) {
         let wakers: Vec<_> = {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             if state.phase != Phase::Killed {
                 state.phase = phase;
             }
@@ -68,7 +77,7 @@ impl SimProcess {
     /// Makes `task` part of this process. The returned future yields `None` if it is killed.
     pub(crate) fn wrap<F: Future>(self: &Arc<Self>, task: F) -> SimTask<F> {
         let task_id = {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             state.last_task_id += 1;
             state.last_task_id
         };
@@ -99,7 +108,7 @@ struct Registration(Arc<SimProcess>, u64);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let waker = self.0.0.lock().wakers.remove(&self.1);
+        let waker = self.0.state.lock().wakers.remove(&self.1);
         drop(waker);
     }
 }
@@ -110,7 +119,7 @@ impl<F: Future> Future for SimTask<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
         let phase = {
-            let mut state = this.registration.0.0.lock();
+            let mut state = this.registration.0.state.lock();
             state.wakers.insert(this.registration.1, cx.waker().clone());
             state.phase
         };
@@ -121,7 +130,11 @@ impl<F: Future> Future for SimTask<F> {
                 Poll::Ready(None)
             }
             Phase::Running => match this.future.as_pin_mut() {
-                Some(future) => future.poll(cx).map(Some),
+                Some(future) => {
+                    let subscriber = this.registration.0.subscriber.get();
+                    let _default = subscriber.map(dispatcher::set_default);
+                    future.poll(cx).map(Some)
+                }
                 None => Poll::Ready(None),
             },
         }

@@ -1,10 +1,10 @@
 //! [`SystemBuilder`], which configures an actor system.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::system::System;
-use crate::environment::Environment;
+use crate::environment::{Environment, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 
@@ -26,6 +26,7 @@ use crate::supervision::Strategy;
 pub struct SystemBuilder {
     name: String,
     seed: Option<[u8; 32]>,
+    wall_clock: WallClock,
     stop_grace: Duration,
     kill_grace: Duration,
     strategy: Strategy,
@@ -38,6 +39,7 @@ impl SystemBuilder {
         Self {
             name,
             seed: None,
+            wall_clock: WallClock::default(),
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
             strategy: Strategy::one_for_one(),
@@ -55,6 +57,12 @@ impl SystemBuilder {
     /// guess them.
     pub fn seed(mut self, seed: [u8; 32]) -> Self {
         self.seed = Some(seed);
+        self
+    }
+
+    /// Sets the source of [`System::wall_time`]. Default: [`SystemTime::now`].
+    pub fn wall_clock(mut self, now: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+        self.wall_clock = WallClock(Box::new(now));
         self
     }
 
@@ -101,6 +109,10 @@ impl SystemBuilder {
         // in that case either, so no node that relies on secret keys will use this seed.
         let seed = self.seed.unwrap_or_else(|| {
             let mut seed = [0; 32];
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "all components draw their randomness from this seed"
+            )]
             if let Err(error) = getrandom::fill(&mut seed) {
                 tracing::warn!(%error, "failed to get randomness from the OS; using a fixed seed");
             }
@@ -109,6 +121,7 @@ impl SystemBuilder {
         let (stop_grace, kill_grace) = (self.stop_grace, self.kill_grace);
         let mut environment =
             Environment::new(self.name, seed, stop_grace, kill_grace, self.spawner);
+        environment.wall_clock = self.wall_clock;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
         System::from_environment(&Arc::new(environment), self.strategy)
     }

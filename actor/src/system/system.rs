@@ -2,6 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
+
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 
 use super::builder::SystemBuilder;
 use super::root::Root;
@@ -358,6 +362,36 @@ impl System {
     #[must_use]
     pub fn random(&self) -> u64 {
         self.environment().random()
+    }
+
+    /// Returns the time of the system's [wall clock](SystemBuilder::wall_clock), which can jump in
+    /// either direction. Unlike [`SystemTime::now`], it follows virtual time in the test kit.
+    ///
+    /// ```
+    /// let system = greenroom::System::new("shop");
+    /// assert!(system.wall_time() > std::time::UNIX_EPOCH);
+    /// ```
+    #[must_use]
+    pub fn wall_time(&self) -> SystemTime {
+        self.environment().wall_clock.0()
+    }
+
+    /// Spawns a task that belongs to no actor. Unlike a task of `tokio::spawn`, it is paused and
+    /// killed with its node in a simulated cluster. A shutdown neither stops nor awaits it.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a Tokio runtime.
+    ///
+    /// ```
+    /// # async fn demo(system: greenroom::System) {
+    /// let task = system.spawn_task(async { println!("warming the cache") });
+    /// task.await.expect("the task does not panic");
+    /// # }
+    /// ```
+    pub fn spawn_task(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let spawner = &self.environment().spawner;
+        spawner.spawn(&Handle::current(), Box::pin(task))
     }
 
     pub(crate) fn environment(&self) -> &Arc<Environment> {

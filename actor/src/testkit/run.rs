@@ -1,11 +1,19 @@
 //! Runs a test deterministically in virtual time.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
 use crate::system::System;
+
+/// The time from the Unix epoch to the start of every test: 2030-01-01T00:00:00Z.
+const WALL_CLOCK_START: Duration = Duration::from_secs(1_893_456_000);
 
 /// Runs `test` on a new, deterministic actor system.
 ///
 /// The system uses one thread and a paused clock that advances to the next timer whenever all tasks
-/// are idle. All randomness derives from `seed`, so the same seed produces the same run.
+/// are idle. All randomness derives from `seed`, so the same seed produces the same run. The
+/// [wall clock](System::wall_time) starts at 2030-01-01T00:00:00Z and follows the paused clock.
 ///
 /// The system is shut down after the test.
 ///
@@ -14,10 +22,12 @@ use crate::system::System;
 /// Panics if the test panics or the shutdown fails, for example because a failure escalated to the
 /// root or an actor had to be abandoned.
 pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
-    in_virtual_time(async {
+    in_virtual_time(seed, async {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
-        let system = System::builder("test").seed(bytes).build();
+        let started_at = Instant::now();
+        let system = System::builder("test").seed(bytes);
+        let system = system.wall_clock(move || wall_time(started_at)).build();
         let result = test(system.clone()).await;
         if let Err(error) = system.shutdown().await {
             panic!("the system failed to shut down cleanly (seed {seed}): {error}");
@@ -26,12 +36,21 @@ pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
     })
 }
 
+/// Returns the virtual wall-clock time of a test that has started at `started_at`.
+pub(super) fn wall_time(started_at: Instant) -> SystemTime {
+    UNIX_EPOCH + WALL_CLOCK_START + started_at.elapsed()
+}
+
 /// Runs `future` on a current-thread runtime with a paused, auto-advancing clock.
-pub(super) fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_time()
-        .start_paused(true)
-        .build()
-        .expect("building a current-thread runtime without I/O cannot fail");
+pub(super) fn in_virtual_time<T>(seed: u64, future: impl Future<Output = T>) -> T {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true);
+    // The order of `select!` branches and of `watch` receivers. Tokio has no stable way to seed it.
+    #[cfg(tokio_unstable)]
+    runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
+    #[cfg(not(tokio_unstable))]
+    let _ = seed;
+    let runtime = runtime.build();
+    let runtime = runtime.expect("building a current-thread runtime without I/O cannot fail");
     runtime.block_on(future)
 }

@@ -34,7 +34,7 @@ use crate::timers::TimerTable;
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) sharding: Sharding,
-    pub(super) events: ReplicatedLog<EventStoreState>,
+    pub(crate) events: ReplicatedLog<EventStoreState>,
     pub(crate) locks: ReplicatedLog<Locks>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
     pub(crate) timers: ReplicatedLog<TimerTable>,

@@ -6,7 +6,6 @@
 //! The builder's methods write to the same `Config`, so all sources apply in call order.
 
 mod admin;
-mod clock;
 mod discovery;
 mod document;
 mod etcd;
@@ -18,7 +17,6 @@ mod untyped;
 
 #[cfg(feature = "axum")]
 pub(crate) use admin::AdminConfig;
-pub(crate) use clock::Clock;
 #[cfg(feature = "dns")]
 pub(crate) use discovery::DiscoveryConfig;
 #[cfg(feature = "etcd")]

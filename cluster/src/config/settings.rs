@@ -11,7 +11,6 @@ use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
 
 use super::admin::AdminConfig;
-use super::clock::Clock;
 use super::discovery::DiscoveryConfig;
 use super::etcd::EtcdConfig;
 use super::expected_voters::ExpectedVoters;
@@ -52,8 +51,10 @@ pub(crate) struct Config {
     pub(crate) raft: RaftConfig,
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
-    pub(crate) clock: Clock,
     pub(crate) two_phase: TwoPhaseConfig,
+    /// Checks what the node does, if it runs in a simulation.
+    #[cfg(feature = "testkit")]
+    pub(crate) monitor: Option<crate::monitor::NodeMonitor>,
 }
 
 /// The source of the node's TLS identity. The files take precedence.
@@ -87,8 +88,9 @@ impl Default for Config {
             raft: RaftConfig::default(),
             sharding: ShardingConfig::default(),
             weight: 1,
-            clock: Clock::default(),
             two_phase: TwoPhaseConfig::default(),
+            #[cfg(feature = "testkit")]
+            monitor: None,
         }
     }
 }

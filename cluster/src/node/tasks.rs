@@ -76,7 +76,8 @@ impl Tasks {
         timeout: Duration,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let task = tokio::spawn(self.supervise(name, task.boxed()));
+        let task = self.supervise(name, task.boxed());
+        let task = self.system.spawn_task(task.map(drop));
         let (system, wait) = (&self.system, async move || drop(task.await));
         system.on_shutdown(ShutdownPhase::Close, name, timeout, wait);
     }
@@ -95,7 +96,7 @@ impl Tasks {
 
     fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         let system = self.system.clone();
-        let task = tokio::spawn(async move {
+        let task = self.system.spawn_task(async move {
             select(pin!(system.terminated()), task).await;
         });
         let mut running = self.running.lock();

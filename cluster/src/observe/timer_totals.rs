@@ -11,7 +11,7 @@ impl Cluster {
     pub(super) async fn timer_totals(&self) -> Option<TimerTotals> {
         let read = async {
             let log = self.services().await.ok()?.timers;
-            TimerTotals::read(&log, &self.0.config.clock).await
+            TimerTotals::read(&log, self.system()).await
         };
         timeout(CHECK_TIMEOUT, read).await.ok()?
     }

@@ -1,16 +1,14 @@
-//! Reads the [`Clock`], in milliseconds since the Unix epoch.
+//! Reads the system's wall clock, in milliseconds since the Unix epoch.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::Clock;
+use greenroom::System;
 
 /// The end of the year 9999, which `SystemTime` can represent on every platform.
 pub(super) const MAX_MILLIS: u64 = 253_402_300_799_999;
 
-impl Clock {
-    pub(super) fn now(&self) -> u64 {
-        unix_millis(self.0()).min(MAX_MILLIS)
-    }
+pub(super) fn now(system: &System) -> u64 {
+    unix_millis(system.wall_time()).min(MAX_MILLIS)
 }
 
 pub(super) fn millis(duration: Duration) -> u64 {

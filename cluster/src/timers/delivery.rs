@@ -8,13 +8,16 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::future::poll_fn;
 use std::ops::RangeInclusive;
-use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
-use futures::FutureExt;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use greenroom::codec::{self, CodecError};
 use greenroom::supervision::Backoff;
 use greenroom::{Entities, Failure, Reply};
@@ -24,10 +27,9 @@ use greenroom_protocols::sharding::Sharding;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::clock::{millis, system_time};
+use super::clock::{self, millis, system_time};
 use super::handle::DurableTimers;
 use super::table::{Command, Timer, TimerTable};
 use crate::node::LocalNode;
@@ -96,38 +98,34 @@ where
         entities: &Entities<K, M>,
         convert: impl Fn(Tick, Reply<()>) -> M + Send + Sync + 'static,
     ) {
-        let delivery = Arc::new(Self {
+        let delivery = Self {
             local: local.clone(),
             sharding,
             timers: timers.clone(),
             entities: entities.clone(),
             convert: Box::new(convert),
             warnings: Mutex::default(),
-        });
+        };
         local.tasks.spawn("timer delivery", delivery.run());
     }
 
-    async fn run(self: Arc<Self>) {
-        let mut tasks = JoinSet::new();
+    async fn run(self) {
+        let (mut deliveries, mut finished) = (FuturesUnordered::new(), Vec::new());
         // The start of each running delivery, by timer ID.
         let mut running = BTreeMap::new();
         let mut warnings = WarningLimiter::default();
         loop {
-            sleep(POLL_INTERVAL).await;
+            drive(&mut deliveries, &mut finished, sleep(POLL_INTERVAL)).await;
             // Deliveries are forgotten only before a read, which then sees their outcomes.
-            while let Some(result) = tasks.try_join_next() {
-                match result {
-                    Ok(id) => drop(running.remove(&id)),
-                    Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-                    // The runtime is shutting down.
-                    Err(_) => return,
-                }
+            for id in finished.drain(..) {
+                running.remove(&id);
             }
             if self.local.is_shutting_down() {
                 continue;
             }
-            let now = self.timers.clock.now();
-            let due = self.read_due(now, running.clone()).await;
+            let now = clock::now(&self.local.system);
+            let read = self.read_due(now, running.clone());
+            let due = drive(&mut deliveries, &mut finished, read).await;
             if let Err(error) = &due
                 && warnings.admit().is_some()
             {
@@ -138,7 +136,7 @@ where
             }
             for (id, timer) in due.unwrap_or_default() {
                 running.insert(id, Instant::now());
-                tasks.spawn(Arc::clone(&self).deliver(id, timer, now));
+                deliveries.push(self.deliver(id, timer, now));
             }
         }
     }
@@ -166,7 +164,7 @@ where
     }
 
     /// Delivers one tick and records the outcome. Returns `id`.
-    async fn deliver(self: Arc<Self>, id: u64, timer: Timer, now: u64) -> u64 {
+    async fn deliver(&self, id: u64, timer: Timer, now: u64) -> u64 {
         let Timer { address, due, .. } = &timer;
         let missed = timer
             .period
@@ -227,7 +225,7 @@ where
                 "the entity did not acknowledge the tick of a durable timer; retrying with backoff"
             );
         }
-        let until = self.timers.clock.now().saturating_add(millis(delay));
+        let until = clock::now(&self.local.system).saturating_add(millis(delay));
         Command::Postpone {
             id,
             due: timer.due,
@@ -235,6 +233,22 @@ where
             until,
         }
     }
+}
+
+/// Waits for `future`. Meanwhile, runs `deliveries` and adds their results to `finished`.
+async fn drive<F: Future>(
+    deliveries: &mut FuturesUnordered<impl Future<Output = u64>>,
+    finished: &mut Vec<u64>,
+    future: F,
+) -> F::Output {
+    let mut future = pin!(future);
+    poll_fn(|cx| {
+        while let Poll::Ready(Some(id)) = deliveries.poll_next_unpin(cx) {
+            finished.push(id);
+        }
+        future.as_mut().poll(cx)
+    })
+    .await
 }
 
 /// Counts one delivery of a durable timer's tick.

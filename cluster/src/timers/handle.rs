@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
+use greenroom::System;
 use greenroom::codec::{self, CodecError};
 use greenroom_protocols::replicated_log::{ProposeError, ReplicatedLog};
 use greenroom_resilience::deadline;
@@ -13,10 +14,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::clock::{MAX_MILLIS, millis, system_time, unix_millis};
+use super::clock::{MAX_MILLIS, millis, now, system_time, unix_millis};
 use super::table::{Address, Command, Refusal, Timer, TimerTable};
 use super::table::{MAX_TABLE_SIZE, MAX_TIMERS_PER_ENTITY};
-use crate::config::Clock;
 
 /// The longest key that `Entities::get` accepts.
 const MAX_KEY_LEN: usize = 1024;
@@ -32,7 +32,7 @@ const MIN_PERIOD: Duration = Duration::from_secs(1);
 #[doc(alias = "reminder")]
 pub struct DurableTimers<K> {
     pub(super) log: ReplicatedLog<TimerTable>,
-    pub(super) clock: Clock,
+    system: System,
     pub(crate) entity_type: String,
     key_type: PhantomData<fn(&K)>,
 }
@@ -150,10 +150,10 @@ impl Schedule {
 }
 
 impl<K> DurableTimers<K> {
-    pub(crate) fn new(log: ReplicatedLog<TimerTable>, clock: Clock, entity_type: &str) -> Self {
+    pub(crate) fn new(log: ReplicatedLog<TimerTable>, system: &System, entity_type: &str) -> Self {
         Self {
             log,
-            clock,
+            system: system.clone(),
             entity_type: entity_type.to_owned(),
             key_type: PhantomData,
         }
@@ -171,9 +171,9 @@ pub(crate) struct TimerTotals {
 
 #[cfg(any(feature = "axum", feature = "metrics"))]
 impl TimerTotals {
-    pub(crate) async fn read(log: &ReplicatedLog<TimerTable>, clock: &Clock) -> Option<Self> {
+    pub(crate) async fn read(log: &ReplicatedLog<TimerTable>, system: &System) -> Option<Self> {
         let (count, size, earliest) = log.read(TimerTable::totals).await.ok()?;
-        let overdue = earliest.map_or(0, |due| clock.now().saturating_sub(due));
+        let overdue = earliest.map_or(0, |due| now(system).saturating_sub(due));
         Some(Self {
             count,
             utilization: size as f64 / MAX_TABLE_SIZE as f64,
@@ -217,7 +217,7 @@ impl<K: Display + FromStr + PartialEq> DurableTimers<K> {
     ) -> Result<u64, TimerError> {
         let payload = codec::encode(1, payload)?;
         check_len("payload", payload.len(), MAX_PAYLOAD_LEN)?;
-        let (due, period) = schedule.resolve(self.clock.now())?;
+        let (due, period) = schedule.resolve(now(&self.system))?;
         let address = self.address(key, name)?;
         let timer = Timer {
             address,
@@ -311,7 +311,7 @@ impl<K> Clone for DurableTimers<K> {
     fn clone(&self) -> Self {
         Self {
             log: self.log.clone(),
-            clock: self.clock.clone(),
+            system: self.system.clone(),
             entity_type: self.entity_type.clone(),
             key_type: PhantomData,
         }

@@ -128,6 +128,18 @@ impl TimerTable {
             .filter_map(|(_, id)| Some((*id, self.timers.get(id)?)))
     }
 
+    /// Describes the ticks that were due before `time` and are not acknowledged.
+    #[cfg(feature = "testkit")]
+    pub(crate) fn overdue(&self, time: std::time::SystemTime) -> Vec<String> {
+        let (timers, time) = (self.timers.values(), super::clock::unix_millis(time));
+        let describe = |timer: &Timer| {
+            let address = &timer.address;
+            let (name, entity_type, key) = (&address.name, &address.entity_type, &address.key);
+            format!("timer {name:?} of entity {entity_type}/{key} is overdue")
+        };
+        timers.filter(|it| it.due < time).map(describe).collect()
+    }
+
     /// Returns the number of timers, their size in bytes, and the earliest unacknowledged time.
     #[cfg(any(feature = "axum", feature = "metrics"))]
     pub(super) fn totals(&self) -> (usize, usize, Option<u64>) {

@@ -1,5 +1,6 @@
 //! Tests of the public API of `greenroom-cluster`.
 
+mod application;
 mod backup;
 mod bootstrap;
 mod cache;
@@ -24,6 +25,7 @@ mod scaling;
 mod seeds;
 mod shop;
 mod simulation;
+mod simulator;
 mod spiffe;
 mod tasks;
 mod timers;

@@ -110,7 +110,11 @@ impl Deployment {
 
 /// Starts a node in a task, which also checks that the future is `Send`.
 pub(crate) async fn start(builder: ClusterBuilder) -> Cluster {
-    let task = tokio::spawn(async { builder.start(&System::new("shop")).await });
+    start_in(System::new("shop"), builder).await
+}
+
+pub(crate) async fn start_in(system: System, builder: ClusterBuilder) -> Cluster {
+    let task = tokio::spawn(async move { builder.start(&system).await });
     task.await.expect("no panic").expect("start the node")
 }
 

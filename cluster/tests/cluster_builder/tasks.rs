@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
+use greenroom::System;
 use greenroom_cluster::{Cluster, ClusterError};
 use tokio::time::timeout;
 
-use crate::shop::{CounterMsg, Deployment, assert_contains, counters, start, stop};
+use crate::shop::{CounterMsg, Deployment, assert_contains, counters, start_in, stop};
 
 /// Starts a node that delivers timers. Its clock panics once `is_broken` is set, and its delivery
 /// task owns `owned`.
@@ -17,7 +18,8 @@ async fn start_delivery(is_broken: Arc<AtomicBool>, owned: Arc<()>) -> Cluster {
         UNIX_EPOCH
     };
     let builder = Deployment::default().builder("n1");
-    let cluster = start(builder.voters([("n1", "n1:7000")]).clock(clock)).await;
+    let system = System::builder("shop").wall_clock(clock).build();
+    let cluster = start_in(system, builder.voters([("n1", "n1:7000")])).await;
     let counters = counters(&cluster).await;
     let timers = cluster.timers("counters").await.expect("open the timers");
     let convert = move |_, _| -> CounterMsg { unreachable!("no timer is set: {owned:?}") };

@@ -12,7 +12,9 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{Deployment, VOTERS, assert_contains, eventually, start, stop, wait_until_ready};
+use crate::shop::{
+    Deployment, VOTERS, assert_contains, eventually, start_in, stop, wait_until_ready,
+};
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -113,13 +115,8 @@ impl Shop {
             .iter()
             .map(|name| (*name, format!("{name}:7000")));
         let world = Arc::clone(&self.world);
-        start(
-            self.deployment
-                .builder(name)
-                .voters(voters)
-                .clock(move || world.now()),
-        )
-        .await
+        let system = System::builder("shop").wall_clock(move || world.now());
+        start_in(system.build(), self.deployment.builder(name).voters(voters)).await
     }
 
     /// Starts the entities and the delivery of their timers on `node`.

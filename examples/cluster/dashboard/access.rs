@@ -18,6 +18,7 @@ impl Access {
             Some(token) => Self::Given(token),
             None => {
                 let mut bytes = [0; 16];
+                #[expect(clippy::disallowed_methods, reason = "the token is a secret")]
                 getrandom::fill(&mut bytes).map_err(|error| {
                     format!("failed to generate a token (see --token): {error}")
                 })?;

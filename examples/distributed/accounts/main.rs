@@ -101,6 +101,10 @@ async fn check(args: &Args) -> Result<(), Box<dyn Error>> {
         .iter()
         .flat_map(|entry| iter::repeat_n(entry, entry.2 as usize));
     for (key, fault, _) in faults {
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "real processes cannot be replayed"
+        )]
         let node = RandomState::new().hash_one(0) as usize % NODES;
         let before = max_deposited(&cluster);
         // A kill resets the node's counter, so add its last reported value to the total now.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use greenroom::supervision::RestartType;
 use greenroom_machine::{Machine, NodeGeneration, NodeName};
@@ -57,15 +57,6 @@ impl Subscription {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "hybrid timestamps and the order of replicas need the wall clock"
-)]
-fn unix_millis() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    since_epoch.unwrap_or_default().as_millis() as u64
-}
-
 impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     /// Starts this node's replica of `name`. Start it on every member, with the same types.
     /// `journal` is required if the configuration is durable, and is otherwise ignored.
@@ -105,7 +96,9 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         journal: Option<Journal>,
         voters: Arc<dyn VoterSource>,
     ) -> Result<Self, StartError> {
-        let (id, now) = (local_member_id(&membership.node), unix_millis());
+        let since_epoch = membership.system.wall_time().duration_since(UNIX_EPOCH);
+        let now = since_epoch.unwrap_or_default().as_millis() as u64;
+        let id = local_member_id(&membership.node);
         let previous = id.generation.number().saturating_sub(1);
         let generation = NodeGeneration::new(now, previous, id.generation.nonce());
         let actor_name = format!("replicator-{}-{name}", id.name);

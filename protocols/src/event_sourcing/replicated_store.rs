@@ -229,6 +229,22 @@ impl ReplicatedEventStore {
         }
     }
 
+    /// Returns the stream of `entity`. Unlike [`load`](EventStore::load), it does not fence the
+    /// entity's owner.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`EventError`] if the log cannot be read.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn read(&self, entity: &str) -> Result<EventStream, EventError> {
+        let (entity_type, entity) = (self.entity_type.clone(), entity.to_owned());
+        let query = move |state: &EventStoreState| state.stream(&entity_type, &entity);
+        Ok(self.log.read(query).await?.map_err(JournalError::from)?)
+    }
+
     async fn propose(&self, command: EventStoreCommand) -> Result<(), EventError> {
         let result = self.log.propose(&command).await?;
         result.map_err(|error| match error {
@@ -250,15 +266,11 @@ impl EventStore for ReplicatedEventStore {
             let (shard, epoch) = (*owner_epoch.scope(), owner_epoch.number());
             let is_claimed = self.claimed_epochs.lock().get(&shard) == Some(&epoch);
             if !is_claimed {
-                self.propose(EventStoreCommand::ClaimShard(
-                    entity_type.clone(),
-                    owner_epoch,
-                ))
-                .await?;
+                self.propose(EventStoreCommand::ClaimShard(entity_type, owner_epoch))
+                    .await?;
                 self.claimed_epochs.lock().insert(shard, epoch);
             }
-            let query = move |state: &EventStoreState| state.stream(&entity_type, &entity);
-            Ok(self.log.read(query).await?.map_err(JournalError::from)?)
+            self.read(&entity).await
         })
     }
 

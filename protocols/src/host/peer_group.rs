@@ -164,7 +164,8 @@ impl<M: RemoteMessage> PeerGroup<M> {
         }
         let stopped = peers.insert(to.clone(), Peer::Resolving(vec![message]));
         drop((peers, stopped));
-        tokio::spawn(self.clone().resolve_pending(to.clone()));
+        let resolve = self.clone().resolve_pending(to.clone());
+        self.0.membership.system.spawn_task(resolve);
     }
 
     async fn resolve_pending(self, to: NodeName) {

@@ -90,7 +90,7 @@ impl<S: Storage> GroupCommitWriter<S> {
         }
     }
 
-    fn write(
+    async fn write(
         &mut self,
         ops: Vec<WriteOp>,
         waiter: WriteWaiter,
@@ -105,7 +105,7 @@ impl<S: Storage> GroupCommitWriter<S> {
             self.flush_pending = ctx.myself().try_tell(WriterMsg::Flush).is_ok();
         }
         if !self.flush_pending || self.pending_bytes > MAX_BATCH_BYTES {
-            self.flush(ctx)?;
+            self.flush(ctx).await?;
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ impl<S: Storage> GroupCommitWriter<S> {
         }
     }
 
-    fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+    async fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let (ops, waiters) = (
             std::mem::take(&mut self.pending_ops),
             std::mem::take(&mut self.waiters),
@@ -138,7 +138,10 @@ impl<S: Storage> GroupCommitWriter<S> {
         self.pending_bytes = 0;
         if self.failure.is_none() && !ops.is_empty() {
             self.scans.observe(&ops);
+            let delay = self.storage.simulated_latency() / 2;
+            wait(delay).await;
             self.commit(ops, ctx);
+            wait(delay).await;
         }
         let result = self.failure.clone().map_or(Ok(()), Err);
         for waiter in waiters {
@@ -160,6 +163,13 @@ impl<S: Storage> GroupCommitWriter<S> {
     }
 }
 
+/// Sleeps, but does not round zero up to a tick of the timer.
+async fn wait(delay: Duration) {
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
+}
+
 impl<S: Storage> Actor for GroupCommitWriter<S> {
     type Msg = WriterMsg;
 
@@ -170,7 +180,7 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
 
     async fn handle(&mut self, message: WriterMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            WriterMsg::Write(ops, waiter) => self.write(ops, waiter, ctx)?,
+            WriterMsg::Write(ops, waiter) => self.write(ops, waiter, ctx).await?,
             WriterMsg::WriteIfVacant(ranges, ops, waiter, reply) => {
                 // Syncing for every check would defeat group commit.
                 let is_checked =
@@ -181,18 +191,18 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                     .map(WriteOp::journal)
                     .any(is_checked)
                 {
-                    self.flush(ctx)?;
+                    self.flush(ctx).await?;
                 }
                 let is_vacant = ranges.into_iter().try_fold(true, |is_vacant, range| {
                     Ok(is_vacant && self.read(range, 0, ctx)?.is_empty())
                 });
                 if is_vacant == Ok(true) {
-                    self.write(ops, waiter, ctx)?;
+                    self.write(ops, waiter, ctx).await?;
                 }
                 reply.send(is_vacant);
             }
             WriterMsg::Scan(scan, reply) => {
-                self.flush(ctx)?;
+                self.flush(ctx).await?;
                 self.scans.register(&scan);
                 reply.send(match self.failure.clone() {
                     Some(failure) => Err(failure),
@@ -206,7 +216,7 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
             }
             WriterMsg::Flush => {
                 self.flush_pending = false;
-                self.flush(ctx)?;
+                self.flush(ctx).await?;
             }
             WriterMsg::Reclaim => {
                 self.reclaim_pending = false;
@@ -219,7 +229,7 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                 max_bytes,
                 reply,
             } => {
-                self.flush(ctx)?;
+                self.flush(ctx).await?;
                 reply.send(self.read(keys, max_bytes, ctx));
             }
         }

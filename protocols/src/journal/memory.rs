@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -28,6 +29,8 @@ struct State {
     /// An injected fault. If `Some`, the next write returns an error; with `Some(true)`, that write
     /// still takes effect.
     next_write_fault: Option<bool>,
+    latency: Duration,
+    is_full: bool,
 }
 
 impl MemoryDisk {
@@ -35,6 +38,16 @@ impl MemoryDisk {
     /// anyway.
     pub fn fail_next_write(&self, is_applied: bool) {
         self.0.lock().next_write_fault = Some(is_applied);
+    }
+
+    /// Sets the [time that a write takes](Storage::simulated_latency). Default: zero.
+    pub fn set_latency(&self, latency: Duration) {
+        self.0.lock().latency = latency;
+    }
+
+    /// Sets whether the disk is full. Writes to a full disk fail and have no effect.
+    pub fn set_full(&self, is_full: bool) {
+        self.0.lock().is_full = is_full;
     }
 
     /// Deletes all records, to simulate a replaced disk.
@@ -92,6 +105,9 @@ impl Storage for MemoryStorage {
 
     fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
         let mut state = self.0.0.lock();
+        if state.is_full {
+            return Err(StorageError::new("no space left on the simulated disk"));
+        }
         let fault = state.next_write_fault.take();
         if fault == Some(false) {
             return Err(StorageError::new("injected disk failure"));
@@ -128,5 +144,9 @@ impl Storage for MemoryStorage {
             }
         }
         Ok(records)
+    }
+
+    fn simulated_latency(&self) -> Duration {
+        self.0.0.lock().latency
     }
 }

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use greenroom_protocols_core::sharding::stable_hash;
 
@@ -152,6 +153,13 @@ pub trait Storage: Send + 'static {
     /// reclaiming space. An idle storage receives such writes until this is `false`, the default.
     fn has_garbage(&self) -> bool {
         false
+    }
+
+    /// Returns how long a write of a simulated storage takes on tokio's clock. The journal waits
+    /// half of that time before it calls [`write`](Self::write), and the rest afterwards, so a
+    /// crash can lose a write or only its acknowledgment. Default: zero.
+    fn simulated_latency(&self) -> Duration {
+        Duration::ZERO
     }
 }
 

@@ -37,6 +37,8 @@ use super::log_owner::LogOwner;
 use super::pending_requests::PendingRequests;
 use super::raft_handle::RaftHandle;
 use super::recovery::set_backup_barrier;
+#[cfg(feature = "testkit")]
+use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::snapshot_progress::Snapshots;
@@ -72,6 +74,8 @@ struct ReplicaOptions {
     scratch_directory: PathBuf,
     learner_timeout: Option<Duration>,
     may_create: bool,
+    #[cfg(feature = "testkit")]
+    on_apply: Option<ApplyObserver>,
 }
 
 type LookupFn = dyn Fn(&NodeName) -> Option<String> + Send + Sync;
@@ -100,6 +104,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             scratch_directory: std::env::temp_dir(),
             learner_timeout: None,
             may_create: true,
+            #[cfg(feature = "testkit")]
+            on_apply: None,
         };
         Self {
             options,
@@ -186,6 +192,14 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// member that has the log, like etcd with `--initial-cluster-state existing`.
     pub fn join_only(mut self) -> Self {
         self.options.may_create = false;
+        self
+    }
+
+    /// Calls `observer` with the index and the term of each entry that this replica applies. A test
+    /// can compare them across replicas and restarts, to check that no committed entry is lost.
+    #[cfg(feature = "testkit")]
+    pub fn on_apply(mut self, observer: impl Fn(u64, u64) + Send + Sync + 'static) -> Self {
+        self.options.on_apply = Some(ApplyObserver(Box::new(observer)));
         self
     }
 
@@ -396,6 +410,8 @@ impl ReplicaOptions {
             publisher: None,
             logger,
             stats: ReplicaStats::default(),
+            #[cfg(feature = "testkit")]
+            on_apply: self.on_apply,
         };
         let driver = once(Driver::with_start_time(started_at, raft, replica));
         let driver = system

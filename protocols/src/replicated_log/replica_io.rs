@@ -126,6 +126,19 @@ pub(super) struct ReplicaHost {
     pub(super) publisher: Option<ActorRef<Event>>,
     pub(super) logger: ReplicaLogger,
     pub(super) stats: ReplicaStats,
+    #[cfg(feature = "testkit")]
+    pub(super) on_apply: Option<ApplyObserver>,
+}
+
+/// A function that receives the index and the term of each applied entry.
+#[cfg(feature = "testkit")]
+pub(super) struct ApplyObserver(pub(super) Box<dyn Fn(u64, u64) + Send + Sync>);
+
+#[cfg(feature = "testkit")]
+impl std::fmt::Debug for ApplyObserver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ApplyObserver").finish_non_exhaustive()
+    }
 }
 
 /// Detects a journal that has stopped completing writes.
@@ -288,6 +301,10 @@ impl ReplicaHost {
                 }
                 _ => None,
             };
+            #[cfg(feature = "testkit")]
+            if let Some(observer) = &self.on_apply {
+                observer.0(index, entry.id.term);
+            }
             self.applied_index = index;
             self.snapshots.schedule.record_applied(entry.command_size);
             match (request, response) {

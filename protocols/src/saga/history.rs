@@ -3,16 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use greenroom::System;
 use greenroom_protocols_core::saga::{SagaLogRecord, SagaOutcome, StepGraph};
 use serde::{Deserialize, Serialize};
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "timestamps are shown to operators, and deadlines must include downtime"
-)]
-pub(super) fn unix_millis() -> u64 {
-    let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+pub(super) fn unix_millis(system: &System) -> u64 {
+    let elapsed = system.wall_time().duration_since(SystemTime::UNIX_EPOCH);
     elapsed.unwrap_or_default().as_millis() as u64
 }
 
@@ -24,8 +21,8 @@ pub(super) struct RecordBatch {
 }
 
 impl RecordBatch {
-    pub(super) fn now(records: Vec<SagaLogRecord<Bytes>>) -> Self {
-        let timestamp_millis = unix_millis();
+    pub(super) fn now(system: &System, records: Vec<SagaLogRecord<Bytes>>) -> Self {
+        let timestamp_millis = unix_millis(system);
         Self {
             timestamp_millis,
             records,

@@ -198,8 +198,9 @@ impl OrchestratorActor {
         input: SagaInput,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
-        let age =
-            Duration::from_millis(history::unix_millis().saturating_sub(header.started_at_millis));
+        let age = Duration::from_millis(
+            history::unix_millis(&ctx.system()).saturating_sub(header.started_at_millis),
+        );
         let started_at = Instant::now();
         let started_at = started_at.checked_sub(age).unwrap_or(started_at);
         let definition = self
@@ -266,7 +267,7 @@ impl OrchestratorActor {
             id: id.to_owned(),
             fingerprint: self.definitions[0].graph.fingerprint(),
             input: encoded_input,
-            started_at_millis: history::unix_millis(),
+            started_at_millis: history::unix_millis(&ctx.system()),
             outcome: None,
         };
         let new_saga = (self.executor.start_saga(), header, Vec::new());

@@ -118,7 +118,7 @@ impl SagaHost {
             }
         }
         let index = record_range(self.number).start + self.next_record;
-        let records = RecordBatch::now(records);
+        let records = RecordBatch::now(&ctx.system(), records);
         batch.put(RECORDS_KEYSPACE, index, postcard::to_allocvec(&records)?);
         let events = records.into_events(&self.definition.graph);
         self.history.extend(events);

@@ -246,6 +246,10 @@ impl PipelineBuilder {
         self
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a pipeline has no system; tests set its seed"
+    )]
     pub(super) fn seed_or_random(&self) -> u64 {
         self.seed
             .unwrap_or_else(|| RandomState::new().hash_one(&self.name))

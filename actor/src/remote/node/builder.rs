@@ -4,12 +4,11 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::select;
 use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::net::lookup_host;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tracing::Span;
@@ -196,11 +195,11 @@ impl NodeBuilder {
                     error,
                 })?;
         }
-        let bound = self.bind_transport().await?;
+        let bound = self.bind_transport(system).await?;
         start(system, name, self, bound).await
     }
 
-    async fn bind_transport(&self) -> Result<BoundTransport, NodeError> {
+    async fn bind_transport(&self, system: &System) -> Result<BoundTransport, NodeError> {
         #[cfg(any(test, feature = "testkit"))]
         if let Some(network) = &self.network {
             return Ok(BoundTransport {
@@ -218,6 +217,9 @@ impl NodeBuilder {
             address: self.address.clone(),
             error,
         })?;
+        // Only the wall clock can order the generations of a node across restarts.
+        let since_epoch = system.wall_time().duration_since(UNIX_EPOCH);
+        let since_epoch = since_epoch.unwrap_or_default();
         Ok(BoundTransport {
             transport: Box::new(TcpTransport {
                 identity: self.identity.clone(),
@@ -226,7 +228,7 @@ impl NodeBuilder {
             }),
             listener: Box::new(listener),
             address,
-            started_at_millis: unix_time_millis(),
+            started_at_millis: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         })
     }
 
@@ -340,17 +342,6 @@ fn spawn_listener(node: &Arc<Shared>, listener: Box<dyn Listener>) -> JoinHandle
     })
 }
 
-impl System {
-    /// Spawns a background task that does not belong to an actor.
-    pub(super) fn spawn_task(
-        &self,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) -> JoinHandle<()> {
-        let process = &self.environment().spawner;
-        process.spawn(&Handle::current(), Box::pin(task))
-    }
-}
-
 /// Spawns a task that publishes peer events to `events` in order, and returns its input channel.
 fn spawn_event_publisher(system: &System, events: Topic<PeerEvent>) -> UnboundedSender<PeerEvent> {
     // Unbounded is safe here: events occur only when a connection changes state.
@@ -361,14 +352,4 @@ fn spawn_event_publisher(system: &System, events: Topic<PeerEvent>) -> Unbounded
         }
     });
     event_sender
-}
-
-/// Returns the wall-clock time in milliseconds since the Unix epoch.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "only the wall clock can order the generations of a node across restarts"
-)]
-fn unix_time_millis() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(since_epoch.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

@@ -41,7 +41,11 @@ struct State {
     last_stream_id: u64,
     rng: ChaCha8Rng,
     trace_hasher: DefaultHasher,
+    observer: Option<SendObserver>,
 }
+
+/// A function that receives the sender, the receiver and the bytes of each chunk that is sent.
+pub(super) type SendObserver = Box<dyn Fn(&str, &str, &[u8]) + Send>;
 
 /// One direction of a simulated link: its source address and destination address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,6 +82,7 @@ impl SimLinks {
             last_stream_id: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             trace_hasher: DefaultHasher::new(),
+            observer: None,
         };
         Self(Arc::new(Shared {
             started_at: Instant::now(),
@@ -94,6 +99,10 @@ impl SimLinks {
 
     pub(super) fn trace_hash(&self) -> u64 {
         self.0.state.lock().trace_hasher.finish()
+    }
+
+    pub(super) fn set_observer(&self, observer: SendObserver) {
+        self.0.state.lock().observer = Some(observer);
     }
 
     pub(super) fn next_random(&self) -> u64 {
@@ -196,6 +205,9 @@ impl SimLinks {
         let now = self.0.started_at.elapsed();
         let arrival = delay_model.next_arrival(state.link(direction), now);
         (now, arrival, direction, stream_id, bytes).hash(&mut state.trace_hasher);
+        if let Some(observer) = &state.observer {
+            observer(&direction.0, &direction.1, bytes);
+        }
         self.0.started_at + arrival
     }
 }

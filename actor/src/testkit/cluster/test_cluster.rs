@@ -1,24 +1,27 @@
 //! [`TestCluster`]: simulated nodes that a test can start, kill and restart.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use futures::future::{LocalBoxFuture, join_all};
+use futures::future::{Either, LocalBoxFuture, join_all, select};
 use greenroom_sim::{Link, LinkDelayModel};
-use tokio::time::timeout;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+use tracing::Dispatch;
 
 use super::links::SimLinks;
 use crate::process::{SimProcess, TaskSpawner};
 use crate::remote::{MemoryNetwork, Node, NodeBuilder};
 use crate::system::System;
-use crate::testkit::run::in_virtual_time;
+use crate::testkit::run::{in_virtual_time, wall_time};
 
-/// The virtual time after which a test is considered stuck.
-const TEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Runs `test` on a deterministic [`TestCluster`].
 ///
@@ -31,7 +34,8 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 ///
 /// # Panics
 ///
-/// Panics if the test panics or exceeds 24 hours of virtual time, or if a node fails to shut down.
+/// Panics if the test panics or exceeds its [time limit](TestCluster::set_time_limit), or if a node
+/// fails to shut down.
 ///
 /// ```
 /// use greenroom::prelude::*;
@@ -61,10 +65,13 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// });
 /// ```
 pub fn run_cluster<T>(seed: u64, test: impl AsyncFnOnce(&TestCluster) -> T) -> T {
-    in_virtual_time(async {
+    in_virtual_time(seed, async {
         let cluster = TestCluster::new(seed);
-        let Ok(result) = timeout(TEST_TIMEOUT, test(&cluster)).await else {
-            panic!("the test with seed {seed} did not finish within 24 hours of virtual time");
+        let result = match select(pin!(test(&cluster)), pin!(cluster.time_limit.expired())).await {
+            Either::Left((result, _)) => result,
+            Either::Right((limit, _)) => {
+                panic!("the test with seed {seed} did not finish within {limit:?} of virtual time")
+            }
         };
         cluster.shutdown(seed).await;
         result
@@ -74,11 +81,35 @@ pub fn run_cluster<T>(seed: u64, test: impl AsyncFnOnce(&TestCluster) -> T) -> T
 /// A simulated cluster whose nodes all run on one thread. See [`run_cluster`].
 ///
 /// Nodes are identified by name, and also connect to each other by name. Links can be configured
-/// before their nodes are started.
+/// before their nodes are started. Clones control the same cluster.
+#[derive(Clone)]
 pub struct TestCluster {
     network: MemoryNetwork,
     links: SimLinks,
-    hosts: RefCell<BTreeMap<String, Host>>,
+    hosts: Rc<RefCell<BTreeMap<String, Host>>>,
+    time_limit: Rc<TimeLimit>,
+}
+
+/// The virtual time after which a test is considered stuck.
+struct TimeLimit {
+    started_at: Instant,
+    limit: Cell<Duration>,
+    /// The total of all fast-forwards, which do not count.
+    skipped: Cell<Duration>,
+    changed: Notify,
+}
+
+impl TimeLimit {
+    /// Waits until the limit is reached, and returns it.
+    async fn expired(&self) -> Duration {
+        loop {
+            let allowed = self.limit.get().saturating_add(self.skipped.get());
+            let remaining = sleep(allowed.saturating_sub(self.started_at.elapsed()));
+            if let Either::Right(_) = select(pin!(self.changed.notified()), pin!(remaining)).await {
+                return self.limit.get();
+            }
+        }
+    }
 }
 
 type SetupFn = Rc<dyn Fn(System, NodeBuilder) -> LocalBoxFuture<'static, ()>>;
@@ -88,6 +119,8 @@ struct Host {
     node_name: String,
     address: String,
     setup: SetupFn,
+    /// How far the wall clock is ahead, in milliseconds.
+    clock_offset: Arc<AtomicI64>,
     running: Option<RunningNode>,
 }
 
@@ -104,7 +137,13 @@ impl TestCluster {
         Self {
             network: MemoryNetwork::with_links(Arc::new(links.clone())),
             links,
-            hosts: RefCell::default(),
+            hosts: Rc::default(),
+            time_limit: Rc::new(TimeLimit {
+                started_at: Instant::now(),
+                limit: Cell::new(DEFAULT_TIME_LIMIT),
+                skipped: Cell::default(),
+                changed: Notify::new(),
+            }),
         }
     }
 
@@ -116,7 +155,7 @@ impl TestCluster {
     ///
     /// The simulated process consists of everything that the system runs: actors, their tasks and
     /// timers, and connections. Tasks started with `tokio::spawn` are not part of it and survive a
-    /// kill.
+    /// kill, so use [`System::spawn_task`].
     ///
     /// # Panics
     ///
@@ -167,6 +206,7 @@ impl TestCluster {
             node_name: node.to_owned(),
             address: name.to_owned(),
             setup: restart_setup,
+            clock_offset: Arc::default(),
             running: None,
         };
         let previous = self.hosts.borrow_mut().insert(name.to_owned(), host);
@@ -264,6 +304,87 @@ impl TestCluster {
             self.links.record(("resume", name));
             running.process.resume();
         }
+    }
+
+    /// Runs `task` as a part of the node's process, so that it is paused and killed with the node.
+    /// Returns `None` if the node is not running, or is killed first.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no node `name`.
+    ///
+    /// # Cancel safety
+    ///
+    /// As cancel safe as `task`.
+    pub async fn run_on<T>(&self, name: &str, task: impl Future<Output = T>) -> Option<T> {
+        let running = self.with_host(name, |host| host.running.clone())?;
+        running.process.wrap(task).await
+    }
+
+    /// Sends the logs of the node's current process to `subscriber`, instead of to the subscriber
+    /// of the test. Only the first call after each start has an effect.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no node `name`.
+    pub fn set_subscriber(&self, name: &str, subscriber: impl Into<Dispatch>) {
+        if let Some(running) = self.with_host(name, |host| host.running.clone()) {
+            running.process.subscriber.get_or_init(|| subscriber.into());
+        }
+    }
+
+    /// Steps the node's [wall clock](System::wall_time) to `millis` milliseconds ahead of the true
+    /// time, or behind it if that is negative. The offset outlasts a restart. Default: 0.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no node `name`.
+    pub fn set_clock_offset(&self, name: &str, millis: i64) {
+        self.with_host(name, |host| {
+            host.clock_offset.store(millis, Ordering::Relaxed);
+        });
+    }
+
+    /// Lets `duration` pass at no cost, by [pausing](Self::pause) all nodes for that long. Their
+    /// timers and timeouts that expire meanwhile fire together at the end, when the nodes that were
+    /// not paused before are resumed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the nodes paused.
+    pub async fn fast_forward(&self, duration: Duration) {
+        let limit = &self.time_limit;
+        limit.skipped.update(|total| total.saturating_add(duration));
+        limit.changed.notify_one();
+        let mut names = self.names();
+        names.retain(|name| {
+            let running = self.with_host(name, |host| host.running.clone());
+            running.is_some_and(|running| !running.process.is_paused())
+        });
+        names.iter().for_each(|name| self.pause(name));
+        sleep(duration).await;
+        names.iter().for_each(|name| self.resume(name));
+    }
+
+    /// Sets the virtual time, from the start of the test and not counting
+    /// [`fast_forward`](Self::fast_forward), after which the test fails. Default: 24 hours.
+    pub fn set_time_limit(&self, limit: Duration) {
+        self.time_limit.limit.set(limit);
+        self.time_limit.changed.notify_one();
+    }
+
+    /// Calls `observer` with the sender, the receiver and the bytes of everything that is sent, in
+    /// chunks of up to 4 KiB. An empty chunk opens or closes a connection. `observer` replaces the
+    /// previous one, and must not use the cluster.
+    pub fn on_send(&self, observer: impl Fn(&str, &str, &[u8]) + Send + 'static) {
+        self.links.set_observer(Box::new(observer));
+    }
+
+    /// Returns the network, for a node that does not use the builder that `setup` receives. That
+    /// node must listen on the [address](Self::restart_at) of its host.
+    #[must_use]
+    pub const fn network(&self) -> &MemoryNetwork {
+        &self.network
     }
 
     /// Makes `name` resolve to `addresses`. See [`MemoryNetwork::set_dns`].
@@ -376,8 +497,19 @@ impl TestCluster {
         let runtime_process = TaskSpawner {
             simulated: Some(Arc::clone(&process)),
         };
+        let offset = self.with_host(name, |host| Arc::clone(&host.clock_offset));
+        let started_at = self.time_limit.started_at;
+        let wall_clock = move || {
+            let offset = offset.load(Ordering::Relaxed);
+            let (now, step) = (wall_time(started_at), offset.unsigned_abs());
+            match offset < 0 {
+                true => now - Duration::from_millis(step),
+                false => now + Duration::from_millis(step),
+            }
+        };
         let system = System::builder(name)
             .seed(seed)
+            .wall_clock(wall_clock)
             .spawner(runtime_process)
             .build();
         let running = RunningNode {

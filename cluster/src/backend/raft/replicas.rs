@@ -27,6 +27,8 @@ pub(crate) struct Raft {
     local: LocalNode,
     store: JournalStore,
     config: RaftConfig,
+    #[cfg(feature = "testkit")]
+    monitor: Option<crate::monitor::NodeMonitor>,
     /// The directory for the temporary files of state machines.
     scratch_directory: PathBuf,
     pub(crate) discovery: Option<Arc<Discovery>>,
@@ -49,6 +51,8 @@ impl Raft {
             local: local.clone(),
             store: store.clone(),
             config: config.raft.clone(),
+            #[cfg(feature = "testkit")]
+            monitor: config.monitor.clone(),
             scratch_directory,
             discovery: None,
             voter_tracker: None,
@@ -87,6 +91,11 @@ impl Raft {
             .config(self.config.clone())
             .scratch_directory(&self.scratch_directory)
             .learner_timeout(LEARNER_TIMEOUT);
+        #[cfg(feature = "testkit")]
+        let builder = match &self.monitor {
+            Some(monitor) => builder.on_apply(monitor.log(id.name())),
+            None => builder,
+        };
         let Some(tracker) = &self.voter_tracker else {
             return self.start_with_listed_voters(id, builder).await;
         };

@@ -1,0 +1,361 @@
+//! [`Monitor`]: checks the safety of a simulated cluster while it runs.
+//!
+//! # Design
+//!
+//! The monitor is outside the nodes, so it remembers what a crashed node has acknowledged. It
+//! records a violation instead of panicking, because a supervisor would catch the panic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::BoxFuture;
+use greenroom_protocols::event_sourcing::{
+    AppendRequest, EncodedRecord, EventError, EventStore, EventStream, OutboxMessage,
+    OutboxMessageId,
+};
+use greenroom_protocols::replicated_log::Leadership;
+use greenroom_protocols::sharding::ShardLease;
+use greenroom_protocols::{Epoch, FenceGuard, Fenced};
+use parking_lot::Mutex;
+use tokio::sync::SetOnce;
+
+/// The type and the key of an entity.
+pub(crate) type EntityId = (String, String);
+
+/// The acknowledged events of an entity, by sequence number.
+pub(crate) type Events = BTreeMap<u64, EncodedRecord>;
+
+/// What all nodes of one run have done.
+#[derive(Default)]
+pub(crate) struct Monitor {
+    state: Mutex<State>,
+    /// The first violation.
+    pub(crate) violation: SetOnce<String>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The latest activation of each entity and singleton, by its description.
+    activations: BTreeMap<String, Activation>,
+    singletons: BTreeSet<String>,
+    /// The term of each applied entry, by log and index.
+    terms: BTreeMap<String, BTreeMap<u64, u64>>,
+    entity_types: BTreeSet<String>,
+    events: BTreeMap<EntityId, Events>,
+}
+
+struct Activation {
+    process: Arc<Process>,
+    is_leased: Box<dyn Fn() -> bool + Send>,
+}
+
+impl Activation {
+    fn is_active(&self) -> bool {
+        self.process.is_running.load(Ordering::Relaxed) && (self.is_leased)()
+    }
+}
+
+/// One life of a node, from a start to the next crash or stop.
+struct Process {
+    node: String,
+    is_running: AtomicBool,
+}
+
+/// The handle through which one process reports to the [`Monitor`].
+#[derive(Clone)]
+pub(crate) struct NodeMonitor {
+    monitor: Arc<Monitor>,
+    process: Arc<Process>,
+}
+
+impl Monitor {
+    pub(crate) fn on_start(self: &Arc<Self>, node: &str) -> NodeMonitor {
+        NodeMonitor {
+            monitor: Arc::clone(self),
+            process: Arc::new(Process {
+                node: node.to_owned(),
+                is_running: AtomicBool::new(true),
+            }),
+        }
+    }
+
+    pub(crate) fn report(&self, violation: String) {
+        // Later violations are usually consequences of the first.
+        let _ = self.violation.set(violation);
+    }
+
+    /// Returns the event-sourced entity types.
+    pub(crate) fn entity_types(&self) -> BTreeSet<String> {
+        self.state.lock().entity_types.clone()
+    }
+
+    pub(crate) fn acknowledged_events(&self) -> BTreeMap<EntityId, Events> {
+        self.state.lock().events.clone()
+    }
+
+    /// Describes the singletons that no node runs.
+    pub(crate) fn missing_singletons(&self) -> Vec<String> {
+        let state = self.state.lock();
+        let activation = |name| state.activations.get(name);
+        let singletons = state.singletons.iter();
+        let missing =
+            singletons.filter(|name| !activation(*name).is_some_and(Activation::is_active));
+        missing.map(|name| format!("no node runs {name}")).collect()
+    }
+
+    /// Checks that `stream` has the events that were `acknowledged` before it was requested.
+    pub(crate) fn check_stream(&self, id: &EntityId, acknowledged: &Events, stream: &EventStream) {
+        for (seq, event) in acknowledged.range(stream.snapshot_seq..) {
+            let position = usize::try_from(seq - stream.snapshot_seq).unwrap_or(usize::MAX);
+            if stream.events.get(position) != Some(event) {
+                return self.report_lost_event(id, *seq);
+            }
+        }
+    }
+
+    fn report_lost_event(&self, (entity_type, key): &EntityId, seq: u64) {
+        self.report(format!(
+            "event {seq} of entity {entity_type}/{key} was acknowledged and then lost"
+        ));
+    }
+
+    /// Drops the leases, which would keep the nodes and this monitor alive in a cycle.
+    pub(crate) fn close(&self) {
+        let activations = std::mem::take(&mut self.state.lock().activations);
+        drop(activations);
+    }
+}
+
+impl NodeMonitor {
+    pub(crate) fn on_exit(&self) {
+        self.process.is_running.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns the observer of the entries that this node applies in the log `name`.
+    ///
+    /// If a committed entry is lost, a later leader reuses its index with a higher term.
+    pub(crate) fn log(&self, name: &str) -> impl Fn(u64, u64) + Send + Sync + use<> {
+        let (this, name) = (self.clone(), name.to_owned());
+        move |index, term| {
+            let mut state = this.monitor.state.lock();
+            let terms = state.terms.entry(name.clone()).or_default();
+            let first = *terms.entry(index).or_insert(term);
+            if first != term {
+                this.monitor.report(format!(
+                    "entry {index} of log {name:?} was committed in term {first} and then lost: {} \
+                     has applied one of term {term}",
+                    this.process.node
+                ));
+            }
+        }
+    }
+
+    fn on_activation(&self, actor: String, is_leased: Box<dyn Fn() -> bool + Send>) {
+        // Without its lease, an activation handles no messages.
+        if !is_leased() {
+            return;
+        }
+        let process = Arc::clone(&self.process);
+        let mut state = self.monitor.state.lock();
+        if let Some(previous) = state.activations.get(&actor)
+            && !Arc::ptr_eq(&previous.process, &process)
+            && previous.is_active()
+        {
+            let (first, second) = (&previous.process.node, &process.node);
+            let violation =
+                format!("{actor} was activated on {second} while {first} has its lease");
+            self.monitor.report(violation);
+        }
+        let activation = Activation { process, is_leased };
+        let previous = state.activations.insert(actor, activation);
+        drop((state, previous));
+    }
+}
+
+/// Makes `factory` report the activations of the entity type `name`.
+pub(crate) fn entities<K: Display, A, F: Fn(&K, ShardLease) -> A>(
+    monitor: Option<NodeMonitor>,
+    name: &str,
+    factory: F,
+) -> impl Fn(&K, ShardLease) -> A + use<K, A, F> {
+    let name = name.to_owned();
+    move |key, lease| {
+        if let Some(monitor) = &monitor {
+            let lease = lease.clone();
+            let is_leased = Box::new(move || lease.epoch().is_some());
+            monitor.on_activation(format!("entity {name}/{key}"), is_leased);
+        }
+        factory(key, lease)
+    }
+}
+
+/// Makes `factory` report the activations of the singleton `name`.
+pub(crate) fn singleton<A, F: Fn(Leadership) -> A + Clone>(
+    monitor: Option<NodeMonitor>,
+    name: &str,
+    factory: F,
+) -> impl Fn(Leadership) -> A + Clone + use<A, F> {
+    let name = format!("singleton {name:?}");
+    if let Some(NodeMonitor { monitor, .. }) = &monitor {
+        monitor.state.lock().singletons.insert(name.clone());
+    }
+    move |leadership| {
+        if let Some(monitor) = &monitor {
+            let leadership = leadership.clone();
+            monitor.on_activation(name.clone(), Box::new(move || leadership.epoch().is_some()));
+        }
+        factory(leadership)
+    }
+}
+
+/// Makes `store` report the events of the entity type `name`.
+pub(crate) fn event_store(
+    monitor: Option<NodeMonitor>,
+    name: &str,
+    store: Arc<Box<dyn EventStore>>,
+) -> Arc<Box<dyn EventStore>> {
+    let Some(NodeMonitor { monitor, .. }) = monitor else {
+        return store;
+    };
+    monitor.state.lock().entity_types.insert(name.to_owned());
+    Arc::new(Box::new(MonitoredStore {
+        store,
+        entity_type: name.to_owned(),
+        monitor,
+    }))
+}
+
+#[derive(Debug)]
+struct MonitoredStore {
+    store: Arc<Box<dyn EventStore>>,
+    entity_type: String,
+    monitor: Arc<Monitor>,
+}
+
+impl EventStore for MonitoredStore {
+    fn load(
+        &self,
+        entity: &str,
+        owner_epoch: Epoch<u32>,
+    ) -> BoxFuture<'_, Result<EventStream, EventError>> {
+        let id = (self.entity_type.clone(), entity.to_owned());
+        let acknowledged = self.monitor.state.lock().events.get(&id).cloned();
+        Box::pin(async move {
+            let stream = self.store.load(&id.1, owner_epoch).await?;
+            let acknowledged = acknowledged.unwrap_or_default();
+            self.monitor.check_stream(&id, &acknowledged, &stream);
+            Ok(stream)
+        })
+    }
+
+    fn append(
+        &self,
+        entity: &str,
+        request: Fenced<AppendRequest, u32>,
+    ) -> BoxFuture<'_, Result<(), EventError>> {
+        let id = (self.entity_type.clone(), entity.to_owned());
+        Box::pin(async move {
+            let appended = FenceGuard::new(*request.epoch().scope(), 0).admit(request.clone())?;
+            self.store.append(&id.1, request).await?;
+            let mut state = self.monitor.state.lock();
+            let events = state.events.entry(id.clone()).or_default();
+            for (seq, event) in (appended.expected_seq..).zip(appended.events) {
+                if events.insert(seq, event).is_some() {
+                    self.monitor.report_lost_event(&id, seq);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn pending_messages(
+        &self,
+        after: Option<OutboxMessageId>,
+    ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
+        self.store.pending_messages(after)
+    }
+}
+
+impl fmt::Debug for Monitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Monitor").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for NodeMonitor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeMonitor").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn violation(run: impl FnOnce([NodeMonitor; 2])) -> Option<String> {
+        let monitor = Arc::new(Monitor::default());
+        run(["n0", "n1"].map(|node| monitor.on_start(node)));
+        monitor.violation.get().cloned()
+    }
+
+    #[test]
+    fn second_activation_is_reported_only_while_the_first_has_its_lease() {
+        // Whether the first lease is still valid, its process still runs, and it is the same one.
+        for (is_leased, is_running, is_same) in (0..8).map(|n| (n & 1 > 0, n & 2 > 0, n & 4 > 0)) {
+            let violation = violation(|[first, second]| {
+                let lease = Arc::new(AtomicBool::new(true));
+                let valid = Arc::clone(&lease);
+                let check = Box::new(move || valid.load(Ordering::Relaxed));
+                first.on_activation("entity a/1".to_owned(), check);
+                lease.store(is_leased, Ordering::Relaxed);
+                if !is_running {
+                    first.on_exit();
+                }
+                let second = if is_same { first } else { second };
+                second.on_activation("entity a/1".to_owned(), Box::new(|| true));
+            });
+            let expected = "entity a/1 was activated on n1 while n0 has its lease";
+            let expected = (is_leased && is_running && !is_same).then_some(expected);
+            assert_eq!(violation.as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn replaced_log_entry_is_reported() {
+        for (log, term, is_reported) in [("a", 1, false), ("b", 2, false), ("a", 2, true)] {
+            let violation = violation(|[first, second]| {
+                first.log("a")(5, 1);
+                second.log(log)(5, term);
+            });
+            assert_eq!(violation.is_some(), is_reported, "{log} {term}");
+        }
+    }
+
+    #[test]
+    fn stream_without_an_acknowledged_event_is_reported() {
+        let event = |byte: &u8| EncodedRecord(vec![*byte]);
+        let acknowledged: Events = (0..).zip(b"ab".iter().map(event)).collect();
+        let cases: [(u64, &[u8], bool); 6] = [
+            (0, b"ab", false),
+            (0, b"abc", false),
+            (2, b"", false),
+            (0, b"a", true),
+            (0, b"ax", true),
+            (1, b"", true),
+        ];
+        for (snapshot_seq, events, is_reported) in cases {
+            let stream = EventStream {
+                snapshot_seq,
+                snapshot: None,
+                events: events.iter().map(event).collect(),
+            };
+            let violation = violation(|[node, _]| {
+                let id = EntityId::default();
+                node.monitor.check_stream(&id, &acknowledged, &stream);
+            });
+            assert_eq!(violation.is_some(), is_reported, "{stream:?}");
+        }
+    }
+}

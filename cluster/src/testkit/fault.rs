@@ -1,0 +1,159 @@
+//! [`ClusterFault`]: the faults of a simulation.
+
+use std::fmt;
+use std::time::Duration;
+
+use greenroom_sim::{FaultMix, FaultSampler};
+
+/// A fault that lasts until it is [healed](super::SimulatedCluster::heal). Nodes are numbered from
+/// 0. Any faults can overlap.
+///
+/// ```
+/// use greenroom::testkit::ClusterFault;
+///
+/// assert_eq!(ClusterFault::Crash(2).to_string(), "n2 crashes");
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClusterFault {
+    /// The node is killed, and loses the writes that its disk has not synced. It restarts when the
+    /// fault is healed.
+    Crash(usize),
+    /// The node shuts down gracefully. It restarts when it has exited and the fault is healed.
+    Stop(usize),
+    /// The node is paused, as by SIGSTOP. Its clocks keep running.
+    Pause(usize),
+    /// These nodes and the others cannot reach each other.
+    Partition(Vec<usize>),
+    /// These two nodes cannot reach each other, but both reach the others.
+    PartialPartition(usize, usize),
+    /// Nothing that the first node sends reaches the second.
+    OneWayPartition(usize, usize),
+    /// The connections between these two nodes are reset once, at the start of the fault.
+    ConnectionReset(usize, usize),
+    /// Traffic to and from the node takes up to this much longer.
+    Delay(usize, Duration),
+    /// Each write of the node takes this much longer.
+    SlowDisk(usize, Duration),
+    /// Each write of the node fails. That is a fatal error, after which the node exits, and is
+    /// restarted a second later.
+    FullDisk(usize),
+    /// The node's wall clock steps forward by this much, and back when the fault is healed.
+    ClockAhead(usize, Duration),
+    /// The node's wall clock steps back by this much, and forward when the fault is healed.
+    ClockBehind(usize, Duration),
+    /// Each call to the [service](super::ExternalService) of this name takes this much longer.
+    ServiceSlow(&'static str, Duration),
+    /// The service refuses all calls.
+    ServiceDown(&'static str),
+    /// The service executes the calls, but its replies are lost.
+    ServiceLosesReplies(&'static str),
+}
+
+impl ClusterFault {
+    /// Returns a few faults of every kind.
+    pub(super) fn mix(nodes: usize, services: &[&'static str], within: Duration) -> FaultMix<Self> {
+        fn node(sampler: &mut FaultSampler) -> usize {
+            sampler.node().index()
+        }
+        fn up_to(millis: i32, sampler: &mut FaultSampler) -> Duration {
+            Duration::from_millis(sampler.integer(1..millis).unsigned_abs().into())
+        }
+        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+        let between = move |fault: fn(usize, usize) -> Self| {
+            move |sampler: &mut FaultSampler| {
+                let (first, step) = (node(sampler), sampler.integer(1..nodes.cast_signed()));
+                fault(first, (first + step as usize) % nodes as usize)
+            }
+        };
+        let links = u32::from(nodes > 1);
+        let mut mix = FaultMix::new(nodes, within)
+            .with(3, |sampler| Self::Crash(node(sampler)))
+            .with(1, |sampler| Self::Stop(node(sampler)))
+            .with(2, |sampler| Self::Pause(node(sampler)))
+            .with(2 * links, |sampler| {
+                let side = sampler.partition_side().into_iter();
+                Self::Partition(side.map(|node| node.index()).collect())
+            })
+            .with(links, between(Self::PartialPartition))
+            .with(links, between(Self::OneWayPartition))
+            .with(2 * links, between(Self::ConnectionReset))
+            .with(links, |it| Self::Delay(node(it), up_to(500, it)))
+            .with(1, |it| Self::SlowDisk(node(it), up_to(1_000, it)))
+            .with(1, |sampler| Self::FullDisk(node(sampler)))
+            .with(1, |it| Self::ClockAhead(node(it), up_to(10_000, it)))
+            .with(1, |it| Self::ClockBehind(node(it), up_to(10_000, it)));
+        for &name in services {
+            mix = mix
+                .with(1, move |it| Self::ServiceSlow(name, up_to(5_000, it)))
+                .with(1, move |_| Self::ServiceDown(name))
+                .with(2, move |_| Self::ServiceLosesReplies(name));
+        }
+        mix
+    }
+
+    pub(super) fn nodes(&self) -> Vec<usize> {
+        match self {
+            Self::Crash(node)
+            | Self::Stop(node)
+            | Self::Pause(node)
+            | Self::Delay(node, _)
+            | Self::SlowDisk(node, _)
+            | Self::FullDisk(node)
+            | Self::ClockAhead(node, _)
+            | Self::ClockBehind(node, _) => vec![*node],
+            Self::Partition(nodes) => nodes.clone(),
+            Self::PartialPartition(a, b)
+            | Self::OneWayPartition(a, b)
+            | Self::ConnectionReset(a, b) => vec![*a, *b],
+            Self::ServiceSlow(..) | Self::ServiceDown(_) | Self::ServiceLosesReplies(_) => vec![],
+        }
+    }
+
+    pub(super) const fn service(&self) -> Option<&'static str> {
+        match *self {
+            Self::ServiceSlow(name, _)
+            | Self::ServiceDown(name)
+            | Self::ServiceLosesReplies(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    pub(super) fn blocks(&self, from: usize, to: usize) -> bool {
+        match self {
+            Self::Partition(side) => side.contains(&from) != side.contains(&to),
+            Self::PartialPartition(a, b) => [(from, to), (to, from)].contains(&(*a, *b)),
+            Self::OneWayPartition(a, b) => (*a, *b) == (from, to),
+            _ => false,
+        }
+    }
+
+    pub(super) fn keeps_down(&self, node: usize) -> bool {
+        matches!(*self, Self::Crash(target) | Self::Stop(target) if target == node)
+    }
+}
+
+impl fmt::Display for ClusterFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Crash(node) => write!(f, "n{node} crashes"),
+            Self::Stop(node) => write!(f, "n{node} stops gracefully"),
+            Self::Pause(node) => write!(f, "n{node} is paused"),
+            Self::Partition(side) => {
+                let names: Vec<_> = side.iter().map(|node| format!("n{node}")).collect();
+                write!(f, "partition between {} and the rest", names.join(", "))
+            }
+            Self::PartialPartition(a, b) => write!(f, "partition between n{a} and n{b}"),
+            Self::OneWayPartition(a, b) => write!(f, "one-way partition from n{a} to n{b}"),
+            Self::ConnectionReset(a, b) => write!(f, "connection reset between n{a} and n{b}"),
+            Self::Delay(node, by) => write!(f, "traffic of n{node} is delayed by up to {by:?}"),
+            Self::SlowDisk(node, by) => write!(f, "writes of n{node} take {by:?} longer"),
+            Self::FullDisk(node) => write!(f, "the disk of n{node} is full"),
+            Self::ClockAhead(node, by) => write!(f, "the clock of n{node} is {by:?} ahead"),
+            Self::ClockBehind(node, by) => write!(f, "the clock of n{node} is {by:?} behind"),
+            Self::ServiceSlow(name, by) => write!(f, "calls to {name} take {by:?} longer"),
+            Self::ServiceDown(name) => write!(f, "{name} is down"),
+            Self::ServiceLosesReplies(name) => write!(f, "{name} loses its replies"),
+        }
+    }
+}

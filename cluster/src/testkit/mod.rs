@@ -1,0 +1,16 @@
+//! Runs an application on a simulated cluster (feature `testkit`).
+//!
+#![doc = include_str!("../../docs/simulation.md")]
+
+mod fault;
+mod nodes;
+mod progress;
+mod service;
+mod simulated_cluster;
+mod simulation;
+mod trace;
+
+pub use fault::ClusterFault;
+pub use service::{ExternalService, ServiceError};
+pub use simulated_cluster::SimulatedCluster;
+pub use simulation::Simulation;

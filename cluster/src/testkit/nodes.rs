@@ -1,0 +1,344 @@
+//! [`Nodes`]: starts and restarts the nodes of a run, and applies the active faults to them.
+//!
+//! # Design
+//!
+//! Faults overlap, so healing one must not undo another. The links, disks, clocks and services are
+//! therefore set anew from the list of active faults whenever that changes.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{Either, LocalBoxFuture, join_all, pending, select};
+use greenroom::System;
+use greenroom::testkit::{Link, TestCluster};
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::fault::ClusterFault;
+use super::service::AnyService;
+use super::trace::Trace;
+use crate::builder::ClusterBuilder;
+use crate::cluster::Cluster;
+use crate::monitor::{Monitor, NodeMonitor};
+
+/// How long a write takes without a fault. A crash can lose a write only if that takes time.
+const DISK_LATENCY: Duration = Duration::from_millis(2);
+
+/// The delay of a link without a fault, as in a [`TestCluster`].
+const MIN_LINK_DELAY: Duration = Duration::from_millis(1);
+const MAX_LINK_DELAY: Duration = Duration::from_millis(5);
+
+/// How long after a fatal error a node is restarted, as a process supervisor would do.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// The application's setup function. Its handles are erased, so that this module compiles once.
+pub(super) type Setup = Rc<dyn Fn(Cluster) -> LocalBoxFuture<'static, Result<Rc<dyn Any>, String>>>;
+
+/// The parts of a simulation that are the same in every run.
+#[derive(Clone)]
+pub(super) struct Deployment {
+    pub(super) node_count: usize,
+    pub(super) setup: Setup,
+    pub(super) configure: Rc<dyn Fn(usize, ClusterBuilder) -> ClusterBuilder>,
+    pub(super) services: Vec<Arc<dyn AnyService>>,
+}
+
+/// The nodes of one run.
+pub(super) struct Nodes {
+    pub(super) deployment: Deployment,
+    pub(super) world: TestCluster,
+    pub(super) trace: Trace,
+    pub(super) monitor: Arc<Monitor>,
+    hosts: Vec<Host>,
+    faults: RefCell<Vec<ClusterFault>>,
+    /// Notified when the faults change, and when a node has started.
+    changed: Notify,
+}
+
+/// What a node keeps across restarts.
+pub(super) struct Host {
+    pub(super) name: String,
+    pub(super) setup: RefCell<Setup>,
+    /// The disk of the replicas and that of the local journals.
+    pub(super) disks: [MemoryDisk; 2],
+    /// Where the [`TestCluster`] leaves each new process.
+    booted: Rc<Cell<Option<System>>>,
+    process: RefCell<Option<Process>>,
+}
+
+struct Process {
+    monitor: NodeMonitor,
+    /// `None` until the setup function has returned, and once the node is stopping.
+    application: Option<(Cluster, Rc<dyn Any>)>,
+    is_stopping: bool,
+    /// Whether a fatal error is expected.
+    has_had_full_disk: bool,
+}
+
+impl Host {
+    pub(super) fn application(&self) -> Option<(Cluster, Rc<dyn Any>)> {
+        self.process.borrow().as_ref()?.application.clone()
+    }
+
+    fn address(&self) -> String {
+        format!("{}:7000", self.name)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Process)) {
+        self.process.borrow_mut().as_mut().map(change);
+    }
+
+    fn is(&self, condition: impl FnOnce(&Process) -> bool) -> bool {
+        self.process.borrow().as_ref().is_some_and(condition)
+    }
+}
+
+impl Nodes {
+    /// Creates the hosts. Their nodes run in [`supervise`](Self::supervise).
+    pub(super) async fn new(deployment: Deployment, world: TestCluster, trace: Trace) -> Self {
+        let mut hosts = Vec::new();
+        for index in 0..deployment.node_count {
+            let host = Host {
+                name: format!("n{index}"),
+                setup: RefCell::new(Rc::clone(&deployment.setup)),
+                disks: Default::default(),
+                booted: Rc::default(),
+                process: RefCell::default(),
+            };
+            let booted = Rc::clone(&host.booted);
+            let boot = async move |system, _| booted.set(Some(system));
+            world.start(&host.name, boot).await;
+            hosts.push(host);
+        }
+        let traffic = trace.clone();
+        world.on_send(move |from, to, bytes| traffic.record_send(from, to, bytes));
+        deployment.services.iter().for_each(|it| it.reset(&trace));
+        Self {
+            deployment,
+            world,
+            trace,
+            monitor: Arc::default(),
+            hosts,
+            faults: RefCell::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    pub(super) fn hosts(&self) -> &[Host] {
+        &self.hosts
+    }
+
+    #[track_caller]
+    pub(super) fn host(&self, node: usize) -> &Host {
+        let count = self.hosts.len();
+        let Some(host) = self.hosts.get(node) else {
+            panic!("there is no node {node}; the {count} nodes are numbered from 0");
+        };
+        host
+    }
+
+    /// Waits until `check` returns a value.
+    pub(super) async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            match check() {
+                Some(value) => return value,
+                None => changed.await,
+            }
+        }
+    }
+
+    /// Keeps all nodes running, except those that a fault keeps down. Never returns.
+    pub(super) async fn supervise(&self) {
+        join_all((0..self.hosts.len()).map(|node| self.supervise_node(node))).await;
+    }
+
+    async fn supervise_node(&self, node: usize) {
+        let host = &self.hosts[node];
+        loop {
+            let is_down = || self.faults.borrow().iter().any(|it| it.keeps_down(node));
+            self.wait_for(|| (!is_down()).then_some(())).await;
+            self.world.restart_at(&host.name, &host.address()).await;
+            let system = host.booted.take().expect("a restart boots a process");
+            let subscriber = self.trace.subscriber(&host.name);
+            self.world.set_subscriber(&host.name, subscriber);
+            let monitor = self.monitor.on_start(&host.name);
+            let builder = self.builder(node, monitor.clone());
+            host.process.replace(Some(Process {
+                monitor,
+                application: None,
+                is_stopping: false,
+                has_had_full_disk: false,
+            }));
+            self.trace.record(&host.name, "starts".to_owned());
+            self.apply_faults();
+            let main = Box::pin(self.main(host, builder, &system));
+            let Some(result) = self.world.run_on(&host.name, main).await else {
+                continue;
+            };
+            let is_failure_expected = host.is(|process| process.has_had_full_disk);
+            self.kill(host);
+            match result {
+                Ok(()) => self.trace.record(&host.name, "exits".to_owned()),
+                Err(error) if is_failure_expected => {
+                    self.trace.record(&host.name, format!("fails: {error}"));
+                    sleep(RESTART_DELAY).await;
+                }
+                Err(error) => {
+                    self.monitor.report(format!("{} fails: {error}", host.name));
+                    return pending().await;
+                }
+            }
+        }
+    }
+
+    fn builder(&self, node: usize, monitor: NodeMonitor) -> ClusterBuilder {
+        let voters = self.hosts.iter();
+        let voters = voters.map(|host| (&host.name, host.address()));
+        let (host, network) = (&self.hosts[node], self.world.network().clone());
+        let [replicated, local] = host.disks.each_ref().map(MemoryStorage::with_disk);
+        let mut builder = Cluster::builder()
+            .voters(voters)
+            .node_name(&host.name)
+            .listen(host.address())
+            .storage(replicated, local)
+            .configure_node(move |node| node.with_network(&network));
+        builder.config.monitor = Some(monitor);
+        (self.deployment.configure)(node, builder)
+    }
+
+    /// Does what the application's `main` does, until a graceful stop or a fatal error.
+    async fn main(
+        &self,
+        host: &Host,
+        builder: ClusterBuilder,
+        system: &System,
+    ) -> Result<(), String> {
+        let serve = async {
+            let cluster = builder.start(system).await.map_err(|it| it.to_string())?;
+            let setup = Rc::clone(&host.setup.borrow());
+            let handles = setup(cluster.clone()).await?;
+            host.update(|process| process.application = Some((cluster, handles)));
+            self.changed.notify_waiters();
+            match system.terminated().await.failure() {
+                Some(failure) => Err(format!("{failure:#}")),
+                None => Ok(()),
+            }
+        };
+        let stop = self.wait_for(|| host.is(|process| process.is_stopping).then_some(()));
+        if let Either::Right((result, _)) = select(pin!(stop), pin!(serve)).await {
+            return result;
+        }
+        // During a partition, a node cannot hand anything over, and its hooks time out.
+        if let Err(error) = system.shutdown().await {
+            self.trace.record(&host.name, format!("shutdown: {error}"));
+        }
+        Ok(())
+    }
+
+    fn kill(&self, host: &Host) {
+        self.world.kill(&host.name);
+        if let Some(process) = host.process.take() {
+            process.monitor.on_exit();
+        }
+    }
+
+    pub(super) fn inject(&self, fault: ClusterFault) {
+        self.trace.record("test", format!("injects: {fault}"));
+        match fault {
+            ClusterFault::Crash(node) => self.kill(&self.hosts[node]),
+            ClusterFault::Stop(node) => self.hosts[node].update(|process| {
+                (process.is_stopping, process.application) = (true, None);
+            }),
+            ClusterFault::ConnectionReset(a, b) => {
+                let (a, b) = (&self.hosts[a].name, &self.hosts[b].name);
+                self.world.reset_connections(a, b);
+            }
+            _ => {}
+        }
+        self.faults.borrow_mut().push(fault);
+        self.apply_faults();
+    }
+
+    pub(super) fn heal(&self, fault: &ClusterFault) {
+        let position = self.faults.borrow().iter().position(|it| it == fault);
+        if let Some(position) = position {
+            self.trace.record("test", format!("heals: {fault}"));
+            self.faults.borrow_mut().remove(position);
+            self.apply_faults();
+        }
+    }
+
+    pub(super) fn heal_all(&self) {
+        let faults = self.faults.borrow().clone();
+        faults.iter().for_each(|fault| self.heal(fault));
+    }
+
+    fn apply_faults(&self) {
+        let faults = self.faults.borrow();
+        for a in 0..self.hosts.len() {
+            self.apply_node_faults(a, &faults);
+            (0..a).for_each(|b| self.apply_link_faults(a, b, &faults));
+        }
+        let services = &self.deployment.services;
+        services.iter().for_each(|it| it.set_faults(&faults));
+        self.changed.notify_waiters();
+    }
+
+    fn apply_node_faults(&self, node: usize, faults: &[ClusterFault]) {
+        let host = &self.hosts[node];
+        let (mut latency, mut clock_offset) = (DISK_LATENCY, 0_i64);
+        let millis = |by: Duration| i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
+        for fault in faults.iter().filter(|fault| fault.nodes() == [node]) {
+            match *fault {
+                ClusterFault::SlowDisk(_, by) => latency = latency.saturating_add(by),
+                ClusterFault::ClockAhead(_, by) => {
+                    clock_offset = clock_offset.saturating_add(millis(by));
+                }
+                ClusterFault::ClockBehind(_, by) => {
+                    clock_offset = clock_offset.saturating_sub(millis(by));
+                }
+                _ => {}
+            }
+        }
+        let is_full = faults.contains(&ClusterFault::FullDisk(node));
+        host.update(|process| process.has_had_full_disk |= is_full);
+        for disk in &host.disks {
+            disk.set_latency(latency);
+            disk.set_full(is_full);
+        }
+        self.world.set_clock_offset(&host.name, clock_offset);
+        match faults.contains(&ClusterFault::Pause(node)) {
+            true => self.world.pause(&host.name),
+            false => self.world.resume(&host.name),
+        }
+    }
+
+    fn apply_link_faults(&self, a: usize, b: usize, faults: &[ClusterFault]) {
+        let delays = faults.iter().filter_map(|fault| match *fault {
+            ClusterFault::Delay(node, by) if node == a || node == b => Some(by),
+            _ => None,
+        });
+        let max_delay = delays.fold(MAX_LINK_DELAY, Duration::saturating_add);
+        let name = |node: usize| self.hosts[node].name.as_str();
+        self.world.heal(name(a), name(b));
+        for (from, to) in [(a, b), (b, a)] {
+            let link = Link::stream(MIN_LINK_DELAY..max_delay);
+            self.world.set_link(name(from), name(to), link);
+            if faults.iter().any(|fault| fault.blocks(from, to)) {
+                self.world.block(name(from), name(to));
+            }
+        }
+    }
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        self.monitor.close();
+    }
+}

@@ -1,0 +1,96 @@
+//! The check that a cluster finishes its work once the faults have ended.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use greenroom::Failure;
+use greenroom_protocols::event_sourcing::{EventStore, ReplicatedEventStore};
+use tokio::time::{sleep, timeout};
+
+use super::nodes::Nodes;
+use crate::cluster::Cluster;
+use crate::timers::TimerTable;
+
+/// The time between two checks. The state is spread over all components, which have no common
+/// event to wait for.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The most unfinished items that a failure lists.
+const ITEMS_SHOWN: usize = 10;
+
+impl Nodes {
+    /// Heals all faults, and waits until nothing is unfinished.
+    pub(super) async fn settle(&self, limit: Duration) {
+        self.heal_all();
+        let mut unfinished = vec!["no node answers".to_owned()];
+        // A periodic timer is always about to be due, so only earlier ticks count.
+        let mut timers_due_by = None;
+        let wait = async {
+            loop {
+                unfinished = match self.unfinished(&mut timers_due_by).await {
+                    Ok(unfinished) => unfinished,
+                    Err(error) => vec![format!("the cluster cannot be read: {error:#}")],
+                };
+                if unfinished.is_empty() {
+                    return;
+                }
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        if timeout(limit, wait).await.is_err() {
+            if unfinished.len() > ITEMS_SHOWN {
+                let more = unfinished.split_off(ITEMS_SHOWN).len();
+                unfinished.push(format!("and {more} more"));
+            }
+            let unfinished = unfinished.join("\n  ");
+            panic!("the cluster has not settled {limit:?} after the last fault:\n  {unfinished}");
+        }
+    }
+
+    async fn unfinished(&self, due_by: &mut Option<SystemTime>) -> Result<Vec<String>, Failure> {
+        let (mut unfinished, mut clusters) = (Vec::new(), Vec::new());
+        for host in self.hosts() {
+            let Some((cluster, _)) = host.application() else {
+                unfinished.push(format!("{} has not finished its setup", host.name));
+                continue;
+            };
+            if let Err(error) = cluster.readiness().await {
+                unfinished.push(format!("{}: {error}", host.name));
+            }
+            clusters.push(cluster);
+        }
+        let Some(first) = clusters.first().filter(|_| unfinished.is_empty()) else {
+            return Ok(unfinished);
+        };
+        let due_by = *due_by.get_or_insert_with(|| first.system().wall_time());
+        let overdue = move |timers: &TimerTable| timers.overdue(due_by);
+        unfinished.extend(first.services().await?.timers.read(overdue).await?);
+        // Nodes can run different saga types.
+        let sagas = clusters.iter().flat_map(Cluster::all_sagas);
+        for (name, sagas) in sagas.collect::<BTreeMap<_, _>>() {
+            let running = sagas.in_flight().await?.into_iter();
+            unfinished.extend(running.map(|saga| format!("saga {name}/{} is running", saga.id)));
+        }
+        unfinished.extend(self.monitor.missing_singletons());
+        unfinished.extend(self.check_events(first).await?);
+        Ok(unfinished)
+    }
+
+    /// Checks that no acknowledged event is lost, and describes the undelivered outbox messages.
+    async fn check_events(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
+        let log = cluster.services().await?.events;
+        for (id, acknowledged) in self.monitor.acknowledged_events() {
+            let stream = ReplicatedEventStore::new(&log, &id.0).read(&id.1).await?;
+            self.monitor.check_stream(&id, &acknowledged, &stream);
+        }
+        let mut undelivered = Vec::new();
+        for name in self.monitor.entity_types() {
+            let store = ReplicatedEventStore::new(&log, &name);
+            for message in store.pending_messages(None).await? {
+                let to = message.to;
+                undelivered.push(format!("an outbox message to {name}/{to} is not delivered"));
+            }
+        }
+        Ok(undelivered)
+    }
+}

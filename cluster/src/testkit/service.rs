@@ -1,0 +1,169 @@
+//! [`ExternalService`]: a stand-in for a service outside the cluster.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::time::sleep;
+
+use super::fault::ClusterFault;
+use super::trace::Trace;
+
+/// How long a request and a reply each take without a fault.
+const LATENCY: Duration = Duration::from_millis(5);
+
+/// How long a caller waits for a lost reply.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A stand-in for a service outside the cluster, such as a payment provider, with the state `S`.
+/// Clones share the state, which outlasts the nodes.
+///
+/// Once it is [added](super::Simulation::service) to a simulation, its state is reset before each
+/// run, and faults can make it slow, fail, or succeed and lose its reply.
+///
+/// ```
+/// use greenroom::testkit::ExternalService;
+///
+/// # greenroom::testkit::run(0, async |_| {
+/// let bank = ExternalService::<u64>::new("bank");
+/// bank.call(|balance| *balance += 5).await.expect("no fault is active");
+/// assert_eq!(bank.inspect(|balance| *balance), 5);
+/// # });
+/// ```
+pub struct ExternalService<S>(pub(super) Arc<Service<S>>);
+
+pub(super) struct Service<S> {
+    name: &'static str,
+    state: Mutex<S>,
+    faults: Mutex<Faults>,
+    trace: Mutex<Option<Trace>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Faults {
+    delay: Duration,
+    is_down: bool,
+    loses_replies: bool,
+}
+
+/// The error of [`ExternalService::call`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ServiceError {
+    /// The service is down. The call had no effect.
+    #[error("the service refused the connection")]
+    Refused,
+    /// No reply arrived within 1 s. The call may have had its effect.
+    #[error("the service did not reply")]
+    TimedOut,
+}
+
+impl<S: Default> ExternalService<S> {
+    /// Creates the service `name` with the default state.
+    #[must_use]
+    pub fn new(name: &'static str) -> Self {
+        Self(Arc::new(Service {
+            name,
+            state: Mutex::default(),
+            faults: Mutex::default(),
+            trace: Mutex::default(),
+        }))
+    }
+}
+
+impl<S> ExternalService<S> {
+    /// Sends a request, which the service executes by calling `request` on its state. The request
+    /// and the reply take 5 ms each. `request` must not use this service.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ServiceError`] while a fault is active.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the request may have been executed.
+    pub async fn call<R>(&self, request: impl FnOnce(&mut S) -> R) -> Result<R, ServiceError> {
+        let service = &self.0;
+        let delay = LATENCY.saturating_add(service.faults.lock().delay / 2);
+        sleep(delay).await;
+        let faults = *service.faults.lock();
+        if faults.is_down {
+            service.record("refuses a call");
+            return Err(ServiceError::Refused);
+        }
+        let reply = request(&mut service.state.lock());
+        if faults.loses_replies {
+            service.record("executes a call, and loses the reply");
+            sleep(TIMEOUT).await;
+            return Err(ServiceError::TimedOut);
+        }
+        service.record("executes a call");
+        sleep(delay).await;
+        Ok(reply)
+    }
+
+    /// Reads the state at once and without faults, for the assertions of a test. `read` must not
+    /// use this service.
+    pub fn inspect<R>(&self, read: impl FnOnce(&S) -> R) -> R {
+        read(&self.0.state.lock())
+    }
+}
+
+impl<S> Service<S> {
+    fn record(&self, event: &str) {
+        if let Some(trace) = &*self.trace.lock() {
+            trace.record(self.name, event.to_owned());
+        }
+    }
+}
+
+/// What a simulation does with a service, whatever its state is.
+pub(super) trait AnyService {
+    fn name(&self) -> &'static str;
+
+    /// Prepares the service for the run that `trace` records.
+    fn reset(&self, trace: &Trace);
+
+    /// Replaces the service's faults with those of `active` that name it.
+    fn set_faults(&self, active: &[ClusterFault]);
+}
+
+impl<S: Default> AnyService for Service<S> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn reset(&self, trace: &Trace) {
+        *self.state.lock() = S::default();
+        *self.trace.lock() = Some(trace.clone());
+        self.set_faults(&[]);
+    }
+
+    fn set_faults(&self, active: &[ClusterFault]) {
+        let mut faults = Faults::default();
+        for fault in active.iter().filter(|it| it.service() == Some(self.name)) {
+            match fault {
+                ClusterFault::ServiceSlow(_, by) => faults.delay = faults.delay.saturating_add(*by),
+                ClusterFault::ServiceDown(_) => faults.is_down = true,
+                _ => faults.loses_replies = true,
+            }
+        }
+        *self.faults.lock() = faults;
+    }
+}
+
+impl<S> Clone for ExternalService<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<S> fmt::Debug for ExternalService<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ExternalService")
+            .field("name", &self.0.name)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,173 @@
+//! [`Trace`]: the record of one run, which explains a failure and shows nondeterminism.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, mem};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::{Dispatch, Level};
+
+/// How many events of each node and service a report shows.
+const EVENTS_SHOWN: usize = 10;
+
+/// How many characters on each side of a difference a report shows.
+const CONTEXT_SHOWN: usize = 100;
+
+/// Records the events of a run. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Trace {
+    started_at: Instant,
+    /// `None` once the run has ended.
+    events: Arc<Mutex<Option<Vec<Event>>>>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Event {
+    at: Duration,
+    /// The node or the service, or `test`.
+    source: String,
+    kind: Kind,
+}
+
+#[derive(PartialEq, Eq)]
+enum Kind {
+    Send {
+        to: String,
+        bytes: Vec<u8>,
+    },
+    /// Something that the simulation has done or seen.
+    Step(String),
+    /// A line of the log. Runs are compared without these, which may contain paths or addresses.
+    Log(String),
+}
+
+impl Trace {
+    pub(super) fn start() -> Self {
+        Self {
+            started_at: Instant::now(),
+            events: Arc::new(Mutex::new(Some(Vec::new()))),
+        }
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.started_at.elapsed()
+    }
+
+    pub(super) fn record(&self, source: &str, step: String) {
+        self.push(source, Kind::Step(step));
+    }
+
+    pub(super) fn record_send(&self, from: &str, to: &str, bytes: &[u8]) {
+        let (to, bytes) = (to.to_owned(), bytes.to_vec());
+        self.push(from, Kind::Send { to, bytes });
+    }
+
+    fn push(&self, source: &str, kind: Kind) {
+        if let Some(events) = &mut *self.events.lock() {
+            let (at, source) = (self.elapsed(), source.to_owned());
+            events.push(Event { at, source, kind });
+        }
+    }
+
+    /// Returns a subscriber that records the log of `node`.
+    pub(super) fn subscriber(&self, node: &str) -> Dispatch {
+        let writer = LogWriter(self.clone(), node.to_owned());
+        let subscriber = tracing_subscriber::fmt().with_max_level(Level::INFO);
+        let subscriber = subscriber.without_time().with_target(false);
+        let subscriber = subscriber.with_ansi(false);
+        Dispatch::new(subscriber.with_writer(move || writer.clone()).finish())
+    }
+
+    /// Ends the recording, and returns the events.
+    pub(super) fn finish(&self) -> Vec<Event> {
+        mem::take(&mut *self.events.lock()).unwrap_or_default()
+    }
+}
+
+#[derive(Clone)]
+struct LogWriter(Trace, String);
+
+impl io::Write for LogWriter {
+    /// The subscriber writes each event with one call.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line).trim().to_owned();
+        self.0.push(&self.1, Kind::Log(text));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Formats the last events of each source, except its traffic.
+pub(super) fn last_events(events: &[Event]) -> String {
+    let mut by_source = BTreeMap::<_, Vec<_>>::new();
+    for event in events {
+        if !matches!(event.kind, Kind::Send { .. }) {
+            by_source.entry(&event.source).or_default().push(event);
+        }
+    }
+    let mut text = String::new();
+    for (source, events) in by_source {
+        let _ = writeln!(text, "last events of {source}:");
+        for Event { at, kind, .. } in &events[events.len().saturating_sub(EVENTS_SHOWN)..] {
+            let _ = writeln!(text, "  {:8.3}s {kind}", at.as_secs_f64());
+        }
+    }
+    text
+}
+
+/// Describes the first event in which two runs differ, and what preceded it.
+pub(super) fn first_difference(first: &[Event], second: &[Event]) -> Option<String> {
+    let is_compared = |(_, event): &(usize, &Event)| !matches!(event.kind, Kind::Log(_));
+    let [mut a, mut b] = [first, second].map(|run| run.iter().enumerate().filter(is_compared));
+    loop {
+        let (a, b) = (a.next(), b.next());
+        let position = a.map_or(first.len(), |(position, _)| position);
+        match [a, b].map(|next| next.map(|(_, event)| event)) {
+            [None, None] => return None,
+            [a, b] if a == b => {}
+            events => {
+                let end = || "the run ends".to_owned();
+                let [a, b] = events.map(|event| event.map_or_else(end, Event::to_string));
+                let (a, b) = (excerpt(&a, &b), excerpt(&b, &a));
+                let before = last_events(&first[..position]);
+                return Some(format!("  first run:  {a}\n  second run: {b}\n{before}"));
+            }
+        }
+    }
+}
+
+/// Shortens `text` to its start, and the part around its first difference from `other`.
+fn excerpt(text: &str, other: &str) -> String {
+    let pairs = text.chars().zip(other.chars());
+    let common = pairs.take_while(|(a, b)| a == b).count();
+    let part = |start, len| text.chars().skip(start).take(len).collect::<String>();
+    match common.checked_sub(CONTEXT_SHOWN) {
+        Some(start) if start > CONTEXT_SHOWN => {
+            let (head, difference) = (part(0, CONTEXT_SHOWN), part(start, 2 * CONTEXT_SHOWN));
+            format!("{head} ... {difference}")
+        }
+        _ => part(0, common + CONTEXT_SHOWN),
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { at, source, kind } = self;
+        write!(f, "{:.3}s {source} {kind}", at.as_secs_f64())
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Send { to, bytes } => write!(f, "sends to {to}: {}", bytes.escape_ascii()),
+            Self::Step(text) | Self::Log(text) => f.write_str(text),
+        }
+    }
+}

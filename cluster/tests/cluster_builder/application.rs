@@ -1,0 +1,307 @@
+//! An application with entities, an outbox, timers, sagas, a lock and a singleton, under all faults.
+//!
+//! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
+//! a ledger under a lock. The timer sends a bonus through the outbox to another account.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join, join_all};
+use greenroom::cluster::timers::{DurableTimers, Schedule, Tick};
+use greenroom::event_sourcing::{OutboxBatch, OutboxMessage};
+use greenroom::prelude::*;
+use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError};
+use greenroom::testkit::{ClusterFault, ExternalService, SimulatedCluster, Simulation};
+use greenroom::{Entities, FenceGuard};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+const ORDERS: u32 = 12;
+const ACCOUNTS: u32 = 4;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Bonuses {
+    sent: BTreeSet<u32>,
+    /// A list, so that a second delivery shows.
+    received: Vec<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum BonusEvent {
+    Sent(u32),
+    Received(u32),
+}
+
+impl EventSourced for Bonuses {
+    type Event = BonusEvent;
+
+    fn apply(&mut self, event: &BonusEvent) {
+        match *event {
+            BonusEvent::Sent(order) => _ = self.sent.insert(order),
+            BonusEvent::Received(order) => self.received.push(order),
+        }
+    }
+}
+
+struct Account(Journaled<Bonuses>);
+
+#[actor(remote = "shop/account@1")]
+impl Account {
+    #[started]
+    async fn recover(&mut self) -> ActorResult {
+        Ok(self.0.recover().await?)
+    }
+
+    #[message]
+    async fn send_bonus(&mut self, tick: Tick, done: Reply<()>) -> ActorResult {
+        let order: u32 = tick.decode()?;
+        if !self.0.state()?.sent.contains(&order) {
+            let outbox = OutboxBatch::default().send("accounts", &((order + 1) % ACCOUNTS), &order);
+            let event = BonusEvent::Sent(order);
+            self.0.append_with_outbox(event, outbox).await?;
+        }
+        done.send(());
+        Ok(())
+    }
+
+    #[message]
+    async fn receive(&mut self, message: OutboxMessage) -> ActorResult {
+        let (event, outbox) = (message.decode()?, OutboxBatch::consuming(&message));
+        let event = BonusEvent::Received(event);
+        self.0.append_with_outbox(event, outbox).await?;
+        Ok(())
+    }
+
+    #[message]
+    fn received(&mut self, reply: Reply<Vec<u32>>) -> ActorResult {
+        reply.send(self.0.state()?.received.clone());
+        Ok(())
+    }
+}
+
+struct Auditor;
+
+#[actor]
+impl Auditor {
+    #[message]
+    fn audit(&mut self) {}
+}
+
+#[derive(Default)]
+struct Bank {
+    /// The charged orders, by idempotency key.
+    charges: BTreeMap<String, u32>,
+    /// Read and written in two calls, so only the lock prevents a lost update.
+    ledger: BTreeSet<u32>,
+    ledger_guard: Option<FenceGuard<String>>,
+}
+
+impl Bank {
+    fn ledger(&mut self, fence: greenroom::Fenced<(), String>) -> Option<&mut BTreeSet<u32>> {
+        let guard = || FenceGuard::new("ledger".to_owned(), 0);
+        let admitted = self.ledger_guard.get_or_insert_with(guard).admit(fence);
+        admitted.ok().map(|()| &mut self.ledger)
+    }
+}
+
+/// What the steps of a saga use.
+#[derive(Clone)]
+struct Clients {
+    cluster: Cluster,
+    bank: ExternalService<Bank>,
+    timers: DurableTimers<u32>,
+    bonus_delay: Duration,
+}
+
+type StepResult = Result<(), Box<dyn Error + Send + Sync>>;
+
+impl Clients {
+    async fn charge(self, step: StepContext<u32>) -> StepResult {
+        let (key, order) = (step.idempotency_key().to_string(), *step.input());
+        let charge = |bank: &mut Bank| _ = bank.charges.insert(key, order);
+        Ok(self.bank.call(charge).await?)
+    }
+
+    async fn schedule_bonus(self, step: StepContext<u32>) -> StepResult {
+        let (order, delay) = (*step.input(), Schedule::after(self.bonus_delay));
+        let (account, name) = (order % ACCOUNTS, order.to_string());
+        let set = self.timers.set_with_payload(&account, &name, delay, &order);
+        Ok(set.await.map(drop)?)
+    }
+
+    async fn book(self, step: StepContext<u32>) -> StepResult {
+        let (lock, bank, order) = (self.cluster.lock("ledger").await?, self.bank, *step.input());
+        let book = async move |lease: greenroom::lock::LockLease| -> StepResult {
+            let fence = lease.fence(()).ok_or("the lock was lost")?;
+            let read = |bank: &mut Bank| bank.ledger(fence.clone()).cloned();
+            let mut ledger = bank.call(read).await?.ok_or("the read was fenced")?;
+            ledger.insert(order);
+            let write = |bank: &mut Bank| bank.ledger(fence).map(|stored| *stored = ledger);
+            Ok(bank.call(write).await?.ok_or("the write was fenced")?)
+        };
+        lock.run(2 * SECOND, book).await?
+    }
+
+    fn step<F: Future<Output = StepResult> + Send + 'static>(
+        &self,
+        step: fn(Self, StepContext<u32>) -> F,
+    ) -> impl Fn(StepContext<u32>) -> BoxFuture<'static, Result<(), StepError>> + use<F> {
+        let clients = self.clone();
+        move |context| {
+            let step = step(clients.clone(), context);
+            Box::pin(async { step.await.map_err(|it| StepError::Unknown(it.to_string())) })
+        }
+    }
+}
+
+struct Shop {
+    accounts: Entities<u32, AccountMsg>,
+    orders: Sagas<u32>,
+}
+
+async fn setup(
+    cluster: Cluster,
+    bank: ExternalService<Bank>,
+    bonus_delay: Duration,
+) -> Result<Shop, Box<dyn Error>> {
+    let accounts = cluster.event_sourced("accounts", |_: &u32, state| Account(state));
+    let (accounts, timers) = (accounts.await?, cluster.timers("accounts").await?);
+    let relay = cluster.outbox_relay("accounts", &accounts, AccountMsg::Receive);
+    relay.await?;
+    let delivery = cluster.deliver_timers(&timers, &accounts, AccountMsg::SendBonus);
+    delivery.await?;
+    cluster.singleton("auditor", |_| Auditor).await?;
+    let clients = Clients {
+        cluster: cluster.clone(),
+        bank,
+        timers,
+        bonus_delay,
+    };
+    let order = SagaDefinition::builder("order")
+        .retriable("charge", [], clients.step(Clients::charge))
+        .retriable("bonus", ["charge"], clients.step(Clients::schedule_bonus))
+        .retriable("book", ["charge"], clients.step(Clients::book));
+    let orders = cluster.sagas("orders", order.build()?).await?;
+    Ok(Shop { accounts, orders })
+}
+
+fn simulation(bank: &ExternalService<Bank>, bonus_delay: Duration) -> Simulation<Shop> {
+    let client = bank.clone();
+    let setup = move |cluster| setup(cluster, client.clone(), bonus_delay);
+    Simulation::new(3, setup).service(bank)
+}
+
+async fn place_orders(sim: &SimulatedCluster<Shop>, interval: Duration) {
+    let place = async |order: u32| {
+        sleep(interval * order).await;
+        let id = order.to_string();
+        sim.retry(async |shop| shop.orders.start(&id, order).await)
+            .await;
+    };
+    join_all((0..ORDERS).map(place)).await;
+}
+
+async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
+    let mut bonuses = Vec::new();
+    for account in 0..ACCOUNTS {
+        let received = async |shop: &Shop| {
+            let account = shop.accounts.get(&account).expect("the key is valid");
+            account.received().await
+        };
+        bonuses.extend(sim.retry(received).await);
+    }
+    bonuses.sort_unstable();
+    bonuses
+}
+
+#[test]
+fn orders_take_effect_once_under_all_faults() {
+    let bank = ExternalService::new("bank");
+    simulation(&bank, SECOND).run(0..2, async |sim| {
+        let faults = sim.inject_random_faults(12 * SECOND);
+        join(faults, place_orders(sim, SECOND)).await;
+        sim.settle().await;
+        // A timer may have been set by a clock that was up to 10 s ahead.
+        sim.fast_forward(11 * SECOND).await;
+        sim.settle().await;
+
+        let orders = Vec::from_iter(0..ORDERS);
+        assert_eq!(received_bonuses(sim).await, orders, "bonuses");
+        bank.inspect(|bank| {
+            let mut charges = Vec::from_iter(bank.charges.values().copied());
+            charges.sort_unstable();
+            assert_eq!(charges, orders, "charges");
+            assert_eq!(Vec::from_iter(bank.ledger.clone()), orders, "ledger");
+        });
+    });
+}
+
+#[test]
+fn timer_fires_after_a_day() {
+    let (bank, day) = (ExternalService::new("bank"), Duration::from_hours(24));
+    simulation(&bank, day)
+        .repeat_every(0)
+        .run(0..1, async |sim| {
+            place_orders(sim, Duration::ZERO).await;
+            sim.settle().await;
+            sim.fast_forward(day - 120 * SECOND).await;
+            sim.settle().await;
+            assert_eq!(received_bonuses(sim).await, [0; 0]);
+            sim.fast_forward(120 * SECOND).await;
+            sim.settle().await;
+            assert_eq!(received_bonuses(sim).await, Vec::from_iter(0..ORDERS));
+        });
+}
+
+#[test]
+fn saga_is_compensated_after_a_week() {
+    let week = Duration::from_hours(7 * 24);
+    let setup = async move |cluster: Cluster| {
+        let config = SagaConfig {
+            deadline: Some(week),
+            max_attempts: u32::MAX,
+            ..SagaConfig::default()
+        };
+        let wait = async |_| Err::<(), _>(StepError::Unknown("not approved yet".to_owned()));
+        let loan = SagaDefinition::<()>::builder("loan").config(config);
+        let loan = loan.compensatable("approve", [], wait, async |_| Ok(()));
+        cluster.sagas("loans", loan.build().unwrap()).await
+    };
+    Simulation::new(3, setup)
+        .repeat_every(0)
+        .run(0..1, async |sim| {
+            sim.retry(async |loans| loans.start("a", ()).await).await;
+            sim.fast_forward(week - 120 * SECOND).await;
+            sleep(5 * SECOND).await;
+            assert_eq!(sim.retry(async |it| it.in_flight().await).await.len(), 1);
+            sim.fast_forward(120 * SECOND).await;
+            let outcome = sim.retry(async |loans| loans.outcome("a").await).await;
+            assert_eq!(outcome, Some(SagaOutcome::Compensated));
+        });
+}
+
+#[test]
+fn last_node_of_a_stopping_cluster_exits_without_a_quorum() {
+    let bank = ExternalService::new("bank");
+    simulation(&bank, SECOND)
+        .repeat_every(0)
+        .run(0..1, async |sim| {
+            place_orders(sim, Duration::ZERO).await;
+            sleep(2 * SECOND).await;
+            let stop = async |node: usize| {
+                let system = sim.cluster(node).await.system().clone();
+                sleep(Duration::from_millis(
+                    system.random() % (20 << (sim.seed() % 6)),
+                ))
+                .await;
+                let start = Instant::now();
+                sim.inject(ClusterFault::Stop(node));
+                system.terminated().await;
+                start.elapsed()
+            };
+            let times = join_all((0..3).map(stop)).await;
+            assert!(times.iter().all(|time| *time < 15 * SECOND), "{times:?}");
+        });
+}

@@ -1,0 +1,251 @@
+//! `Simulation` itself: each fault has its effect, and each check can fail.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use futures::future::join;
+use greenroom::cluster::timers::Schedule;
+use greenroom::journal::WriteBatch;
+use greenroom::prelude::*;
+use greenroom::replicated_log::{KeyValue, ReplicatedLog};
+use greenroom::saga::{SagaDefinition, StepError};
+use greenroom::sim::FaultMix;
+use greenroom::testkit::ClusterFault::*;
+use greenroom::testkit::{ExternalService, ServiceError, SimulatedCluster, Simulation};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::shop::{CounterCalls as _, add, assert_contains, counters};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn bare(nodes: usize) -> Simulation<Cluster> {
+    Simulation::new(nodes, async |cluster| Ok::<_, Infallible>(cluster)).repeat_every(0)
+}
+
+/// Returns the report of a simulation that must fail.
+fn report<T: 'static>(
+    simulation: Simulation<T>,
+    test: impl AsyncFn(&SimulatedCluster<T>),
+) -> String {
+    let panic = catch_unwind(AssertUnwindSafe(|| simulation.run(0..1, test)));
+    *panic.expect_err("it fails").downcast().expect("a message")
+}
+
+/// Writes record `index` to a local journal.
+async fn write(cluster: &Cluster, index: u64) -> bool {
+    let mut batch = WriteBatch::default();
+    batch.put(0, index, vec![1]);
+    cluster.journal("test").write(batch).await.is_ok()
+}
+
+#[test]
+fn disk_faults_delay_lose_and_refuse_writes() {
+    bare(1).run(0..1, async |sim| {
+        sim.inject(SlowDisk(0, SECOND));
+        let start = Instant::now();
+        assert_eq!(sim.call(0, async |it| write(it, 0).await).await, Some(true));
+        assert!((SECOND..2 * SECOND).contains(&start.elapsed()));
+        // The first crash precedes the sync, and the second only its acknowledgment.
+        for (index, delay) in [(1, SECOND / 4), (2, SECOND * 3 / 4)] {
+            sim.settle().await;
+            sim.inject(SlowDisk(0, SECOND));
+            let crash = async {
+                sleep(delay).await;
+                sim.inject(Crash(0));
+            };
+            let written = sim.call(0, async |it| write(it, index).await);
+            assert_eq!(join(written, crash).await.0, None);
+        }
+        sim.settle().await;
+        sim.inject(FullDisk(0));
+        assert_ne!(sim.call(0, async |it| write(it, 3).await).await, Some(true));
+        sleep(3 * SECOND).await;
+        sim.settle().await;
+        let records = sim.node(0).await.journal("test").read_all(0).await.unwrap();
+        assert_eq!(records, [(0, vec![1]), (2, vec![1])]);
+    });
+}
+
+#[test]
+fn overlapping_faults_last_until_each_is_healed() {
+    bare(3).run(0..1, async |sim| {
+        let (n0, n1) = (sim.node(0).await, sim.node(1).await);
+        let skew = || {
+            n0.system()
+                .wall_time()
+                .duration_since(n1.system().wall_time())
+        };
+        sim.inject(ClockAhead(0, 3 * SECOND));
+        sim.inject(ClockBehind(1, SECOND));
+        assert_eq!(skew().unwrap(), 4 * SECOND);
+        sim.heal(&ClockAhead(0, 3 * SECOND));
+        assert_eq!(skew().unwrap(), SECOND);
+
+        let is_ready = async || {
+            sleep(4 * SECOND).await;
+            let readiness = sim.call(0, async |node| node.readiness().await.is_ok());
+            timeout(SECOND, readiness).await == Ok(Some(true))
+        };
+        let faults = [
+            Partition(vec![0]),
+            PartialPartition(0, 1),
+            OneWayPartition(2, 0),
+            Pause(0),
+            Crash(0),
+        ];
+        faults.iter().for_each(|fault| sim.inject(fault.clone()));
+        // Each heal leaves the node without a quorum.
+        for healed in [&faults[4..], &faults[3..4], &faults[..1]] {
+            healed.iter().for_each(|fault| sim.heal(fault));
+            assert!(!is_ready().await, "{healed:?}");
+        }
+        sim.settle().await;
+        assert!(is_ready().await);
+    });
+}
+
+#[test]
+fn service_faults_have_their_effects() {
+    let counter = ExternalService::<u32>::new("counter");
+    bare(1).service(&counter).run(0..2, async |sim| {
+        let cases = [
+            (ServiceSlow("counter", SECOND), Ok(()), 1, 1_010),
+            (ServiceDown("counter"), Err(ServiceError::Refused), 1, 5),
+            (
+                ServiceLosesReplies("counter"),
+                Err(ServiceError::TimedOut),
+                2,
+                1_005,
+            ),
+        ];
+        for (fault, result, count, millis) in cases {
+            sim.inject(fault.clone());
+            let start = Instant::now();
+            assert_eq!(counter.call(|count| *count += 1).await, result);
+            assert_eq!(start.elapsed().as_millis(), millis);
+            assert_eq!(counter.inspect(|count| *count), count);
+            sim.heal(&fault);
+        }
+    });
+}
+
+#[test]
+fn rolling_restart_runs_the_new_release_on_the_old_data() {
+    let release = |number: u32| {
+        async move |cluster: Cluster| Ok::<_, Infallible>((number, counters(&cluster).await))
+    };
+    Simulation::new(3, release(1)).run(0..1, async |sim| {
+        add(&sim.node(0).await.1, "a", 5).await;
+        sim.rolling_restart(release(2)).await;
+        sim.inject_for(Crash(1), SECOND).await;
+        for node in 0..3 {
+            let (number, counters) = &*sim.node(node).await;
+            assert_eq!((*number, add(counters, "a", 0).await), (2, 5));
+        }
+    });
+}
+
+#[test]
+fn failure_is_shrunk_to_the_fault_that_causes_it() {
+    let counter = ExternalService::<u32>::new("counter");
+    let report = report(bare(1).service(&counter), async |sim| {
+        let mut mix = FaultMix::new(1, SECOND);
+        for _ in 0..8 {
+            mix = mix
+                .with(1, |_| Pause(0))
+                .with(1, |_| ServiceDown("counter"));
+        }
+        let calls = async {
+            for call in 0..200 {
+                assert!(counter.call(|_| ()).await.is_ok(), "call {call} failed");
+            }
+        };
+        join(sim.inject_mix(&mix), calls).await;
+        panic!("another failure");
+    });
+    let parts = [
+        "seed 0 fails: call ",
+        "it needs 1 of the ",
+        ": counter is down\nlast events of counter:",
+        "refuses a call",
+        "last events of n0:",
+        "became Raft leader",
+    ];
+    assert_contains(&report, &parts);
+}
+
+#[test]
+fn nondeterminism_is_reported_with_the_first_difference() {
+    let setup = async |cluster: Cluster| cluster.log::<KeyValue>("prices").await;
+    let runs = Cell::new(0);
+    let report = report(Simulation::new(3, setup), async |sim| {
+        sleep(SECOND / 10 * runs.replace(runs.get() + 1)).await;
+        let read = async |log: &ReplicatedLog<KeyValue>| log.read(|_| ()).await;
+        sim.retry(read).await;
+    });
+    let parts = [
+        "two runs of seed 0 differ",
+        "first run:",
+        "sends",
+        "HashMap",
+    ];
+    assert_contains(&report, &parts);
+}
+
+#[test]
+fn unfinished_work_is_listed() {
+    let simulation = bare(1).settle_timeout(5 * SECOND);
+    let report = report(simulation, async |sim| {
+        let node = sim.node(0).await;
+        let fail = async |_| Err::<(), _>(StepError::Unknown("down".to_owned()));
+        let saga = SagaDefinition::<()>::builder("order").retriable("ship", [], fail);
+        let orders = node.sagas("orders", saga.build().unwrap()).await.unwrap();
+        orders.start("7", ()).await.unwrap();
+        // Nothing delivers the tick or the outbox message.
+        let timers = node.timers::<u32>("carts").await.unwrap();
+        let now = Schedule::after(Duration::ZERO);
+        timers.set(&1, "remind", now).await.unwrap();
+        let counter = counters(&node).await.get(&"a".to_owned()).unwrap();
+        counter.forward("b".to_owned(), 1).await.unwrap();
+        sleep(SECOND).await;
+    });
+    let parts = [
+        "has not settled 5s after the last fault",
+        "saga orders/7 is running",
+        "timer \"remind\" of entity carts/1 is overdue",
+        "an outbox message to counters/b is not delivered",
+    ];
+    assert_contains(&report, &parts);
+}
+
+#[test]
+fn lost_write_is_reported() {
+    let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+    let report = report(Simulation::new(1, setup), async |sim| {
+        let (backup, [disk, _]) = (greenroom::journal::MemoryDisk::default(), sim.disks(0));
+        backup.copy_from(&disk);
+        add(&*sim.node(0).await, "a", 1).await;
+        sim.inject(Crash(0));
+        disk.copy_from(&backup);
+    });
+    assert_contains(&report, &["of log \"greenroom.", "and then lost"]);
+}
+
+#[test]
+fn failed_node_and_stuck_test_are_reported() {
+    let failed = report(bare(1), async |sim| {
+        sim.node(0)
+            .await
+            .system()
+            .fail(Failure::message("no license"));
+        sleep(SECOND).await;
+    });
+    assert_contains(&failed, &["n0 fails", "no license"]);
+    let stuck = report(bare(1).time_limit(5 * SECOND), async |sim| {
+        sim.inject(Crash(0));
+        sim.node(0).await;
+    });
+    assert_contains(&stuck, &["did not finish within 5s", "injects: n0 crashes"]);
+}
