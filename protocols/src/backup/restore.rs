@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::BackupError;
 use super::format::Decoder;
 use crate::journal::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, OfflineStore, Storage, WriteBatch};
-use crate::replicated_log::{ConfigurationError, LogOwner, MemberKind, NodeName, StoppedReplica};
+use crate::replicated_log::{ConfigurationError, MemberKind, NodeName, StoppedReplica};
 
 /// The settings for restoring a backup on one node of a new cluster.
 ///
@@ -156,9 +156,7 @@ impl Restore {
         let (mut logs, mut id) = (Vec::new(), 0);
         while let Some(journal) = store.next_journal(id)? {
             id = journal.id;
-            let claim = journal.claim.as_ref();
-            let is_log = claim.is_some_and(|(_, owner)| LogOwner::parse(owner).is_some());
-            match (self.contents, is_log, claim) {
+            match (self.contents, journal.is_replica, &journal.claim) {
                 (Contents::Logs, false, _) | (Contents::LocalJournals, true, _) => {
                     store.stage_deletion(id)?;
                 }
@@ -226,9 +224,7 @@ pub fn force_new_cluster(
     let (mut logs, mut id) = (Vec::new(), 0);
     while let Some(journal) = store.next_journal(id)? {
         id = journal.id;
-        if let Some((name, _)) = journal
-            .claim
-            .filter(|(_, owner)| LogOwner::parse(owner).is_some())
+        if let Some((name, _)) = journal.claim.filter(|_| journal.is_replica)
             && let Some(replica) = read_replica(&mut store, &name, cluster_id)?
         {
             let node = replica.node().clone();

@@ -34,5 +34,5 @@ pub use record_format::{CorruptRecord, CorruptionKind};
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub(crate) use shared::{Claim, LeaseCheck, SharedStorage};
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
-pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE};
+pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, REPLICA_INDEX};
 pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use super::record_format::{append_trailer, verify_and_strip_trailer};
 use super::scan::verify_unnamed;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
-use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, WriteBatch};
+use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, REPLICA_INDEX, WriteBatch};
 
 /// The key of a record that exists only during a restore. It is the lowest key, so it is the record
 /// that is read when a storage is opened.
@@ -61,6 +61,8 @@ pub(crate) struct StoredJournal {
     pub(crate) id: u64,
     /// The journal's name and its owner's, if it was ever claimed.
     pub(crate) claim: Option<(String, String)>,
+    /// Whether the replica of a log has claimed it.
+    pub(crate) is_replica: bool,
 }
 
 const fn keyspace_range(journal: u64, keyspace: u8) -> RangeInclusive<RecordKey> {
@@ -103,14 +105,16 @@ impl<'a> OfflineStore<'a> {
             return Ok(None);
         };
         let keys = keyspace_range(key.journal, OWNER_KEYSPACE);
-        let mut texts = Vec::new();
+        let (mut texts, mut is_replica) = (Vec::new(), false);
         for (key, record) in self.storage.read_page(keys, READ_PAGE_BYTES)? {
+            is_replica |= key.index == REPLICA_INDEX;
             texts.push(String::from_utf8_lossy(&verify_unnamed(key, record)?).into_owned());
         }
         let mut texts = texts.into_iter();
         Ok(Some(StoredJournal {
             id: key.journal,
             claim: texts.next().zip(texts.next()),
+            is_replica,
         }))
     }
 

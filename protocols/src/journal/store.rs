@@ -32,6 +32,10 @@ pub(crate) const OWNER_KEYSPACE: u8 = u8::MAX;
 /// The record in [`OWNER_KEYSPACE`] that holds the cluster ID under which the journal was restored.
 pub(crate) const CLUSTER_ID_INDEX: u64 = 2;
 
+/// The empty record in [`OWNER_KEYSPACE`] that marks the journal of a log's replica. Backups and
+/// dumps treat those differently from the journals of other components.
+pub(crate) const REPLICA_INDEX: u64 = 3;
+
 /// The approximate size of one page of a read. A larger record is still returned whole.
 pub(super) const READ_PAGE_BYTES: usize = 1 << 20;
 
@@ -328,6 +332,23 @@ impl Journal {
         owner: &str,
         former: &[String],
     ) -> Result<Self, JournalError> {
+        self.claim_and_write(owner, former, WriteBatch::default())
+            .await
+    }
+
+    /// Like [`claim`](Self::claim), but also marks the journal as that of a replica.
+    pub(crate) async fn claim_for_replica(&self, owner: &str) -> Result<Self, JournalError> {
+        let mut batch = WriteBatch::default();
+        batch.put(OWNER_KEYSPACE, REPLICA_INDEX, Vec::new());
+        self.claim_and_write(owner, &[], batch).await
+    }
+
+    async fn claim_and_write(
+        &self,
+        owner: &str,
+        former: &[String],
+        mut batch: WriteBatch,
+    ) -> Result<Self, JournalError> {
         let claimed_error = |current: &str| JournalError::Claimed {
             journal: self.name.to_string(),
             owner: current.to_owned(),
@@ -355,7 +376,6 @@ impl Journal {
             }
         }
         // Written even if unchanged: on a shared storage, this fences the previous process.
-        let mut batch = WriteBatch::default();
         batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
         batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
         self.write(batch).await?;

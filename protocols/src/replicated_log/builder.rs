@@ -29,11 +29,10 @@ use super::entry_loader::EntryLoader;
 use super::error::StartError;
 use super::event_logging::ReplicaLogger;
 use super::handle::ReplicatedLog;
-use super::journal::ReplicaJournal;
+use super::journal::{ReplicaJournal, describe_replica};
 use super::leader_lease::LeaderLease;
 use super::leader_tasks::KillOnDrop;
 use super::learner_expiry::LearnerExpiry;
-use super::log_owner::LogOwner;
 use super::pending_requests::PendingRequests;
 use super::raft_handle::RaftHandle;
 use super::recovery::set_backup_barrier;
@@ -259,8 +258,8 @@ impl ReplicaOptions {
         self.config.validate().map_err(RaftOpenError::from)?;
         let resolver = self.resolver();
         let node = self.transport.local_name();
-        let owner = LogOwner::new(&self.name, &node).to_string();
-        let journal = journal.claim(&owner).await?;
+        let owner = describe_replica(&self.name, &node);
+        let journal = journal.claim_for_replica(&owner).await?;
         let recovered = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
             Some(recovered) => recovered,
             None => {

@@ -8,9 +8,8 @@ use thiserror::Error;
 
 use super::error::StartError;
 use super::journal::StoredReplica;
-use super::log_owner::LogOwner;
 use super::snapshot_format::SnapshotReader;
-use crate::journal::{JournalError, OWNER_KEYSPACE, OfflineStore, Storage};
+use crate::journal::{JournalError, OWNER_KEYSPACE, OfflineStore, REPLICA_INDEX, Storage};
 
 /// A journal that [`list_journals`] found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,8 +109,7 @@ pub fn dump_journal(
 ) -> Result<(), DumpError> {
     let mut store = OfflineStore::open(storage)?;
     let claim = store.read_all(name, OWNER_KEYSPACE)?;
-    let owner = claim.get(1).map(|(_, text)| String::from_utf8_lossy(text));
-    if owner.is_some_and(|owner| LogOwner::parse(&owner).is_some()) {
+    if claim.iter().any(|(index, _)| *index == REPLICA_INDEX) {
         return dump_replica(&mut store, name, &mut visit);
     }
     let mut exists = !claim.is_empty();

@@ -92,6 +92,11 @@ fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
     postcard::to_allocvec(record).expect("Raft metadata is serializable")
 }
 
+/// Returns the owner for which the replica of `log` on `node` claims its journal.
+pub(super) fn describe_replica(log: &str, node: &NodeName) -> String {
+    format!("log {log:?} on node {node}")
+}
+
 fn check_owner(replica: &ReplicaId, node: &NodeName) -> Result<(), StartError> {
     match replica.node == *node {
         true => Ok(()),

@@ -19,7 +19,6 @@ mod kv;
 mod leader_lease;
 mod leader_tasks;
 mod learner_expiry;
-mod log_owner;
 mod pending_requests;
 mod raft_handle;
 mod recovery;
@@ -53,7 +52,6 @@ pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConf
 pub use leader_lease::{LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
 pub use leader_tasks::LeaderElection;
-pub(crate) use log_owner::LogOwner;
 pub use raft_handle::{RaftHandle, Status};
 pub(crate) use recovery::StoppedReplica;
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};

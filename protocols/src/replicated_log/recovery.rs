@@ -27,8 +27,7 @@ use greenroom_protocols_core::sharding::stable_hash;
 use super::any_backend::AnyBackend;
 use super::error::{ProposeError, StartError};
 use super::handle::read_with_retry;
-use super::journal::StoredReplica;
-use super::log_owner::LogOwner;
+use super::journal::{StoredReplica, describe_replica};
 use crate::journal::{
     Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
 };
@@ -125,7 +124,7 @@ impl StoppedReplica {
         };
         let members = members.iter().map(|(node, kind)| (replica(node), *kind));
         let members = Configuration::new(members)?;
-        let owner = LogOwner::new(&self.0.log, node).to_string();
+        let owner = describe_replica(&self.0.log, node);
         let mut batch = self.0.move_to_group(group, replica(node), members, term);
         batch.put(OWNER_KEYSPACE, 1, owner.into_bytes());
         Ok(batch)
