@@ -4,7 +4,6 @@
 //! chose the wrong store would work until its first restart.
 
 use std::error::Error;
-use std::fmt;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::ops::RangeInclusive;
@@ -33,8 +32,9 @@ pub(crate) const LOCAL_DIR: &str = "local";
 /// The journal whose owner is the `cluster.id` of the replicas.
 const CLUSTER_ID: &str = "greenroom/cluster-id";
 
-/// The journal whose owner is the node and the cluster to which a store belongs.
-const IDENTITY: &str = "greenroom/identity";
+/// The journals whose owners are the node and the cluster to which a store belongs.
+const NODE_NAME: &str = "greenroom/node-name";
+const CLUSTER_NAME: &str = "greenroom/cluster-name";
 
 /// The keyspace in which a journal records its owner.
 const OWNER_KEYSPACE: u8 = u8::MAX;
@@ -193,38 +193,6 @@ fn io_kind(error: &StorageError) -> Option<io::ErrorKind> {
     Some(error.source()?.downcast_ref::<io::Error>()?.kind())
 }
 
-/// The node and the cluster to which a store belongs. Its text is the owner of [`IDENTITY`], so
-/// the format must never change.
-struct Identity {
-    node: String,
-    /// The name of the cluster, quoted and escaped.
-    cluster: String,
-}
-
-impl Identity {
-    fn new(node: &str, cluster: &str) -> Self {
-        Self {
-            node: node.to_owned(),
-            cluster: format!("{cluster:?}"),
-        }
-    }
-
-    fn parse(stored: &[u8]) -> Option<Self> {
-        let text = str::from_utf8(stored).ok()?;
-        let (node, cluster) = text.strip_prefix("node ")?.split_once(" of cluster ")?;
-        Some(Self {
-            node: node.to_owned(),
-            cluster: cluster.to_owned(),
-        })
-    }
-}
-
-impl fmt::Display for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} of cluster {}", self.node, self.cluster)
-    }
-}
-
 impl Stores {
     pub(super) async fn open(system: &System, open: OpenStores) -> Result<Self, ClusterError> {
         let stores = open(system.clone()).await;
@@ -233,20 +201,24 @@ impl Stores {
 
     /// Records the settings that must never change, or checks them against the recorded ones.
     pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
-        let identity = Identity::new(node, &config.cluster_name).to_string();
+        let cluster = config.cluster_name.as_str();
         // A store with an owner goes first, so that a refused node does not claim the other one.
         let mut stores = vec![&self.local, &self.replicated];
-        let local_owner = self.local.journal(IDENTITY).read(OWNER_KEYSPACE, ..).await;
+        let local_owner = self.local.journal(NODE_NAME).read(OWNER_KEYSPACE, ..).await;
         if config.uses_postgres() {
             stores.remove(0);
         } else if local_owner.is_ok_and(|records| records.is_empty()) {
             stores.reverse();
         }
         for store in stores {
-            if let Some(owner) = claim(store, IDENTITY, &identity).await? {
+            let other_node = claim(store, NODE_NAME, node).await?;
+            let other_cluster = claim(store, CLUSTER_NAME, cluster).await?;
+            if other_node.is_some() || other_cluster.is_some() {
                 let reason = format!(
-                    "the data belongs to {owner}, not to {identity}; correct `node.name` and \
-                     `cluster.name`, or use another directory"
+                    "the data belongs to node {} of cluster {:?}, not to node {node} of cluster \
+                     {cluster:?}; correct `node.name` and `cluster.name`, or use another directory",
+                    other_node.as_deref().unwrap_or(node),
+                    other_cluster.as_deref().unwrap_or(cluster),
                 );
                 return Err(ClusterError::config(DATA_DIR, reason));
             }
@@ -277,19 +249,12 @@ pub(crate) async fn reassign(
     node: Option<&NodeName>,
     cluster_id: Option<u8>,
 ) -> Result<(), Failure> {
-    let records = store.journal(IDENTITY).read(OWNER_KEYSPACE, 1..=1).await?;
-    let recorded = records
-        .first()
-        .and_then(|(_, owner)| Identity::parse(owner));
-    let Some(recorded) = recorded else {
+    let owner = store.journal(NODE_NAME).read(OWNER_KEYSPACE, ..).await?;
+    if owner.is_empty() {
         return Err(Failure::message("the data is not that of a `Cluster` node"));
-    };
-    let identity = node.map(|node| Identity {
-        node: node.to_string(),
-        ..recorded
-    });
+    }
     let owners = [
-        identity.map(|identity| (IDENTITY, identity.to_string())),
+        node.map(|node| (NODE_NAME, node.to_string())),
         cluster_id.map(|id| (CLUSTER_ID, id.to_string())),
     ];
     for (journal, owner) in owners.into_iter().flatten() {
