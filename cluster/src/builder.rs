@@ -1,6 +1,7 @@
 //! [`ClusterBuilder`]: configures and starts a node.
 
 use std::ffi::OsStr;
+use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs};
@@ -101,17 +102,24 @@ impl ClusterBuilder {
         self
     }
 
+    /// Records that `method` has set `key`, so that an error about the key can say so.
+    fn set_by(mut self, key: &'static str, method: &str) -> Self {
+        let origin = format!("`ClusterBuilder::{method}`");
+        self.config.origins.record(key, origin);
+        self
+    }
+
     /// Sets `cluster.name`. Nodes of different clusters refuse to connect. Default: `greenroom`.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.config.cluster_name = name.into();
-        self
+        self.set_by("cluster.name", "cluster_name")
     }
 
     /// Sets `cluster.id`, the ID of the latest [recovery](crate::backup). Nodes with different IDs
     /// refuse to connect. Default: 0, for a cluster that was never recovered.
     pub fn cluster_id(mut self, id: u8) -> Self {
         self.config.cluster_id = id;
-        self
+        self.set_by("cluster.id", "cluster_id")
     }
 
     /// Sets `cluster.voters`: the name and `HOST:PORT` of each node that votes in the replicated
@@ -125,41 +133,41 @@ impl ClusterBuilder {
         self.config.voters = voters
             .map(|(name, address)| (name.into(), address.into()))
             .collect();
-        self
+        self.set_by("cluster.voters", "voters")
     }
 
     /// Sets `node.name`, a lowercase host name that is unique in the cluster and stays the same
     /// across restarts. Required in a cluster of several nodes. Default: `local`.
     pub fn node_name(mut self, name: impl Into<String>) -> Self {
         self.config.node_name = Some(name.into());
-        self
+        self.set_by("node.name", "node_name")
     }
 
     /// Sets `node.listen`, the `HOST:PORT` to bind. Default: the [advertised](Self::advertise)
     /// address, or else a free port on `127.0.0.1`.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.config.listen = Some(address.into());
-        self
+        self.set_by("node.listen", "listen")
     }
 
     /// Sets `node.advertise`, the `HOST:PORT` at which other nodes reach this one. Default: this
     /// node's entry in the [voters](Self::voters), or else the listening address.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.config.advertise = Some(address.into());
-        self
+        self.set_by("node.advertise", "advertise")
     }
 
     /// Sets `node.data_dir`, which is created if it is missing. Default: `greenroom-data`.
     pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.config.data_dir = directory.into();
-        self
+        self.set_by("node.data_dir", "data_dir")
     }
 
     /// Sets `node.insecure`, which allows connections to other hosts without TLS. Anyone with
     /// network access can then read all messages and impersonate any node. Default: `false`.
     pub fn insecure(mut self, insecure: bool) -> Self {
         self.config.insecure = insecure;
-        self
+        self.set_by("node.insecure", "insecure")
     }
 
     /// Enables mutual TLS with `identity`, instead of the files in the `tls` section.
@@ -168,7 +176,7 @@ impl ClusterBuilder {
             identity: Some(identity),
             ..TlsConfig::default()
         };
-        self
+        self.set_by("tls", "tls")
     }
 
     /// Sets `etcd.endpoints`, the client URLs of the [etcd](crate#etcd) cluster that replaces
@@ -191,20 +199,20 @@ impl ClusterBuilder {
     /// Sets the timeouts and limits of all replicated logs. Use the same values on all nodes.
     pub fn raft(mut self, config: RaftConfig) -> Self {
         self.config.raft = config;
-        self
+        self.set_by("raft", "raft")
     }
 
     /// Sets the shard count, lease duration and hashing. Use the same values on all nodes.
     pub fn sharding(mut self, config: ShardingConfig) -> Self {
         self.config.sharding = config;
-        self
+        self.set_by("sharding", "sharding")
     }
 
     /// Sets `sharding.weight`, this node's share of the shards relative to the other nodes. With 0,
     /// it hosts no entities but can send to them. Default: 1.
     pub fn weight(mut self, weight: u32) -> Self {
         self.config.weight = weight;
-        self
+        self.set_by("sharding.weight", "weight")
     }
 
     /// Sets the timeouts and limits of this node's two-phase commit coordinator and participants.
@@ -263,10 +271,16 @@ impl ClusterBuilder {
     /// # Cancel safety
     ///
     /// If cancelled, parts of the node may keep running until `system` shuts down.
-    pub async fn start(self, system: &System) -> Result<Cluster, ClusterError> {
+    pub async fn start(mut self, system: &System) -> Result<Cluster, ClusterError> {
         if let Some(error) = self.error {
             return Err(error);
         }
+        let origins = take(&mut self.config.origins);
+        let started = self.start_node(system).await;
+        started.map_err(|error| origins.explain(error))
+    }
+
+    async fn start_node(self, system: &System) -> Result<Cluster, ClusterError> {
         let config = self.config;
         config.validate()?;
         let topology = Topology::new(&config)?;

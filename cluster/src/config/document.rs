@@ -31,11 +31,17 @@ macro_rules! document {
         struct $name { $($key: Option<$type>,)+ })+
 
         impl Document {
-            /// Overrides `config` with the keys that are set. Fails with a key and a reason.
-            pub(super) fn apply(self, config: &mut Config) -> Result<(), (&'static str, String)> {
+            /// Overrides `config` with the keys that are set. `origin` names the place that sets a
+            /// key. Fails with a key and a reason.
+            pub(super) fn apply(
+                self,
+                config: &mut Config,
+                origin: &dyn Fn(&str) -> String,
+            ) -> Result<(), (&'static str, String)> {
                 $($(if let Some(value) = self.$section.$key {
                     let key = concat!(stringify!($section), ".", stringify!($key));
                     config.$($field).+ = $check(value).map_err(|reason| (key, reason))?.into();
+                    config.origins.record(key, origin(key));
                 })+)+
                 Ok(())
             }

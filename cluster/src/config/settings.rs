@@ -15,6 +15,7 @@ use super::discovery::DiscoveryConfig;
 use super::etcd::EtcdConfig;
 use super::expected_voters::ExpectedVoters;
 use super::kubernetes::KubernetesConfig;
+use super::sources::Origins;
 use crate::error::ClusterError;
 
 /// Without the feature, `postgres.url` is a known key that has no valid value.
@@ -52,6 +53,7 @@ pub(crate) struct Config {
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
     pub(crate) two_phase: TwoPhaseConfig,
+    pub(crate) origins: Origins,
     /// Checks what the node does, if it runs in a simulation.
     #[cfg(feature = "testkit")]
     pub(crate) monitor: Option<crate::monitor::NodeMonitor>,
@@ -89,6 +91,7 @@ impl Default for Config {
             sharding: ShardingConfig::default(),
             weight: 1,
             two_phase: TwoPhaseConfig::default(),
+            origins: Origins::default(),
             #[cfg(feature = "testkit")]
             monitor: None,
         }

@@ -1,5 +1,6 @@
 //! Reads settings from TOML and from environment variables.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::iter::once;
 
@@ -16,6 +17,42 @@ use crate::error::ClusterError;
 /// The prefix of the environment variables. Two underscores keep them apart from the variables
 /// that Kubernetes sets for a service, such as `GREENROOM_CLUSTER_PORT`.
 const ENV_PREFIX: &str = "GREENROOM__";
+
+/// The place that set each key last, such as a line of a file.
+#[derive(Debug, Default)]
+pub(crate) struct Origins(BTreeMap<&'static str, String>);
+
+impl Origins {
+    /// Records the origin of `key`. A section, such as `raft`, replaces the origins of its keys.
+    pub(crate) fn record(&mut self, key: &'static str, origin: String) {
+        self.0.retain(|known, _| !is_within(known, key));
+        self.0.insert(key, origin);
+    }
+
+    /// Adds to an error about a key or a section the places that set it. Such an error can only be
+    /// found once all sources have been applied.
+    pub(crate) fn explain(&self, error: ClusterError) -> ClusterError {
+        let ClusterError::Config { key, reason } = &error else {
+            return error;
+        };
+        let origins = self.0.iter().filter(|(known, _)| is_within(known, key));
+        let mut origins: Vec<_> = origins.map(|(_, origin)| &**origin).collect();
+        if origins.is_empty() {
+            let section = key.split('.').next().and_then(|name| self.0.get(name));
+            origins.extend(section.map(String::as_str));
+        }
+        origins.dedup();
+        match origins.is_empty() {
+            true => error,
+            false => invalid(key, reason, &origins.join(" and ")),
+        }
+    }
+}
+
+/// Returns whether `key` is `scope`, or is in the section `scope`.
+fn is_within(key: &str, scope: &str) -> bool {
+    key == scope || key.split('.').next() == Some(scope)
+}
 
 impl Config {
     /// Applies the settings in `text`. `source` names the text in errors.
@@ -36,14 +73,14 @@ impl Config {
             reason: error.message().to_owned(),
         })?;
         let sections = root.get_ref();
-        let refuse = |key: &str, reason: &str| {
+        let origin = |key: &str| {
             let mut parts = key.split(['.', '[']);
             let section = parts.next().and_then(|section| sections.get(section));
             let name = parts.next().unwrap_or_default();
             let value = section.map(|section| section.get_ref().get(name).unwrap_or(section));
-            let origin = value.map_or_else(|| source.to_owned(), |at| location(at.span().start));
-            invalid(key, reason, &origin)
+            value.map_or_else(|| source.to_owned(), |at| location(at.span().start))
         };
+        let refuse = |key: &str, reason: &str| invalid(key, reason, &origin(key));
         // serde would quote the value, as in `postgres = "URL"`, and take an array for a section.
         if let Some((key, _)) = sections.iter().find(|(_, v)| !v.get_ref().is_table()) {
             let reason = "not a section; put each key in its section, such as `name` in `[node]`";
@@ -58,7 +95,7 @@ impl Config {
                 };
                 refuse(&key, &(rename_types(reason) + example))
             })?;
-        let applied = document.apply(self);
+        let applied = document.apply(self, &origin);
         applied.map_err(|(key, reason)| refuse(key, &reason))
     }
 
@@ -89,7 +126,7 @@ impl Config {
         let entries = MapDeserializer::new(once((name, Untyped(text))));
         let document = Document::deserialize(MapDeserializer::new(once((section, entries))))
             .map_err(|error| invalid(key, &error.to_string(), origin))?;
-        let applied = document.apply(self);
+        let applied = document.apply(self, &|_| origin.to_owned());
         applied.map_err(|(key, reason)| invalid(key, &reason, origin))
     }
 }

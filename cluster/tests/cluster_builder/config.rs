@@ -6,6 +6,7 @@ use std::net::TcpListener;
 use greenroom::remote::TestCa;
 use greenroom_cluster::{Cluster, ClusterBuilder};
 use greenroom_protocols::journal::MemoryStorage;
+use greenroom_protocols::sharding::ShardingConfig;
 use tempfile::TempDir;
 
 use crate::shop::{assert_contains, eventually, refusal, start, stop, wait_until_ready};
@@ -377,4 +378,37 @@ async fn nodes_connect_over_tcp_with_certificates_from_files() {
     assert!(voter.inspect().await.certificate.is_some());
     stop(&learner).await;
     stop(&voter).await;
+}
+
+#[tokio::test]
+async fn errors_found_at_the_start_name_the_source_that_set_the_key_last() {
+    let toml = "[node]\nname = 'n1'\n[sharding]\nshard_count = 0";
+    let variable = [("GREENROOM__SHARDING__SHARD_COUNT", "5000")];
+    let sharding = ShardingConfig {
+        shard_count: 0,
+        ..ShardingConfig::default()
+    };
+    let timeouts = "[raft]\nheartbeat_interval = '1s'\nelection_timeout_min = '2s'";
+    for (builder, origin) in [
+        (builder().toml(toml), "the TOML text, line 4"),
+        (
+            builder().toml(toml).env(variable),
+            "the environment variable GREENROOM__SHARDING__SHARD_COUNT",
+        ),
+        (
+            builder().toml(toml).sharding(sharding),
+            "`ClusterBuilder::sharding`",
+        ),
+        (
+            builder().toml(timeouts),
+            "the TOML text, line 3 and the TOML text, line 2",
+        ),
+        (
+            builder().toml("node.listen = 'nowhere'"),
+            "the TOML text, line 1",
+        ),
+        (builder().cluster_name(""), "`ClusterBuilder::cluster_name`"),
+    ] {
+        assert_contains(&refusal(builder).await, &[&format!("(in {origin})")]);
+    }
 }
