@@ -115,7 +115,7 @@ groups:
           description: Look for "did not acknowledge" in the logs, or a missing call to deliver_timers.
 
       - alert: GreenroomTimersNearLimit
-        expr: max by (job) (greenroom_timers_utilization_ratio) > 0.8
+        expr: max by (job) (greenroom_timers_size_bytes / greenroom_timers_size_limit_bytes) > 0.8
         labels:
           severity: warning
         annotations:

@@ -6,7 +6,8 @@ tests:
     input_series:
       - { series: 'greenroom_component_up{job="shop"}', values: 1x30 }
       - { series: 'greenroom_timers_max_overdue_seconds{job="shop"}', values: 1x30 }
-      - { series: 'greenroom_timers_utilization_ratio{job="shop"}', values: 0.1x30 }
+      - { series: 'greenroom_timers_size_bytes{job="shop"}', values: 10x30 }
+      - { series: 'greenroom_timers_size_limit_bytes{job="shop"}', values: 100x30 }
       - { series: 'greenroom_raft_has_leader{job="shop"}', values: 1x30 }
       - { series: 'greenroom_raft_elections_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_raft_max_follower_lag_entries{job="shop"}', values: 3x30 }
@@ -39,7 +40,8 @@ tests:
       - { series: 'greenroom_sagas_stuck{job="shop"}', values: 1x30 }
       - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
       - { series: 'greenroom_timers_max_overdue_seconds{job="shop"}', values: 400x30 }
-      - { series: 'greenroom_timers_utilization_ratio{job="shop"}', values: 0.9x30 }
+      - { series: 'greenroom_timers_size_bytes{job="shop"}', values: 90x30 }
+      - { series: 'greenroom_timers_size_limit_bytes{job="shop"}', values: 100x30 }
       - { series: 'greenroom_certificate_not_before_timestamp_seconds{job="shop"}', values: 0x30 }
       - { series: 'greenroom_certificate_expiry_timestamp_seconds{job="shop"}', values: 900x30 }
       - { series: 'greenroom_members{job="shop",instance="alone",state="alive"}', values: 1x30 }

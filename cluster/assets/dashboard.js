@@ -52,7 +52,7 @@ function renderCluster({ name, node, not_ready, cluster, timers }) {
   table('participants', ['Participant', 'In doubt', 'Oldest (s)'], rows(cluster.in_doubt, (count, participant) =>
     [count, (cluster.in_doubt_max_age_millis[participant] / 1000).toFixed(1)]));
   table('timers', ['Timers', 'Space used', 'Most overdue (s)'], timers?.count
-    ? [[timers.count, `${(100 * timers.utilization).toFixed(1)}%`, timers.max_overdue_seconds.toFixed(1)]] : []);
+    ? [[timers.count, `${(100 * timers.size / timers.size_limit).toFixed(1)}%`, timers.max_overdue_seconds.toFixed(1)]] : []);
   table('breakers', ['Pipeline', 'State'], rows(cluster.breakers, state => [state === 'closed' ? good(state) : bad(state)]));
 }
 

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use futures::future::join3;
-use greenroom_protocols::inspect::Inspector;
-use metrics::{describe_gauge, gauge};
-use tokio::time::sleep;
+use greenroom_protocols::inspect::{Inspector, Sample, Statistics};
+use greenroom_resilience::Pipeline;
+use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
+
+/// How long a report waits for the timers. It is below the inspector's own timeout.
+const READ_TIMEOUT: Duration = Duration::from_millis(900);
 
 impl Cluster {
     /// Reports the metrics of this node to the installed `metrics` recorder every `period`, until
@@ -31,44 +34,56 @@ impl Cluster {
         let (cluster, period) = (self.clone(), period.max(Duration::from_millis(1)));
         async move {
             let system = cluster.system();
-            let protocols = Inspector::report_metrics_with(|| cluster.inspector(), system, period);
-            let others = cluster.registry().until_shutdown(async {
+            // Only the metrics include the timers, because reading them takes a quorum.
+            let timers = Timers(cluster.clone());
+            let inspector = || cluster.inspector().statistics("durable", &timers);
+            let protocols = Inspector::report_metrics_with(inspector, system, period);
+            let pipelines = cluster.registry().until_shutdown(async {
                 loop {
-                    cluster.report_pipelines_and_timers().await;
+                    let pipelines = cluster.registry().pipelines.lock().clone();
+                    pipelines.iter().for_each(Pipeline::report_metrics);
                     sleep(period).await;
                 }
             });
-            _ = join3(system.report_metrics(period), protocols, others).await;
+            _ = join3(system.report_metrics(period), protocols, pipelines).await;
         }
     }
+}
 
-    async fn report_pipelines_and_timers(&self) {
-        let pipelines = self.registry().pipelines.lock().clone();
-        for pipeline in pipelines {
-            pipeline.report_metrics();
-        }
-        let Some(timers) = self.timer_totals().await else {
-            return;
+/// The durable timers of the whole cluster.
+#[derive(Clone)]
+struct Timers(Cluster);
+
+impl Statistics for Timers {
+    const KIND: &'static str = "timers";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        // The log of the timers reports its own failures, and a node with only a Lease has none.
+        let totals = timeout(READ_TIMEOUT, self.0.timer_totals()).await;
+        let Ok(Some(totals)) = totals else {
+            return Some(Vec::new());
         };
-        for (name, help, value) in [
-            (
+        Some(vec![
+            Sample::new(
                 "greenroom_timers",
                 "Durable timers in the cluster.",
-                timers.count as f64,
+                totals.count as u64,
             ),
-            (
-                "greenroom_timers_utilization_ratio",
-                "The size of all durable timers, relative to its limit.",
-                timers.utilization,
+            Sample::new(
+                "greenroom_timers_size_bytes",
+                "The size of all durable timers.",
+                totals.size as u64,
             ),
-            (
+            Sample::new(
+                "greenroom_timers_size_limit_bytes",
+                "The size above which new timers are refused.",
+                totals.size_limit as u64,
+            ),
+            Sample::new(
                 "greenroom_timers_max_overdue_seconds",
                 "How long the oldest unacknowledged tick has been due, or 0.",
-                timers.max_overdue_seconds,
+                totals.max_overdue_seconds as u64,
             ),
-        ] {
-            describe_gauge!(name, help);
-            gauge!(name, "system" => self.system().name().to_owned()).set(value);
-        }
+        ])
     }
 }

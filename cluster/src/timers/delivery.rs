@@ -13,6 +13,8 @@ use std::ops::RangeInclusive;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
@@ -22,6 +24,7 @@ use greenroom::codec::{self, CodecError};
 use greenroom::supervision::Backoff;
 use greenroom::{Entities, Failure, Reply};
 use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::inspect::{Sample, Statistics};
 use greenroom_protocols::replicated_log::ProposeError;
 use greenroom_protocols::sharding::Sharding;
 use parking_lot::Mutex;
@@ -84,6 +87,31 @@ pub(crate) struct Delivery<K, M> {
     convert: Box<dyn Fn(Tick, Reply<()>) -> M + Send + Sync>,
     /// Limits the warnings about unacknowledged ticks, by timer ID.
     warnings: Mutex<WarningLimiter<u64>>,
+    counts: DeliveryCounts,
+}
+
+/// The numbers of ticks that entities have and have not acknowledged.
+#[derive(Clone, Default)]
+struct DeliveryCounts(Arc<[AtomicU64; 2]>);
+
+impl Statistics for DeliveryCounts {
+    const KIND: &'static str = "timer_deliveries";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        let [acknowledged, failed] = self.0.each_ref().map(|count| count.load(Ordering::Relaxed));
+        Some(vec![
+            Sample::new(
+                "greenroom_timer_ticks_acknowledged_total",
+                "Ticks of durable timers that this node delivered, and an entity acknowledged.",
+                acknowledged,
+            ),
+            Sample::new(
+                "greenroom_timer_ticks_failed_total",
+                "Ticks of durable timers that this node failed to deliver.",
+                failed,
+            ),
+        ])
+    }
 }
 
 impl<K, M> Delivery<K, M>
@@ -105,7 +133,11 @@ where
             entities: entities.clone(),
             convert: Box::new(convert),
             warnings: Mutex::default(),
+            counts: DeliveryCounts::default(),
         };
+        let (name, counts) = (&timers.entity_type, &delivery.counts);
+        let registry = &local.registry;
+        registry.inspect(|inspector| inspector.statistics(name, counts));
         local.tasks.spawn("timer delivery", delivery.run());
     }
 
@@ -181,12 +213,7 @@ where
             .catch_unwind()
             .await;
         let result = result.unwrap_or_else(|_| Err(Failure::message("the conversion panicked")));
-        #[cfg(feature = "metrics")]
-        count_tick(
-            self.local.system.name(),
-            &address.entity_type,
-            result.is_ok(),
-        );
+        self.counts.0[usize::from(result.is_err())].fetch_add(1, Ordering::Relaxed);
         let outcome = match result {
             Ok(()) => Command::Acknowledge {
                 id,
@@ -249,26 +276,4 @@ async fn drive<F: Future>(
         future.as_mut().poll(cx)
     })
     .await
-}
-
-/// Counts one delivery of a durable timer's tick.
-#[cfg(feature = "metrics")]
-fn count_tick(system: &str, entity_type: &str, is_acknowledged: bool) {
-    let name = "greenroom_timer_deliveries_total";
-    metrics::describe_counter!(
-        name,
-        "Ticks of durable timers that this node has delivered, by outcome."
-    );
-    // Both series exist from the first tick, so that `rate` sees the first failure.
-    for (outcome, is_counted) in [
-        ("acknowledged", is_acknowledged),
-        ("failed", !is_acknowledged),
-    ] {
-        let labels = [
-            ("system", system.to_owned()),
-            ("entity_type", entity_type.to_owned()),
-            ("outcome", outcome.to_owned()),
-        ];
-        metrics::counter!(name, &labels).increment(is_counted.into());
-    }
 }

@@ -165,7 +165,8 @@ impl<K> DurableTimers<K> {
 #[derive(Serialize)]
 pub(crate) struct TimerTotals {
     pub(crate) count: usize,
-    pub(crate) utilization: f64,
+    pub(crate) size: usize,
+    pub(crate) size_limit: usize,
     pub(crate) max_overdue_seconds: f64,
 }
 
@@ -176,7 +177,8 @@ impl TimerTotals {
         let overdue = earliest.map_or(0, |due| now(system).saturating_sub(due));
         Some(Self {
             count,
-            utilization: size as f64 / MAX_TABLE_SIZE as f64,
+            size,
+            size_limit: MAX_TABLE_SIZE,
             max_overdue_seconds: overdue as f64 / 1e3,
         })
     }

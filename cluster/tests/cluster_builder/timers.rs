@@ -304,9 +304,9 @@ async fn unacknowledged_ticks_are_retried_with_backoff_and_show_in_the_metrics()
     assert_contains(
         &recorder.handle().render(),
         &[
-            "greenroom_timers{system=\"shop\"} 2\n",
-            "greenroom_timers_max_overdue_seconds{system=\"shop\"} 100",
-            "entity_type=\"alarms\",outcome=\"acknowledged\"} 2\n",
+            "greenroom_timers{system=\"shop\",name=\"durable\"} 2\n",
+            "greenroom_timers_max_overdue_seconds{system=\"shop\",name=\"durable\"} 100",
+            "greenroom_timer_ticks_acknowledged_total{system=\"shop\",name=\"alarms\"} 2\n",
         ],
     );
 }
