@@ -159,6 +159,6 @@ async fn open_logs(
     };
     let stores = Stores::open(system, stores).await?;
     stores.claim(local.node.name(), config).await?;
-    let raft = Raft::new(local, config, &stores.replicated, scratch_directory);
+    let raft = Raft::start(local, config, &stores.replicated, scratch_directory).await?;
     Ok((Logs::Raft(Box::new(raft)), stores))
 }

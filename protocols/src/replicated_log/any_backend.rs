@@ -4,17 +4,22 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::MemberKind;
+use tokio::time::sleep;
 
 use super::any_state::{AnyRead, AnyValue};
 use super::backend::{ConsensusBackend, LeaderInfo};
 use super::error::ProposeError;
 use super::leader_lease::LeaderLease;
 use super::state_machine::StateMachine;
+
+/// How often a backend that cannot report its changes is assumed to have changed.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The methods of a [`ConsensusBackend`]. The built-in backends implement only this trait, so that
 /// they are compiled once.
@@ -27,6 +32,11 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
     fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>>;
 
     fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>>;
+
+    /// See [`ReplicatedLog::changed`](super::ReplicatedLog::changed).
+    fn changed(&self) -> BoxFuture<'static, ()> {
+        Box::pin(sleep(POLL_INTERVAL))
+    }
 
     fn lease(&self) -> &Arc<LeaderLease>;
 

@@ -29,6 +29,7 @@ use super::entry_loader::EntryLoader;
 use super::error::StartError;
 use super::event_logging::ReplicaLogger;
 use super::handle::ReplicatedLog;
+use super::heartbeats::SharedHeartbeats;
 use super::journal::{ReplicaJournal, describe_replica};
 use super::leader_lease::LeaderLease;
 use super::leader_tasks::KillOnDrop;
@@ -40,6 +41,7 @@ use super::recovery::set_backup_barrier;
 use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
+use super::shared_raft::SharedRaft;
 use super::snapshot_progress::Snapshots;
 use super::snapshot_store::SnapshotStore;
 use super::stale_journal::StaleJournalDetector;
@@ -94,6 +96,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             transport: Transport {
                 node: node.clone(),
                 direct_peers: None,
+                heartbeats: None,
             },
             name: name.to_owned(),
             initial_members: Vec::new(),
@@ -194,6 +197,16 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
+    /// Sends the heartbeats of this log together with those of other logs while it is idle. It
+    /// takes effect once all replicas do so. Default: the log sends its own.
+    ///
+    /// If `heartbeats` was started with timeouts that do not suit this log's
+    /// [configuration](Self::config), the log warns and sends its own.
+    pub fn share_heartbeats(mut self, heartbeats: &SharedHeartbeats) -> Self {
+        self.options.transport.heartbeats = Some(heartbeats.clone());
+        self
+    }
+
     /// Calls `observer` with the index and the term of each entry that this replica applies. A test
     /// can compare them across replicas and restarts, to check that no committed entry is lost.
     #[cfg(feature = "testkit")]
@@ -249,13 +262,21 @@ impl ReplicaOptions {
     }
 
     async fn open(
-        self,
+        mut self,
         system: &System,
         journal: Journal,
         state_type: StateType,
     ) -> Result<Arc<dyn AnyBackend>, StartError> {
         // Validate first, because bootstrapping can wait indefinitely for peers.
         self.config.validate().map_err(RaftOpenError::from)?;
+        let heartbeats = &mut self.transport.heartbeats;
+        if let Some(heartbeats) = heartbeats.take_if(|it| !it.suits(&self.config)) {
+            tracing::warn!(
+                log = self.name,
+                ?heartbeats,
+                "not sharing heartbeats: start them with this log's `RaftConfig`"
+            );
+        }
         let resolver = self.resolver();
         let node = self.transport.local_name();
         let owner = describe_replica(&self.name, &node);
@@ -354,6 +375,17 @@ impl ReplicaOptions {
         state
     }
 
+    /// Returns the role that this replica asks for, and the other initial members.
+    fn join_as(&self, raft: &Raft<Bytes>) -> (MemberKind, Vec<NodeName>) {
+        let (local, members) = (self.transport.local_name(), self.initial_members.iter());
+        let (own, others): (Vec<_>, Vec<_>) = members.partition(|member| member.0 == local);
+        // The persisted configuration takes precedence over the initial members.
+        let kind = raft.configuration().kind_of(raft.id());
+        let kind = kind.or_else(|| own.first().map(|(_, kind, _)| *kind));
+        let others = others.into_iter().map(|(name, ..)| name.clone());
+        (kind.unwrap_or(MemberKind::Voter), others.collect())
+    }
+
     async fn spawn_replica(
         self,
         system: &System,
@@ -372,16 +404,11 @@ impl ReplicaOptions {
         let raft = Raft::open(Duration::ZERO, group, state, self.config.clone(), rng)?;
         let events = system.topic(&self.actor_name())?;
         let (actor_name, local) = (self.actor_name(), self.transport.local_name());
-        // The persisted configuration takes precedence over the initial members.
-        let join_as = raft.configuration().kind_of(raft.id());
-        let (local_members, others): (Vec<_>, Vec<_>) = self
-            .initial_members
-            .into_iter()
-            .partition(|member| member.0 == local);
-        let join_as = join_as.or_else(|| local_members.first().map(|(_, kind, _)| *kind));
-        let others = others.into_iter().map(|(name, ..)| name);
-        let join_as = (join_as.unwrap_or(MemberKind::Voter), others.collect());
+        let join_as = self.join_as(&raft);
         let (transport, name) = (self.transport, self.name);
+        let heartbeats = transport.heartbeats.clone();
+        let applied_index = raft.snapshot_index();
+        let (raft, changed) = (SharedRaft::new(raft, started_at, &lease), Arc::default());
         let logger = ReplicaLogger::new(&name, local);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
         let initial_members = journal.initial_members().clone();
@@ -396,8 +423,12 @@ impl ReplicaOptions {
             events: events.clone(),
             lease: Arc::clone(&lease),
             halted: Arc::clone(&halted),
-            applied_index: raft.snapshot_index(),
-            committed_index: raft.snapshot_index(),
+            core: Arc::clone(&raft.core),
+            heartbeats,
+            changed: Arc::clone(&changed),
+            announced_index: applied_index,
+            applied_index,
+            committed_index: applied_index,
             snapshots: Snapshots::new(store, self.snapshot_every, snapshot.as_deref()),
             entry_loader: EntryLoader::default(),
             pending: PendingRequests::new(),
@@ -424,6 +455,7 @@ impl ReplicaOptions {
             events,
             lease,
             halted,
+            changed,
         })
     }
 }

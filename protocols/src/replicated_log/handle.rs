@@ -177,6 +177,32 @@ impl<A: StateMachine> ReplicatedLog<A> {
         Ok(downcast(read_local(&*self.0, erase_query(query)).await?))
     }
 
+    /// Returns a future that completes when the local state may have changed since this call. Call
+    /// it before a read, and await it afterwards, to read again only when that is useful.
+    ///
+    /// With the built-in Raft, it completes when this replica applies an entry or stops. With other
+    /// backends, and once the replica has stopped, it completes after 100 ms.
+    ///
+    /// ```
+    /// # use greenroom::replicated_log::{KeyValue, ProposeError, ReplicatedLog};
+    /// # async fn demo(log: ReplicatedLog<KeyValue>) -> Result<(), ProposeError> {
+    /// loop {
+    ///     let changed = log.changed();
+    ///     if log.read(|store| store.get("ready").is_some()).await? {
+    ///         break;
+    ///     }
+    ///     changed.await;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub fn changed(&self) -> impl Future<Output = ()> + Send + use<A> {
+        self.0.changed()
+    }
+
     /// Returns the leader as last known to this node, which may be out of date. Use it for
     /// monitoring and request routing. For work that only the leader may do, use
     /// [`leadership`](Self::leadership).

@@ -13,6 +13,7 @@ mod error;
 mod event_logging;
 pub mod external;
 mod handle;
+mod heartbeats;
 mod idle_tracker;
 mod journal;
 mod kv;
@@ -28,6 +29,7 @@ mod replica_io;
 mod replica_membership;
 mod rpc;
 mod sessions;
+mod shared_raft;
 mod snapshot_format;
 mod snapshot_progress;
 mod snapshot_schedule;
@@ -47,6 +49,7 @@ pub use greenroom_protocols_core::raft::{
     Configuration, ConfigurationError, Event, GroupId, MemberKind, RaftConfig, ReplicaId,
 };
 pub use handle::ReplicatedLog;
+pub use heartbeats::SharedHeartbeats;
 pub use journal::has_replica;
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
 pub use leader_lease::{LeaderLease, Leadership};

@@ -12,19 +12,19 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, AskError, Outcome, Reply, Topic};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::raft::{
-    Configuration, Event, GroupId, Input, MemberKind, Raft, ReplicaId,
-};
+use greenroom_protocols_core::raft::{Configuration, Event, GroupId, Input, MemberKind, ReplicaId};
 use greenroom_resilience::Deadline;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::any_backend::AnyBackend;
+use super::any_backend::{AnyBackend, POLL_INTERVAL};
 use super::any_state::{AnyRead, AnyValue};
 use super::backend::LeaderInfo;
 use super::error::ProposeError;
 use super::leader_lease::LeaderLease;
 use super::replica_clients::check_size;
 use super::replica_io::{ReplicaHost, ReplicaMsg};
+use super::shared_raft::SharedRaft;
 use super::stats::ReplicaInfo;
 use crate::host::DriverMsg;
 
@@ -36,6 +36,7 @@ pub struct RaftHandle {
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
+    pub(super) changed: Arc<Notify>,
 }
 
 /// The Raft state of one replica.
@@ -101,13 +102,16 @@ impl RaftHandle {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn status(&self) -> Result<Status, ProposeError> {
-        let status = DriverMsg::query(|raft: &Raft<Bytes>, _| Status {
-            id: raft.id().clone(),
-            members: raft.configuration().clone(),
-            leader: raft.leader().cloned(),
-            term: raft.term(),
-            last_index: raft.last_entry_id().index,
-            commit_index: raft.commit_index(),
+        let status = DriverMsg::query(|raft: &SharedRaft, _| {
+            let raft = raft.lock();
+            Status {
+                id: raft.id().clone(),
+                members: raft.configuration().clone(),
+                leader: raft.leader().cloned(),
+                term: raft.term(),
+                last_index: raft.last_entry_id().index,
+                commit_index: raft.commit_index(),
+            }
         });
         let status = self.driver.ask(status).await;
         status.map_err(|_| ProposeError::Stopped)
@@ -195,6 +199,14 @@ impl AnyBackend for RaftHandle {
             }))
         }
         .boxed()
+    }
+
+    fn changed(&self) -> BoxFuture<'static, ()> {
+        let changed = Arc::clone(&self.changed).notified_owned();
+        match self.lease.is_closed() {
+            true => sleep(POLL_INTERVAL).boxed(),
+            false => changed.boxed(),
+        }
     }
 
     fn lease(&self) -> &Arc<LeaderLease> {

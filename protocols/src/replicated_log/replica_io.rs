@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
+use std::mem::replace;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,17 +17,20 @@ use greenroom_protocols_core::raft::{
     self, CommittedEntries, Entry, Event, Input, MemberKind, Message, Output, Payload, Raft,
     SnapshotDigest, StorageWrite,
 };
+use tokio::sync::Notify;
 
 use super::any_state::{AnyState, StateType};
 use super::entry_loader::EntryLoader;
 use super::error::{ProposeError, StartError};
 use super::event_logging::ReplicaLogger;
+use super::heartbeats::SharedHeartbeats;
 use super::journal::{MIN_EVICTED_SIZE, ReplicaJournal};
 use super::leader_lease::LeaderLease;
 use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, ReplicaRpc};
+use super::shared_raft::{ReplicaCore, SharedRaft};
 use super::snapshot_progress::{MAX_BACKLOG, REQUEST_OVERHEAD, Snapshots};
 use super::stale_journal::StaleJournalDetector;
 use super::stats::{ReplicaInfo, ReplicaStats};
@@ -107,6 +111,11 @@ pub(super) struct ReplicaHost {
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
+    pub(super) core: Arc<ReplicaCore>,
+    pub(super) heartbeats: Option<SharedHeartbeats>,
+    /// Notified when `applied_index` has passed `announced_index`, and when the replica stops.
+    pub(super) changed: Arc<Notify>,
+    pub(super) announced_index: u64,
     /// The index of the last applied entry.
     pub(super) applied_index: u64,
     /// The index of the last entry that Raft has handed over. It is ahead of `applied_index` only
@@ -454,39 +463,8 @@ impl ReplicaHost {
             },
         }
     }
-}
 
-impl Drop for ReplicaHost {
-    fn drop(&mut self) {
-        self.lease.close();
-    }
-}
-
-impl Host for ReplicaHost {
-    type Machine = Raft<Bytes>;
-    type Message = ReplicaMsg;
-
-    async fn started(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
-        (self.publish)(&ctx.adapt(|rpc| DriverMsg::Host(ReplicaMsg::Rpc(rpc)))?);
-        let events = self.events.clone();
-        let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
-        self.publisher = Some(publisher.await?);
-        ctx.pipe_to_self(ctx.system().failed(), |_| {
-            DriverMsg::Host(ReplicaMsg::SystemFailed)
-        })?;
-        self.resolve_initial_members(ctx)?;
-        self.journal
-            .watch(ctx, DriverMsg::Input(Input::PersistFailed(0)));
-        self.write_completions = Some(ctx.adapt(|WriteCompleted { seq, result }| {
-            DriverMsg::Input(match result {
-                Ok(()) => Input::Persisted(seq),
-                Err(_) => Input::PersistFailed(seq),
-            })
-        })?);
-        Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
-    }
-
-    async fn handle_message(
+    fn dispatch(
         &mut self,
         message: ReplicaMsg,
         raft: &Raft<Bytes>,
@@ -541,8 +519,65 @@ impl Host for ReplicaHost {
         }
         Ok(None)
     }
+}
 
-    fn before_outputs(&mut self, raft: &Raft<Bytes>) {
+impl Drop for ReplicaHost {
+    fn drop(&mut self) {
+        self.lease.close();
+        self.changed.notify_waiters();
+    }
+}
+
+impl Host for ReplicaHost {
+    type Machine = SharedRaft;
+    type Message = ReplicaMsg;
+
+    async fn started(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
+        (self.publish)(&ctx.adapt(|rpc| DriverMsg::Host(ReplicaMsg::Rpc(rpc)))?);
+        if let Some(heartbeats) = &self.heartbeats {
+            heartbeats.register(self.journal.state().group, &self.core, ctx.myself());
+        }
+        let events = self.events.clone();
+        let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
+        self.publisher = Some(publisher.await?);
+        ctx.pipe_to_self(ctx.system().failed(), |_| {
+            DriverMsg::Host(ReplicaMsg::SystemFailed)
+        })?;
+        self.resolve_initial_members(ctx)?;
+        self.journal
+            .watch(ctx, DriverMsg::Input(Input::PersistFailed(0)));
+        self.write_completions = Some(ctx.adapt(|WriteCompleted { seq, result }| {
+            DriverMsg::Input(match result {
+                Ok(()) => Input::Persisted(seq),
+                Err(_) => Input::PersistFailed(seq),
+            })
+        })?);
+        Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
+    }
+
+    async fn handle_message(
+        &mut self,
+        message: ReplicaMsg,
+        raft: &SharedRaft,
+        ctx: &mut ReplicaContext,
+    ) -> Result<Option<Input<Bytes>>, Failure> {
+        if let ReplicaMsg::PeerResolved(name, resolution) = &message {
+            self.core.set_peer(name, resolution.channels());
+        }
+        self.dispatch(message, &raft.lock(), ctx)
+    }
+
+    fn after_outputs(&mut self) {
+        if replace(&mut self.announced_index, self.applied_index) != self.applied_index {
+            self.changed.notify_waiters();
+        }
+        if let Some(heartbeats) = &self.heartbeats {
+            heartbeats.adopt_if_idle(&self.core);
+        }
+    }
+
+    fn before_outputs(&mut self, raft: &SharedRaft) {
+        let raft = &*raft.lock();
         self.logger.term = raft.term();
         self.stats.observe(raft);
         self.snapshots.observe(raft);

@@ -96,7 +96,9 @@ impl ReplicaHost {
         }
         // The leader does not tell a learner that it was removed, but only stops sending to it.
         let may_have_expired = self.learners.as_mut().is_some_and(|learners| {
-            !std::mem::take(&mut learners.has_received) && self.join_as.0 == MemberKind::Learner
+            let has_received = std::mem::take(&mut learners.has_received);
+            !(self.core.take_has_received() || has_received)
+                && self.join_as.0 == MemberKind::Learner
         });
         if raft.is_awaiting_join() || may_have_expired {
             // The leader may have become a voter after this replica started.

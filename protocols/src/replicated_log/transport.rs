@@ -11,13 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use greenroom::remote::{Node, ReconnectingRef};
+use greenroom::remote::{Node, ReconnectingRef, RemoteLookupError, RemoteMessage, ResolveError};
 use greenroom::{ActorRef, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, GroupId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::heartbeats::{Batch, PUBLISHED_NAME, SharedHeartbeats};
 use super::rpc::{BootstrapState, LeaseParams, ReplicaRpc};
 use crate::host::WarningLimiter;
 
@@ -27,6 +28,8 @@ pub(super) struct PeerChannels {
     pub(super) data: ActorRef<ReplicaRpc>,
     /// The channel for votes and heartbeats, which must not queue behind log entries.
     control: ActorRef<ReplicaRpc>,
+    /// The actor that takes the heartbeats of idle logs, if both nodes have one.
+    pub(super) heartbeats: Option<ActorRef<Batch>>,
 }
 
 /// The local node, through which a replica communicates with its peers.
@@ -35,6 +38,7 @@ pub(super) struct Transport {
     pub(super) node: Node,
     /// Set by [`link_directly`](super::ReplicatedLogBuilder::link_directly).
     pub(super) direct_peers: Option<DirectPeers>,
+    pub(super) heartbeats: Option<SharedHeartbeats>,
 }
 
 /// The replicas of one log that bypass their nodes.
@@ -72,16 +76,44 @@ impl Transport {
         let peers = self.direct_peers.as_ref();
         if let Some(data) = peers.and_then(|peers| peers.lock().get(target).cloned()) {
             let control = data.clone();
-            return Ok(PeerChannels { data, control });
+            return Ok(PeerChannels {
+                data,
+                control,
+                heartbeats: None,
+            });
         }
-        let actor = |name: String| {
-            let actor = ReconnectingRef::<ReplicaRpc>::new(&self.node, target.as_str(), &name);
-            address.into_iter().fold(actor, ReconnectingRef::address)
+        let data = self.lookup(target, address, &data_name(log)).await?;
+        let control = self.lookup(target, address, &control_name(log)).await?;
+        let heartbeats = match self.heartbeats {
+            Some(_) => self.lookup(target, address, PUBLISHED_NAME).await,
+            None => {
+                return Ok(PeerChannels {
+                    data,
+                    control,
+                    heartbeats: None,
+                });
+            }
+        };
+        let heartbeats = match heartbeats {
+            Err(ResolveError::Lookup(RemoteLookupError::NotFound { .. })) => None,
+            result => Some(result?),
         };
         Ok(PeerChannels {
-            data: actor(data_name(log)).resolve().await?,
-            control: actor(control_name(log)).resolve().await?,
+            data,
+            control,
+            heartbeats,
         })
+    }
+
+    async fn lookup<M: RemoteMessage>(
+        &self,
+        target: &NodeName,
+        address: Option<&str>,
+        name: &str,
+    ) -> Result<ActorRef<M>, ResolveError> {
+        let actor = ReconnectingRef::new(&self.node, target.as_str(), name);
+        let actor = address.into_iter().fold(actor, ReconnectingRef::address);
+        actor.resolve().await
     }
 }
 
@@ -107,6 +139,15 @@ pub(super) enum Resolution {
     /// The peer has different lease parameters, so it could vote for another node while this one
     /// holds a lease.
     LeaseParamsMismatch(LeaseParams),
+}
+
+impl Resolution {
+    pub(super) fn channels(&self) -> Option<PeerChannels> {
+        match self {
+            Self::Resolved(channels) => Some(channels.clone()),
+            _ => None,
+        }
+    }
 }
 
 /// The delay after a failed lookup before the next attempt.

@@ -9,7 +9,8 @@ use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, StateMachine,
+    MemberKind, NodeName, RaftConfig, ReplicatedLog, ReplicatedLogBuilder, SharedHeartbeats,
+    StateMachine,
 };
 use tokio::sync::SetOnce;
 
@@ -27,6 +28,7 @@ pub(crate) struct Raft {
     local: LocalNode,
     store: JournalStore,
     config: RaftConfig,
+    heartbeats: SharedHeartbeats,
     #[cfg(feature = "testkit")]
     monitor: Option<crate::monitor::NodeMonitor>,
     /// The directory for the temporary files of state machines.
@@ -41,13 +43,15 @@ pub(crate) struct Raft {
 }
 
 impl Raft {
-    pub(crate) fn new(
+    pub(crate) async fn start(
         local: &LocalNode,
         config: &Config,
         store: &JournalStore,
         scratch_directory: PathBuf,
-    ) -> Self {
-        Self {
+    ) -> Result<Self, ClusterError> {
+        let heartbeats = SharedHeartbeats::start(&local.system, &local.node, &config.raft).await;
+        Ok(Self {
+            heartbeats: heartbeats.map_err(|error| ClusterError::start("heartbeats", error))?,
             local: local.clone(),
             store: store.clone(),
             config: config.raft.clone(),
@@ -58,7 +62,7 @@ impl Raft {
             voter_tracker: None,
             is_recovered: config.cluster_id > 0,
             has_joined: SetOnce::new(),
-        }
+        })
     }
 
     /// Starts the configured source, and bootstrap if `cluster.expected_voters` is set. Waits for
@@ -89,6 +93,7 @@ impl Raft {
     ) -> Result<ReplicatedLog<A>, Failure> {
         let builder = ReplicatedLog::builder(&self.local.node, id.name())
             .config(self.config.clone())
+            .share_heartbeats(&self.heartbeats)
             .scratch_directory(&self.scratch_directory)
             .learner_timeout(LEARNER_TIMEOUT);
         #[cfg(feature = "testkit")]

@@ -1,0 +1,274 @@
+//! [`SharedHeartbeats`]: sends the heartbeats of all idle logs on a node together.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom::remote::{Node, RemoteMessage};
+use greenroom::supervision::RestartType;
+use greenroom::{Actor, ActorRef, ActorResult, Context, SpawnError, System};
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::raft::{GroupId, Message, RaftConfig};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::replica_io::{ReplicaHost, ReplicaMsg};
+use super::rpc::ReplicaRpc;
+use super::shared_raft::{ReplicaCore, Step};
+use crate::actor_factory::once;
+use crate::compact_encoding::Opaque;
+use crate::host::DriverMsg;
+
+pub(super) const PUBLISHED_NAME: &str = "greenroom/heartbeats";
+
+/// The maximum number of heartbeats in one message. With the longest node names, they still fit in
+/// the 16 KiB that the control connection accepts.
+const MAX_BATCH_LEN: usize = 64;
+
+/// Sends the heartbeats of all idle logs on a node in one message for each peer. Cheap to clone.
+///
+/// Start one on each node, and pass it to [`share_heartbeats`] for each log. A `Cluster` does this
+/// for all of its logs. The idea is that of CockroachDB's coalesced heartbeats.
+///
+/// A log is idle once it has had no command for two heartbeat intervals and all replicas have all
+/// entries. Its leader then sends five heartbeats per [`election_timeout_min`], but no more than
+/// before. The election timeouts do not change, so failover takes no longer.
+///
+/// ```
+/// use greenroom::System;
+/// use greenroom::remote::Node;
+/// use greenroom::replicated_log::{KeyValue, RaftConfig, ReplicatedLog, SharedHeartbeats};
+///
+/// # async fn demo(system: System, node: Node) -> Result<(), greenroom::SpawnError> {
+/// let heartbeats = SharedHeartbeats::start(&system, &node, &RaftConfig::default()).await?;
+/// let stock = ReplicatedLog::<KeyValue>::builder(&node, "stock").share_heartbeats(&heartbeats);
+/// let prices = ReplicatedLog::<KeyValue>::builder(&node, "prices").share_heartbeats(&heartbeats);
+/// # Ok(()) }
+/// ```
+///
+/// [`share_heartbeats`]: super::ReplicatedLogBuilder::share_heartbeats
+/// [`election_timeout_min`]: RaftConfig::election_timeout_min
+#[derive(Clone)]
+pub struct SharedHeartbeats {
+    actor: ActorRef<HeartbeatMsg>,
+    replicas: Replicas,
+    interval: Duration,
+}
+
+type Replicas = Arc<Mutex<BTreeMap<GroupId, Replica>>>;
+
+struct Replica {
+    core: Weak<ReplicaCore>,
+    actor: ActorRef<DriverMsg<ReplicaHost>>,
+}
+
+/// Heartbeats or responses of several logs, from one node to another.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Batch(Opaque<Vec<Message<Bytes>>>);
+
+impl RemoteMessage for Batch {
+    const NAME: &'static str = "greenroom/heartbeats@1";
+    const IS_LOSS_TOLERANT: bool = true;
+}
+
+enum HeartbeatMsg {
+    Received(Batch),
+    /// A leader has become idle.
+    StartTimer,
+    Tick,
+}
+
+/// Returns the interval between the heartbeats of an idle log with `config`.
+fn idle_interval(config: &RaftConfig) -> Duration {
+    config
+        .heartbeat_interval
+        .max(config.election_timeout_min / 5)
+}
+
+impl SharedHeartbeats {
+    /// Starts the actor that exchanges heartbeats for the logs on `node`, at the rate that `config`
+    /// needs. It runs until `system` shuts down.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpawnError`] if the node already has one, or the system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the actor may still have started.
+    pub async fn start(
+        system: &System,
+        node: &Node,
+        config: &RaftConfig,
+    ) -> Result<Self, SpawnError> {
+        let (replicas, interval) = (Replicas::default(), idle_interval(config));
+        let actor = once(HeartbeatActor {
+            node: node.clone(),
+            replicas: Arc::clone(&replicas),
+            interval,
+            is_timer_set: false,
+        });
+        let actor = system.spawn(format!("heartbeats-{}", node.name()), actor);
+        Ok(Self {
+            actor: actor.restart(RestartType::Temporary).await?,
+            replicas,
+            interval,
+        })
+    }
+
+    /// Returns whether the heartbeats are frequent enough for a log with `config`. A shorter
+    /// interval than the log's own would skip some of them.
+    pub(super) fn suits(&self, config: &RaftConfig) -> bool {
+        (config.heartbeat_interval..=idle_interval(config)).contains(&self.interval)
+    }
+
+    pub(super) fn register(
+        &self,
+        group: GroupId,
+        core: &Arc<ReplicaCore>,
+        actor: ActorRef<DriverMsg<ReplicaHost>>,
+    ) {
+        let (mut replicas, core) = (self.replicas.lock(), Arc::downgrade(core));
+        replicas.retain(|_, replica| replica.core.strong_count() > 0);
+        replicas.insert(group, Replica { core, actor });
+    }
+
+    /// Takes over the timers of `core`, if it has become idle.
+    pub(super) fn adopt_if_idle(&self, core: &ReplicaCore) {
+        // A stopping actor has released its replicas, but may still accept messages.
+        let is_adopted = || {
+            !self.replicas.lock().is_empty()
+                && self.actor.try_tell(HeartbeatMsg::StartTimer).is_ok()
+        };
+        if core.begin_idle() && !is_adopted() {
+            core.end_idle();
+        }
+    }
+}
+
+impl fmt::Debug for SharedHeartbeats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedHeartbeats")
+            .field("interval", &self.interval)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Replica {
+    /// Makes the replica's actor run its own timers, and execute its outputs.
+    fn wake(&self, core: &ReplicaCore) {
+        core.end_idle();
+        // If the mailbox is full, the actor is about to do both anyway.
+        let _ = self.actor.try_tell(DriverMsg::Timeout);
+    }
+}
+
+/// The messages of one step, by the node that they are for.
+#[derive(Default)]
+struct Batches(BTreeMap<NodeName, (ActorRef<Batch>, Vec<Message<Bytes>>)>);
+
+impl Batches {
+    fn push(&mut self, to: &ActorRef<Batch>, message: Message<Bytes>) {
+        let batch = self.0.entry(message.to.node.clone());
+        let (_, messages) = batch.or_insert_with(|| (to.clone(), Vec::new()));
+        messages.push(message);
+    }
+
+    fn send(self) {
+        for (to, mut messages) in self.0.into_values() {
+            while !messages.is_empty() {
+                let batch = messages.split_off(messages.len().saturating_sub(MAX_BATCH_LEN));
+                // Raft tolerates message loss.
+                let _ = to.try_tell(Batch(Opaque(batch)));
+            }
+        }
+    }
+}
+
+struct HeartbeatActor {
+    node: Node,
+    replicas: Replicas,
+    interval: Duration,
+    is_timer_set: bool,
+}
+
+impl HeartbeatActor {
+    /// Sends a heartbeat round for each idle leader. Returns whether there is one.
+    fn tick(&self, batches: &mut Batches) -> bool {
+        let mut has_idle = false;
+        for replica in self.replicas.lock().values() {
+            if let Some(core) = replica.core.upgrade().filter(|core| core.is_idle()) {
+                match core.tick(&mut |to, message| batches.push(to, message)) {
+                    Step::Done => has_idle = true,
+                    Step::Wake => replica.wake(&core),
+                }
+            }
+        }
+        has_idle
+    }
+
+    fn receive(&self, messages: Vec<Message<Bytes>>, batches: &mut Batches) {
+        let replicas = self.replicas.lock();
+        for message in messages {
+            let replica = replicas.get(&message.group);
+            let Some((replica, core)) = replica.and_then(|it| Some((it, it.core.upgrade()?)))
+            else {
+                continue;
+            };
+            let mut send = |to: &_, message| batches.push(to, message);
+            match core.receive(Box::new(message), &mut send) {
+                Ok(Step::Done) => {}
+                Ok(Step::Wake) => replica.wake(&core),
+                Err(message) => {
+                    let rpc = ReplicaMsg::Rpc(ReplicaRpc::Raft(Opaque(message)));
+                    let _ = replica.actor.try_tell(DriverMsg::Host(rpc));
+                }
+            }
+        }
+    }
+}
+
+impl Actor for HeartbeatActor {
+    type Msg = HeartbeatMsg;
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let inbox = ctx.adapt(HeartbeatMsg::Received)?;
+        self.node.publish_control(PUBLISHED_NAME, &inbox);
+        Ok(())
+    }
+
+    async fn handle(&mut self, message: HeartbeatMsg, ctx: &mut Context<Self>) -> ActorResult {
+        let mut batches = Batches::default();
+        let needs_timer = match message {
+            HeartbeatMsg::Received(batch) => {
+                self.receive(batch.0.0, &mut batches);
+                false
+            }
+            HeartbeatMsg::StartTimer => !self.is_timer_set,
+            HeartbeatMsg::Tick => {
+                self.is_timer_set = false;
+                self.tick(&mut batches)
+            }
+        };
+        batches.send();
+        // Set after the round, so that each log's own heartbeat timer is due at the next one.
+        if needs_timer {
+            ctx.set_timer("tick", self.interval, HeartbeatMsg::Tick)?;
+            self.is_timer_set = true;
+        }
+        Ok(())
+    }
+}
+
+/// Logs can outlive this actor during a shutdown, and then send their own heartbeats.
+impl Drop for HeartbeatActor {
+    fn drop(&mut self) {
+        for replica in std::mem::take(&mut *self.replicas.lock()).into_values() {
+            if let Some(core) = replica.core.upgrade() {
+                replica.wake(&core);
+            }
+        }
+    }
+}
