@@ -276,6 +276,10 @@ impl EventStore for MonitoredStore {
     ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
         self.store.pending_messages(after)
     }
+
+    fn outbox_changed(&self) -> BoxFuture<'static, ()> {
+        self.store.outbox_changed()
+    }
 }
 
 impl fmt::Debug for Monitor {

@@ -19,7 +19,7 @@ use greenroom::prelude::*;
 use greenroom::{Entities, EntityError, System};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::store::{EventError, EventStore, OUTBOX_PAGE_SIZE};
 use crate::host::WarningLimiter;
@@ -167,7 +167,7 @@ impl Display for OutboxMessageId {
     }
 }
 
-/// The interval between polls for pending messages.
+/// The minimum interval between polls for pending messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of pages of one sender after which a pass moves on to the next sender.
@@ -288,17 +288,19 @@ where
     K: Display + FromStr + Send + Sync + 'static,
     M: Send + 'static,
 {
-    /// Delivers the next page of the current pass over the outbox.
-    async fn scan(&mut self) -> Result<(), EventError> {
+    /// Delivers the next page of the current pass over the outbox. Returns whether it is empty.
+    async fn scan(&mut self) -> Result<bool, EventError> {
         let after = self.cursor.after.take();
-        if after.is_none() {
+        let is_first_page = after.is_none();
+        if is_first_page {
             self.blocked.clear();
         }
         let mut messages = self.relay.store.pending_messages(after).await?;
         self.cursor.advance(&messages);
         messages.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        let is_empty = is_first_page && messages.is_empty();
         messages.into_iter().for_each(|it| self.deliver(it));
-        Ok(())
+        Ok(is_empty)
     }
 
     fn deliver(&mut self, message: OutboxMessage) {
@@ -344,13 +346,15 @@ where
     type Msg = ();
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        Ok(ctx.set_interval("poll", POLL_INTERVAL, || ())?)
+        Ok(ctx.set_timer("poll", POLL_INTERVAL, ())?)
     }
 
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
         self.redeliver_at
             .retain(|_, deadline| Instant::now() < *deadline);
-        if let Err(error) = self.scan().await
+        let (changed, delay) = (self.relay.store.outbox_changed(), sleep(POLL_INTERVAL));
+        let is_empty = self.scan().await;
+        if let Err(error) = &is_empty
             && let Some(suppressed) = self.warnings.admit()
         {
             tracing::warn!(
@@ -358,6 +362,14 @@ where
                 "outbox poll failed; messages are delayed until the event store recovers"
             );
         }
+        let is_empty = is_empty.unwrap_or(false);
+        let next_poll = async move {
+            delay.await;
+            if is_empty {
+                changed.await;
+            }
+        };
+        ctx.pipe_to_self(next_poll, drop)?;
         Ok(())
     }
 }

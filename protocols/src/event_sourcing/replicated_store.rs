@@ -293,6 +293,10 @@ impl EventStore for ReplicatedEventStore {
             move |state: &EventStoreState| state.pending_messages(&entity_type, after.as_ref());
         Box::pin(async move { Ok(self.log.read(query).await?.map_err(JournalError::from)?) })
     }
+
+    fn outbox_changed(&self) -> BoxFuture<'static, ()> {
+        Box::pin(self.log.changed())
+    }
 }
 
 impl fmt::Debug for ReplicatedEventStore {

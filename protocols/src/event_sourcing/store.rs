@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use greenroom::TooManyTasks;
 use greenroom::codec::CodecError;
 use greenroom_protocols_core::{Epoch, FenceError, Fenced};
@@ -44,6 +44,12 @@ pub trait EventStore: fmt::Debug + Send + Sync + 'static {
         &self,
         after: Option<OutboxMessageId>,
     ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>>;
+
+    /// Returns a future that completes when a message may have been added since this call. The
+    /// relay awaits it while the outbox is empty. Default: completes at once, so the relay polls.
+    fn outbox_changed(&self) -> BoxFuture<'static, ()> {
+        Box::pin(ready(()))
+    }
 }
 
 impl<T: EventStore + ?Sized> EventStore for Box<T> {
@@ -68,6 +74,10 @@ impl<T: EventStore + ?Sized> EventStore for Box<T> {
         after: Option<OutboxMessageId>,
     ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
         (**self).pending_messages(after)
+    }
+
+    fn outbox_changed(&self) -> BoxFuture<'static, ()> {
+        (**self).outbox_changed()
     }
 }
 
