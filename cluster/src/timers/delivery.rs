@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
+use futures::future::select;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use greenroom::codec::{self, CodecError};
@@ -37,8 +38,10 @@ use super::handle::DurableTimers;
 use super::table::{Command, Timer, TimerTable};
 use crate::node::LocalNode;
 
-/// The time between two reads of the due timers. Polling also notices clock steps and shard moves.
+/// The minimum time between two reads of the timers, and their interval while any timer is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a node that waits for a timer reads its clock, because a clock step is not an event.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most concurrent deliveries, so that the backlog after an outage does not overload the node.
 const MAX_CONCURRENT_DELIVERIES: usize = 256;
 /// The time after which a delivery no longer counts as concurrent, so that slow entities cannot
@@ -146,13 +149,16 @@ where
         // The start of each running delivery, by timer ID.
         let mut running = BTreeMap::new();
         let mut warnings = WarningLimiter::default();
+        let mut next_read = self.wait(self.timers.log.changed(), Some(0));
         loop {
-            drive(&mut deliveries, &mut finished, sleep(POLL_INTERVAL)).await;
+            drive(&mut deliveries, &mut finished, next_read).await;
+            let changed = self.timers.log.changed();
             // Deliveries are forgotten only before a read, which then sees their outcomes.
             for id in finished.drain(..) {
                 running.remove(&id);
             }
             if self.local.is_shutting_down() {
+                next_read = self.wait(changed, None);
                 continue;
             }
             let now = clock::now(&self.local.system);
@@ -166,19 +172,36 @@ where
                     "failed to read the durable timers; ticks are delayed until their log recovers"
                 );
             }
-            for (id, timer) in due.unwrap_or_default() {
+            let (due, earliest) = due.unwrap_or((Vec::new(), Some(0)));
+            next_read = self.wait(changed, earliest);
+            for (id, timer) in due {
                 running.insert(id, Instant::now());
                 deliveries.push(self.deliver(id, timer, now));
             }
         }
     }
 
-    /// Returns the timers that this node should start to deliver.
+    /// Waits until the timers have `changed`, or the clock has reached `earliest`.
+    async fn wait(&self, changed: impl Future<Output = ()>, earliest: Option<u64>) {
+        sleep(POLL_INTERVAL).await;
+        let Some(earliest) = earliest else {
+            return changed.await;
+        };
+        let due = async {
+            while let remaining @ 1.. = earliest.saturating_sub(clock::now(&self.local.system)) {
+                sleep(CLOCK_CHECK_INTERVAL.min(Duration::from_millis(remaining))).await;
+            }
+        };
+        select(pin!(changed), pin!(due)).await;
+    }
+
+    /// Returns the timers that this node should start to deliver, and the earliest time of any
+    /// timer. That includes those of other nodes, because their shards can move here.
     async fn read_due(
         &self,
         now: u64,
         running: BTreeMap<u64, Instant>,
-    ) -> Result<Vec<(u64, Timer)>, ProposeError> {
+    ) -> Result<(Vec<(u64, Timer)>, Option<u64>), ProposeError> {
         let concurrent = running
             .values()
             .filter(|start| start.elapsed() < SLOW_DELIVERY);
@@ -188,9 +211,8 @@ where
             let due = table.deliverable(&entity_type, now).filter(|(id, timer)| {
                 !running.contains_key(id) && sharding.is_local(&timer.address.key)
             });
-            due.take(limit)
-                .map(|(id, timer)| (id, timer.clone()))
-                .collect()
+            let due = due.take(limit).map(|(id, timer)| (id, timer.clone()));
+            (due.collect(), table.earliest_delivery(&entity_type))
         };
         self.timers.log.read(query).await
     }

@@ -128,6 +128,11 @@ impl TimerTable {
             .filter_map(|(_, id)| Some((*id, self.timers.get(id)?)))
     }
 
+    /// Returns the time at which the first timer of `entity_type` is deliverable.
+    pub(super) fn earliest_delivery(&self, entity_type: &str) -> Option<u64> {
+        Some(self.queues.get(entity_type)?.first()?.0)
+    }
+
     /// Describes the ticks that were due before `time` and are not acknowledged.
     #[cfg(feature = "testkit")]
     pub(crate) fn overdue(&self, time: std::time::SystemTime) -> Vec<String> {
