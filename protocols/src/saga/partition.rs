@@ -11,6 +11,7 @@ use greenroom::remote::RemoteMessage;
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::any_definition::AnyDefinition;
@@ -100,6 +101,14 @@ pub(super) struct Partition {
     orchestrator: Result<Orchestrator<AnyInput>, String>,
     /// The number of attempts to open the orchestrator, and the earliest time of the next one.
     attempts: (u64, Instant),
+    /// Asks the node's activator for a `Wake`.
+    needs_wake: Arc<Notify>,
+}
+
+impl Drop for Partition {
+    fn drop(&mut self) {
+        self.needs_wake.notify_one();
+    }
 }
 
 impl Partition {
@@ -109,6 +118,7 @@ impl Partition {
         store: SagaStore,
         counts: Arc<OutcomeCounts>,
         lease: ShardLease,
+        needs_wake: Arc<Notify>,
     ) -> Self {
         Self {
             journal_name,
@@ -119,14 +129,19 @@ impl Partition {
             journal: None,
             orchestrator: Err("the partition has not opened".to_owned()),
             attempts: (0, Instant::now()),
+            needs_wake,
         }
     }
 
     /// Takes the journal over and resumes its sagas, unless they are running.
     async fn ensure_open(&mut self, ctx: &mut Context<Self>) {
         let is_open = self.orchestrator.as_ref();
-        let is_open = is_open.is_ok_and(|orchestrator| !orchestrator.actor.is_stopped());
-        if is_open || Instant::now() < self.attempts.1 || !(self.has_lease)() {
+        if is_open.is_ok_and(|orchestrator| !orchestrator.actor.is_stopped()) {
+            return;
+        }
+        // The next `Wake` tries again, or finds that this attempt has succeeded.
+        self.needs_wake.notify_one();
+        if Instant::now() < self.attempts.1 || !(self.has_lease)() {
             return;
         }
         let opened = self.open(ctx).await.map_err(|error| error.to_string());
@@ -156,8 +171,15 @@ impl Partition {
         let (system, definitions) = (ctx.system(), self.definitions.clone());
         let actor = Orchestrator::recover(&system, definitions, journal, hosting).await?;
         let actor = ctx.spawn(format!("orchestrator-{}", self.attempts.0), once(actor));
+        let actor = actor.restart(RestartType::Temporary).await?;
+        let (watched, needs_wake) = (actor.clone(), Arc::clone(&self.needs_wake));
+        // Not a task of this actor, for which a handoff would wait.
+        system.spawn_task(async move {
+            watched.terminated().await;
+            needs_wake.notify_one();
+        });
         Ok(Orchestrator {
-            actor: actor.restart(RestartType::Temporary).await?,
+            actor,
             version: self.definitions[0].version,
             counts: Arc::clone(&self.counts),
             input: PhantomData,

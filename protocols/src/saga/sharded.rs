@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select, try_join_all};
 use greenroom::Entities;
 use greenroom::codec::CodecError;
@@ -27,7 +28,8 @@ use greenroom_protocols_core::sharding::shard_of;
 use greenroom_resilience::deadline::Deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout_at;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
 use super::any_definition::AnyDefinition;
@@ -51,8 +53,11 @@ const MAX_ID_SIZE: usize = 1_024;
 /// The most bytes in the encoded input of a saga, which must fit in a remote message.
 const MAX_INPUT_SIZE: usize = 1 << 20;
 
-/// How often a node checks for partitions that it has been assigned.
+/// The minimum time between two checks that the partitions of a node are running.
 const WAKE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The maximum time between those checks, which also keep the partitions from being passivated.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time after which a request is repeated, because its partition may have moved.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,7 +102,9 @@ struct Shared {
     store: SagaStore,
     counts: Arc<OutcomeCounts>,
     admission: Arc<Admission>,
-    activator: OnceLock<ActorRef<ActivatorMsg>>,
+    activator: OnceLock<ActorRef<Hold>>,
+    /// Notified by a partition that is not running its sagas.
+    needs_wake: Arc<Notify>,
 }
 
 impl Shared {
@@ -112,11 +119,21 @@ impl Shared {
         Box::pin(async move {
             let version = definitions[0].version;
             let counts = Arc::<OutcomeCounts>::default();
+            let needs_wake = Arc::<Notify>::default();
             let factory = {
+                let needs_wake = Arc::clone(&needs_wake);
                 let (name, store, counts) = (name.to_owned(), store.clone(), Arc::clone(&counts));
                 move |partition: &u32, lease| {
                     let (journal, counts) = (journal_name(&name, *partition), Arc::clone(&counts));
-                    Partition::new(journal, definitions.clone(), store.clone(), counts, lease)
+                    let (store, needs_wake) = (store.clone(), Arc::clone(&needs_wake));
+                    Partition::new(
+                        journal,
+                        definitions.clone(),
+                        store,
+                        counts,
+                        lease,
+                        needs_wake,
+                    )
                 }
             };
             let entity_type = format!("greenroom.sagas.{name}");
@@ -129,6 +146,7 @@ impl Shared {
                 counts,
                 admission: Admission::new(),
                 activator: OnceLock::new(),
+                needs_wake,
             });
             let activated = Arc::clone(&shared);
             let activator = move || Activator(Arc::clone(&activated));
@@ -493,6 +511,23 @@ impl Shared {
     fn local_partitions(&self) -> impl Iterator<Item = u32> {
         (0..PARTITIONS).filter(|partition| self.sharding.is_local(partition))
     }
+
+    /// Wakes this node's partitions whenever shards move or one of them is not running.
+    async fn wake_partitions(self: Arc<Self>) {
+        loop {
+            let (moved, delay) = (self.sharding.routes_changed(), sleep(WAKE_INTERVAL));
+            for partition in self.local_partitions() {
+                let partition = self.partitions.get(&partition);
+                if !partition.is_ok_and(|it| it.try_tell(PartitionMsg::Wake).is_ok()) {
+                    self.needs_wake.notify_one();
+                }
+            }
+            // A partition that has just stopped must be gone before it can be started again.
+            let needs_wake = self.needs_wake.notified().then(|()| sleep(WAKE_INTERVAL));
+            _ = timeout(KEEP_ALIVE_INTERVAL, select(pin!(moved), pin!(needs_wake))).await;
+            delay.await;
+        }
+    }
 }
 
 /// The slot of a call to [`Sagas::run`]. The saga outlives a cancelled call, so the slot must too.
@@ -507,7 +542,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         if let (Some(slot), Some(activator)) = (self.slot.take(), self.shared.activator.get()) {
             // If this fails, the slot is released early.
-            drop(activator.try_tell(ActivatorMsg::Hold(self.id.to_owned(), slot)));
+            drop(activator.try_tell(Hold(self.id.to_owned(), slot)));
         }
     }
 }
@@ -515,39 +550,28 @@ impl Drop for Running<'_> {
 /// Keeps this node's partitions active, so that their sagas resume without any request.
 struct Activator(Arc<Shared>);
 
-enum ActivatorMsg {
-    Wake,
-    /// Holds the slot until the saga with this ID has finished.
-    Hold(String, Slot),
-}
+/// Asks to hold the slot until the saga with this ID has finished.
+struct Hold(String, Slot);
 
 impl Actor for Activator {
-    type Msg = ActivatorMsg;
+    type Msg = Hold;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        Ok(ctx.set_interval("wake", WAKE_INTERVAL, || ActivatorMsg::Wake)?)
+        ctx.spawn_task(Arc::clone(&self.0).wake_partitions())?;
+        Ok(())
     }
 
-    async fn handle(&mut self, message: ActivatorMsg, ctx: &mut Context<Self>) -> ActorResult {
-        if let ActivatorMsg::Hold(id, slot) = message {
-            let sagas = AnySagas {
-                shared: Arc::clone(&self.0),
-                input: PhantomData,
-            };
-            drop(ctx.spawn_task(async move {
-                let outcome = timeout_at(slot.expires_at(), sagas.outcome(id)).await;
-                if matches!(outcome, Ok(Ok(Some(_))) | Err(_)) {
-                    slot.record();
-                }
-            }));
-            return Ok(());
-        }
-        for partition in self.0.local_partitions() {
-            if let Ok(partition) = self.0.partitions.get(&partition) {
-                // The next tick tries again.
-                drop(partition.try_tell(PartitionMsg::Wake));
+    async fn handle(&mut self, Hold(id, slot): Hold, ctx: &mut Context<Self>) -> ActorResult {
+        let sagas = AnySagas {
+            shared: Arc::clone(&self.0),
+            input: PhantomData,
+        };
+        drop(ctx.spawn_task(async move {
+            let outcome = timeout_at(slot.expires_at(), sagas.outcome(id)).await;
+            if matches!(outcome, Ok(Ok(Some(_))) | Err(_)) {
+                slot.record();
             }
-        }
+        }));
         Ok(())
     }
 }

@@ -77,6 +77,11 @@ impl Sharding {
         self.routing.reassigned(shard, epoch).await;
     }
 
+    /// Returns a future that completes when the owner of any shard may have changed.
+    pub(crate) fn routes_changed(&self) -> impl Future<Output = ()> {
+        self.routing.changed.notified()
+    }
+
     pub(crate) fn local_shard_count(&self) -> usize {
         let shards = 0..self.routing.config.shard_count;
         let owned = shards.filter_map(|shard| self.routing.owned_epoch(shard));
