@@ -78,8 +78,9 @@ async fn replace_lost_coordinators(
     loop {
         sleep(FAILOVER_POLL_INTERVAL).await;
         retire_oldest(log, &mut replacements).await;
+        // A local read sends no messages, and the next one finds what it has missed.
         let names =
-            log.read(|decisions: &DecisionLog| decisions.coordinators().collect::<Vec<_>>());
+            log.read_local(|decisions: &DecisionLog| decisions.coordinators().collect::<Vec<_>>());
         let Ok(names) = names.await else { continue };
         let registered = registered_names(system);
         let instance_count =
