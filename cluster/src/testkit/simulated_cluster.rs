@@ -85,6 +85,13 @@ impl<T: 'static> SimulatedCluster<T> {
         self.run.seed
     }
 
+    /// Returns how often the nodes have written to their connections in this run. One write can
+    /// carry several messages.
+    #[must_use]
+    pub fn network_writes(&self) -> u64 {
+        self.run.nodes.trace.send_count()
+    }
+
     /// Returns the handles of `node`. If it is down, waits until it has restarted. The handles work
     /// until the node crashes or stops, so get them again after that.
     ///
@@ -259,8 +266,8 @@ impl<T: 'static> SimulatedCluster<T> {
         nodes.world.fast_forward(duration).await;
     }
 
-    /// Heals all faults, and waits until the cluster has [finished its work](super#built-in-checks).
-    /// It also runs before and after the test.
+    /// Heals all faults, and waits until the cluster has [finished its
+    /// work](super#built-in-checks). It also runs before and after the test.
     ///
     /// # Panics
     ///

@@ -155,6 +155,7 @@ impl<T: 'static> Simulation<T> {
     /// Panics with a [report](super#reading-a-failure) if `test` panics, a
     /// [built-in check](super#built-in-checks) fails, or two runs of one seed differ.
     #[track_caller]
+    #[expect(clippy::needless_pass_by_value, reason = "callers pass a closure")]
     pub fn run(&self, seeds: Range<u64>, test: impl AsyncFn(&SimulatedCluster<T>)) {
         let test = &test;
         self.runner.run(seeds, &move |run| {

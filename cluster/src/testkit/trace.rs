@@ -65,6 +65,14 @@ impl Trace {
         self.push(from, Kind::Send { to, bytes });
     }
 
+    pub(super) fn send_count(&self) -> u64 {
+        let events = self.events.lock();
+        let sends = events.iter().flatten();
+        sends
+            .filter(|it| matches!(it.kind, Kind::Send { .. }))
+            .count() as u64
+    }
+
     fn push(&self, source: &str, kind: Kind) {
         if let Some(events) = &mut *self.events.lock() {
             let (at, source) = (self.elapsed(), source.to_owned());
