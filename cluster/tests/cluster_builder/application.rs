@@ -1,4 +1,4 @@
-//! An application with entities, an outbox, timers, sagas, a lock and a singleton, under all faults.
+//! An application with entities, an outbox, timers, sagas, a lock and a singleton, under faults.
 //!
 //! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
 //! a ledger under a lock. The timer sends a bonus through the outbox to another account.

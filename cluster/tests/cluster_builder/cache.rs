@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use greenroom::Failure;
-use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::testkit::ClusterFault::{Crash, Partition, Pause};
+use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::cache::{CacheConfig, CacheError, DistributedCache, LoadError};
 use greenroom_protocols::inspect::Statistics;
@@ -18,8 +19,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, advance, sleep, timeout};
 
-use crate::shop::{Deployment, VOTERS, assert_contains, eventually, stop};
-use crate::simulation::start_node;
+use crate::shop::{
+    Deployment, VOTERS, assert_contains, eventually, network_faults, number, simulation, stop,
+    three_slow_voters,
+};
 
 const QUERY_TIME: Duration = Duration::from_millis(200);
 const TTL: Duration = Duration::from_secs(20);
@@ -82,28 +85,30 @@ impl Database {
     }
 }
 
-/// Starts three nodes. Returns the name and the cache of the primary of the key `tea`, of its other
-/// owner, and of the third node.
-async fn start_hosts(
-    simulation: &TestCluster,
-    database: &Database,
-) -> ([&'static str; 3], [Products; 3]) {
-    let mut caches = Vec::new();
-    for name in VOTERS {
-        let database = database.clone();
-        let setup = async move |cluster| database.cache(&cluster).await;
-        caches.push((name, start_node(simulation, name, setup).await));
-    }
-    for (_, cache) in &caches {
+/// Runs `test` on three nodes with a cache of a new database.
+fn simulate(seed: u64, test: impl AsyncFn(&SimulatedCluster<Products>, &Database)) {
+    let database = Database::default();
+    let loader = database.clone();
+    let hosts = simulation(3, async move |cluster| loader.cache(&cluster).await);
+    hosts
+        .configure(three_slow_voters)
+        .run(seed..seed + 1, async |sim| {
+            *database.0.lock() = Default::default();
+            test(sim, &database).await;
+        });
+}
+
+/// Returns the number and the cache of the primary of the key `tea`, of its other owner, and of the
+/// third node.
+async fn hosts(sim: &SimulatedCluster<Products>) -> ([usize; 3], [Products; 3]) {
+    let caches = join_all((0..3).map(|node| sim.node(node))).await;
+    for cache in &caches {
         wait_for_hosts(cache, 3).await;
     }
-    let owners = caches[0].1.owners(&tea());
-    caches.sort_by_key(|(name, _)| owners.iter().position(|owner| owner == name).unwrap_or(2));
-    let roles = [0, 1, 2];
-    (
-        roles.map(|i| caches[i].0),
-        roles.map(|i| caches[i].1.clone()),
-    )
+    let owners = caches[0].owners(&tea());
+    let (primary, second) = (number(&owners[0]), number(&owners[1]));
+    let nodes = [primary, second, 3 - primary - second];
+    (nodes, nodes.map(|node| Products::clone(&caches[node])))
 }
 
 async fn wait_for_hosts(cache: &Products, count: usize) {
@@ -127,9 +132,8 @@ async fn metric(cache: &impl Statistics, name: &str) -> u64 {
 
 #[test]
 fn callers_share_one_load_until_it_is_invalidated_or_expires() {
-    run_cluster(1, async |simulation| {
-        let database = Database::default();
-        let (_, caches) = start_hosts(simulation, &database).await;
+    simulate(1, async |sim, database| {
+        let (_, caches) = hosts(sim).await;
         let versions = async || join_all(caches.iter().cycle().take(30).map(version)).await;
         assert_eq!(versions().await, [0; 30]);
         database.write();
@@ -159,9 +163,8 @@ fn callers_share_one_load_until_it_is_invalidated_or_expires() {
 
 #[test]
 fn burst_of_invalidations_leaves_other_keys_cached() {
-    run_cluster(6, async |simulation| {
-        let database = Database::default();
-        let (_, [primary, _, other]) = start_hosts(simulation, &database).await;
+    simulate(6, async |sim, database| {
+        let (_, [primary, _, other]) = hosts(sim).await;
         assert_eq!(version(&other).await, 0);
         // Three times `retained_invalidations`.
         let keys: Vec<_> = (0..600).map(|key| key.to_string()).collect();
@@ -175,9 +178,8 @@ fn burst_of_invalidations_leaves_other_keys_cached() {
 #[test]
 fn staleness_is_bounded_under_random_faults() {
     const DURATION: Duration = Duration::from_secs(60);
-    run_cluster(0, async |simulation| {
-        let database = Database::default();
-        let ([primary, ..], [_, writer, reader]) = start_hosts(simulation, &database).await;
+    simulate(0, async |sim, database| {
+        let ([primary, ..], [_, writer, reader]) = hosts(sim).await;
         let (started_at, written_at) = (Instant::now(), Mutex::new(Vec::new()));
         let write = async {
             while started_at.elapsed() < DURATION {
@@ -200,9 +202,9 @@ fn staleness_is_bounded_under_random_faults() {
                 sleep(QUERY_TIME).await;
             }
         };
-        let killable = [primary];
-        let faults = simulation.inject_random_faults(DURATION, &killable);
-        join(faults, join(write, read)).await;
+        let faults = network_faults(DURATION).with(3, move |_| Crash(primary));
+        let faults = faults.with(3, move |_| Pause(primary));
+        join(sim.inject_mix(&faults), join(write, read)).await;
 
         wait_for_hosts(&writer, 3).await;
         wait_for_hosts(&reader, 3).await;
@@ -270,9 +272,8 @@ async fn largest_values_are_served_and_replicated() {
 
 #[test]
 fn batched_gets_return_their_own_values_and_hits_do_not_wait_for_loads() {
-    run_cluster(8, async |simulation| {
-        let database = Database::default();
-        let (_, [_, _, other]) = start_hosts(simulation, &database).await;
+    simulate(8, async |sim, database| {
+        let (_, [_, _, other]) = hosts(sim).await;
         let keys = (0..1_000).map(|key| key.to_string());
         let keys = keys.filter(|key| other.owners(key) == other.owners(&tea()));
         let keys: Vec<_> = keys.take(20).collect();
@@ -297,8 +298,8 @@ fn batched_gets_return_their_own_values_and_hits_do_not_wait_for_loads() {
 
 #[test]
 fn batch_outlives_the_caller_that_opened_it() {
-    run_cluster(9, async |simulation| {
-        let (_, [_, _, other]) = start_hosts(simulation, &Database::default()).await;
+    simulate(9, async |sim, _| {
+        let (_, [_, _, other]) = hosts(sim).await;
         assert_eq!(version(&other).await, 0);
         let mut unbatched = pin!(join_all((0..UNBATCHED_GETS).map(|_| version(&other))));
         assert_eq!(unbatched.as_mut().now_or_never(), None);
@@ -318,11 +319,11 @@ fn batch_outlives_the_caller_that_opened_it() {
 
 #[test]
 fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
-    run_cluster(10, async |simulation| {
-        let ([primary, ..], [_, _, other]) = start_hosts(simulation, &Database::default()).await;
+    simulate(10, async |sim, _| {
+        let ([primary, ..], [_, _, other]) = hosts(sim).await;
         assert_eq!(version(&other).await, 0);
         sleep(QUERY_TIME).await;
-        simulation.isolate(&[primary]);
+        sim.inject(Partition(vec![primary]));
         let (key, started_at) = (tea(), Instant::now());
         let hurried = async {
             let result = Deadline::after(QUERY_TIME).scope(other.get(&key)).await;
@@ -334,16 +335,15 @@ fn batched_gets_fail_over_in_time_and_deadlines_still_apply() {
         let limit = CacheConfig::default().request_timeout();
         assert!(started_at.elapsed() < limit + Duration::from_secs(1));
         assert_eq!(metric(&other, "failovers_total").await, 20);
-        simulation.heal_all();
+        sim.heal(&Partition(vec![primary]));
         wait_for_hosts(&other, 3).await;
     });
 }
 
 #[test]
 fn abandoned_get_does_not_cause_another_load() {
-    run_cluster(7, async |simulation| {
-        let database = Database::default();
-        let (_, [_, _, other]) = start_hosts(simulation, &database).await;
+    simulate(7, async |sim, database| {
+        let (_, [_, _, other]) = hosts(sim).await;
         let key = tea();
         let hurried = Deadline::after(QUERY_TIME / 4).scope(other.get(&key)).await;
         assert!(matches!(hurried, Err(CacheError::Unavailable(_))));
@@ -355,9 +355,8 @@ fn abandoned_get_does_not_cause_another_load() {
 
 #[test]
 fn failed_loads_reach_all_callers_and_are_not_cached() {
-    run_cluster(2, async |simulation| {
-        let database = Database::default();
-        let (_, caches) = start_hosts(simulation, &database).await;
+    simulate(2, async |sim, database| {
+        let (_, caches) = hosts(sim).await;
         for (key, expected) in [
             ("fails", "the loader failed: connection refused"),
             ("panics", "no such column"),
@@ -380,9 +379,8 @@ fn failed_loads_reach_all_callers_and_are_not_cached() {
 #[test]
 fn other_owner_takes_over_from_a_killed_primary() {
     for is_loading in [false, true] {
-        run_cluster(3, async |simulation| {
-            let database = Database::default();
-            let ([primary, ..], [_, replica, other]) = start_hosts(simulation, &database).await;
+        simulate(3, async |sim, database| {
+            let ([primary, ..], [_, replica, other]) = hosts(sim).await;
             let kill = async {
                 sleep(if is_loading {
                     QUERY_TIME / 2
@@ -390,7 +388,7 @@ fn other_owner_takes_over_from_a_killed_primary() {
                     2 * QUERY_TIME
                 })
                 .await;
-                simulation.kill(primary);
+                sim.inject(Crash(primary));
             };
             let started_at = Instant::now();
             assert_eq!(join(version(&other), kill).await.0, 0);
@@ -400,7 +398,7 @@ fn other_owner_takes_over_from_a_killed_primary() {
             assert!(metric(&other, "failovers_total").await > 0);
 
             wait_for_hosts(&other, 2).await;
-            simulation.restart(primary).await;
+            sim.heal(&Crash(primary));
             wait_for_hosts(&other, 3).await;
             database.write();
             other.invalidate(&tea()).await.unwrap();
@@ -411,15 +409,14 @@ fn other_owner_takes_over_from_a_killed_primary() {
 
 #[test]
 fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
-    run_cluster(4, async |simulation| {
-        let database = Database::default();
-        let ([name, ..], [primary, _, other]) = start_hosts(simulation, &database).await;
+    simulate(4, async |sim, database| {
+        let ([node, ..], [primary, _, other]) = hosts(sim).await;
         let loaded_at = Instant::now();
         assert_eq!(version(&primary).await, 0);
-        simulation.isolate(&[name]);
+        sim.inject(Partition(vec![node]));
         database.write();
         let error = other.invalidate(&tea()).await.unwrap_err();
-        assert!(matches!(&error, CacheError::Unconfirmed(hosts) if *hosts == [name]));
+        assert!(matches!(&error, CacheError::Unconfirmed(hosts) if *hosts == [format!("n{node}")]));
         wait_for_hosts(&other, 2).await;
         assert_eq!((version(&primary).await, version(&other).await), (0, 1));
         tokio::time::sleep_until(loaded_at + TTL).await;
@@ -429,7 +426,7 @@ fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
         database.write();
         other.invalidate(&tea()).await.unwrap();
         assert_eq!(version(&primary).await, 1);
-        simulation.heal_all();
+        sim.heal(&Partition(vec![node]));
         wait_for_hosts(&other, 3).await;
         assert_eq!((version(&other).await, version(&primary).await), (2, 2));
         assert!(
@@ -441,18 +438,17 @@ fn partitioned_host_is_stale_until_the_ttl_or_the_repair() {
 
 #[test]
 fn host_that_missed_too_many_invalidations_clears_its_store() {
-    run_cluster(5, async |simulation| {
-        let database = Database::default();
-        let ([name, ..], [primary, _, other]) = start_hosts(simulation, &database).await;
+    simulate(5, async |sim, database| {
+        let ([node, ..], [primary, _, other]) = hosts(sim).await;
         let loaded_at = Instant::now();
         assert_eq!(version(&primary).await, 0);
-        simulation.isolate(&[name]);
+        sim.inject(Partition(vec![node]));
         wait_for_hosts(&other, 2).await;
         database.write();
         other.invalidate(&tea()).await.unwrap();
         let keys: Vec<_> = (0..200).map(|key| key.to_string()).collect();
         join_all(keys.iter().map(|key| other.invalidate(key))).await;
-        simulation.heal_all();
+        sim.heal(&Partition(vec![node]));
         wait_for_hosts(&other, 3).await;
         assert_eq!(metric(&primary, "clears_total").await, 1);
         assert_eq!(version(&primary).await, 1);

@@ -1,21 +1,21 @@
 //! How soon entities answer again after a crash, with the default timeouts, in virtual time.
 
+use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::remote::NodeBuilder;
-use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom::testkit::ClusterFault::{Crash, Pause};
+use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::sharding::ShardLease;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use crate::shop::{CounterCalls as _, Counters, add, counters};
-use crate::simulation::start_with_defaults;
+use crate::shop::{CounterCalls as _, Counters, add, counters, number, simulation};
 
-const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 const KEYS: u32 = 30;
 
 const fn ms(millis: u64) -> Duration {
@@ -48,11 +48,11 @@ struct Member {
 }
 
 impl Member {
-    async fn start(name: &'static str, system: System, node: NodeBuilder) -> Self {
-        let cluster = start_with_defaults(name, NODES, &system, node).await;
+    async fn start(cluster: Cluster) -> Self {
+        let name = cluster.node().name().to_owned();
         let witnesses = cluster.entities("witnesses", move |_: &u32, lease: ShardLease| {
             Witness(Activation {
-                node: name.to_owned(),
+                node: name.clone(),
                 epoch: lease.epoch().map(|epoch| epoch.number()),
                 calls: 0,
             })
@@ -89,16 +89,11 @@ impl Member {
     }
 }
 
-/// Starts five nodes with active entities. Returns them with the shard coordinator's node first.
-async fn start(world: &TestCluster, seed: u64) -> Vec<Member> {
-    for name in NODES {
-        world.set_dns(&format!("{name}:7000"), &[name]);
-    }
-    let start = |name| world.start(name, async move |s, n| Member::start(name, s, n).await);
-    let members = timeout(ms(30_000), join_all(NODES.map(start))).await;
-    let mut members = members.expect("the cluster forms");
+/// Activates the entities. Returns the five nodes, with that of the shard coordinator first.
+async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
+    let mut members = join_all((0..5).map(|node| sim.node(node))).await;
     // The faults hit different phases of the renewal cycle.
-    sleep(ms(4_000 + seed * 37)).await;
+    sleep(ms(4_000 + sim.seed() * 37)).await;
     let logs = members[0].cluster.inspect().await.logs;
     let leader = logs["greenroom.shards"].as_ref().expect("a leader");
     members.sort_by_key(|member| member.cluster.node().name() != leader.node);
@@ -108,15 +103,15 @@ async fn start(world: &TestCluster, seed: u64) -> Vec<Member> {
     members
 }
 
-/// Kills the member at index `victim`, and returns the time until all entities have answered.
-fn failover_time(seed: u64, victim: usize) -> Duration {
-    run_cluster(seed, async |world| {
-        let members = start(world, seed).await;
+/// Kills the member at index `victim`, and checks the time until all entities have answered.
+fn check_failover(victim: usize, expected: &Range<Duration>) {
+    simulation(5, Member::start).run(0..1, async |sim| {
+        let members = start(sim).await;
         let (client, victim) = (&members[1], members[victim].cluster.node().name());
         let before = client.activations().await;
         assert!(before.iter().any(|entity| entity.node == victim));
         let killed_at = Instant::now();
-        world.kill(victim);
+        sim.inject(Crash(number(victim)));
         // What is sent before the connection is seen to be closed is lost with the node.
         sleep(ms(10)).await;
         let (after, ()) = tokio::join!(client.activations(), client.append_to_all());
@@ -129,38 +124,31 @@ fn failover_time(seed: u64, victim: usize) -> Duration {
             if before.node == victim {
                 assert!(first.epoch > before.epoch, "{before:?} {first:?}");
             } else if latest.epoch == before.epoch {
-                assert_eq!(latest.calls, 3, "seed {seed}: a survivor lost its lease");
+                assert_eq!(latest.calls, 3, "a survivor lost its lease");
             }
         }
-        elapsed
-    })
+        assert!(expected.contains(&elapsed), "{elapsed:?}");
+    });
 }
 
 #[test]
 fn entities_of_a_killed_follower_answer_within_1700_ms() {
-    for_seeds(0..1, |seed| {
-        let elapsed = failover_time(seed, 4);
-        // A closed connection does not prove that the node is dead, so its lease must run out.
-        assert!((ms(1_300)..ms(1_700)).contains(&elapsed), "{elapsed:?}");
-    });
+    // A closed connection does not prove that the node is dead, so its lease must run out.
+    check_failover(4, &(ms(1_300)..ms(1_700)));
 }
 
 #[test]
 fn entities_of_a_killed_leader_answer_one_election_later() {
-    for_seeds(0..1, |seed| {
-        let elapsed = failover_time(seed, 0);
-        assert!((ms(1_900)..ms(2_700)).contains(&elapsed), "{elapsed:?}");
-    });
+    check_failover(0, &(ms(1_900)..ms(2_700)));
 }
 
 #[test]
 fn node_that_stalls_for_a_second_keeps_its_entities() {
-    run_cluster(0, async |world| {
-        let members = start(world, 0).await;
+    simulation(5, Member::start).run(0..1, async |sim| {
+        let members = start(sim).await;
         for (round, stalled) in (1..).zip(&members[1..]) {
-            world.pause(stalled.cluster.node().name());
-            sleep(ms(1_000)).await;
-            world.resume(stalled.cluster.node().name());
+            let pause = Pause(number(stalled.cluster.node().name()));
+            sim.inject_for(pause, ms(1_000)).await;
             sleep(ms(2_040)).await;
             let activations = members[1].activations().await;
             let is_kept = |entity: &Activation| entity.calls == round;

@@ -1,5 +1,10 @@
 //! Tests of the public API of `greenroom-cluster`.
 
+#![expect(
+    clippy::needless_pass_by_value,
+    reason = "the lint exempts `Fn` closures, but not the `AsyncFn` ones that tests pass"
+)]
+
 mod application;
 mod backup;
 mod bootstrap;
@@ -11,6 +16,7 @@ mod data_dir;
 mod deadlines;
 mod failover;
 mod health;
+mod idle;
 mod isolation;
 mod lease_change;
 mod metrics;
@@ -24,7 +30,6 @@ mod sagas;
 mod scaling;
 mod seeds;
 mod shop;
-mod simulation;
 mod simulator;
 mod spiffe;
 mod tasks;

@@ -6,8 +6,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
+use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::testkit::{ClusterFault, SimulatedCluster};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::event_sourcing::Journaled;
 use greenroom_protocols::saga::{
@@ -18,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{
-    Count, Deployment, VOTERS, assert_contains, node_builder, start, stop, wait_until_ready,
+    Count, Deployment, VOTERS, assert_contains, simulation, start, wait_until_ready,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -309,55 +310,49 @@ impl Tally {
     }
 }
 
-/// Loads six entities from n1 while `fault` happens to the other nodes. Returns the number of calls
+type Tallies = Entities<String, TallyMsg>;
+
+/// Loads six entities from n0 while `fault` happens to the other nodes. Returns the number of calls
 /// that failed.
-fn submit_during(fault: impl AsyncFnOnce(&TestCluster, &[Cluster])) -> usize {
-    run_cluster(1, async |world| {
-        let start = |name: &'static str| {
-            world.set_dns(&format!("{name}:7000"), &[name]);
-            world.start(name, async move |system, node| {
-                let builder = node_builder(name, &Default::default());
-                let builder = builder.configure_node(|_| node.down_after(Duration::MAX));
-                let node = builder.start(&system).await.expect("start the node");
-                let tallies = node.event_sourced("tallies", |_: &String, count| Tally(count));
-                let tallies = tallies.await.expect("start the entities");
-                (node, tallies)
-            })
-        };
-        let members = join_all(VOTERS.map(start)).await;
-        let (nodes, tallies): (Vec<_>, Vec<_>) = members.into_iter().unzip();
+fn submit_during(fault: impl AsyncFn(&SimulatedCluster<Tallies>)) -> usize {
+    let nodes = simulation(3, async |node: Cluster| {
+        let tallies = node.event_sourced("tallies", |_: &String, count| Tally(count));
+        tallies.await.expect("start the entities")
+    });
+    let failed = Cell::new(0);
+    nodes.run(1..2, async |sim| {
+        let tallies = sim.node(0).await;
         sleep(6 * SECOND).await;
         let calls = offer(300, 6, |index| {
-            let tally = tallies[0].get(&(index % 6).to_string());
+            let tally = tallies.get(&(index % 6).to_string());
             let tally = tally.expect("the key is valid");
             async move { (index % 6, tally.add().await) }
         });
         let fault = async {
             sleep(SECOND).await;
-            fault(world, &nodes).await;
+            fault(sim).await;
         };
         let (results, ()) = tokio::join!(calls, fault);
-        let (mut latest, mut failed) = ([0; 6], 0);
+        let mut latest = [0; 6];
         for ((key, count), _) in results {
             // An entity that had lost an acknowledged event would repeat its count.
             match count {
                 Ok(count) => assert!(count > replace(&mut latest[key as usize], count)),
-                Err(_) => failed += 1,
+                Err(_) => failed.set(failed.get() + 1),
             }
         }
         assert!(latest.iter().all(|count| *count > 100), "{latest:?}");
-        failed
-    })
+    });
+    failed.get()
 }
 
 #[test]
 fn handoff_answers_all_submitted_events() {
-    let failed = submit_during(async |_, nodes| {
+    let failed = submit_during(async |sim| {
         // A change of the log's leader would leave the outcome of the writes in flight unknown.
-        let logs = nodes[0].inspect().await.logs;
+        let logs = sim.cluster(0).await.inspect().await.logs;
         let leader = logs["greenroom.events"].as_ref().unwrap();
-        let is_follower = |node: &&Cluster| node.node().name() != leader.node;
-        stop(nodes[1..].iter().find(is_follower).unwrap()).await;
+        sim.inject(ClusterFault::Stop(if leader.node == "n1" { 2 } else { 1 }));
     });
     assert_eq!(failed, 0);
 }
@@ -365,13 +360,12 @@ fn handoff_answers_all_submitted_events() {
 #[test]
 fn isolated_entity_acknowledges_no_event_that_is_lost() {
     let isolate = |node| {
-        submit_during(async |world, _| {
-            world.isolate(&[node]);
-            sleep(3 * SECOND).await;
-            world.heal_all();
+        submit_during(async |sim| {
+            let partition = ClusterFault::Partition(vec![node]);
+            sim.inject_for(partition, 3 * SECOND).await;
         })
     };
-    assert!(isolate("n2") + isolate("n3") > 0, "no write was in flight");
+    assert!(isolate(1) + isolate(2) > 0, "no write was in flight");
 }
 
 /// Twelve clients take a lock in a loop for 10 s, and give up each wait after `patience`. Returns

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::codec;
 use greenroom::remote::{ReconnectingRef, RemoteMessage};
-use greenroom::testkit::{MemoryNetwork, run_cluster};
+use greenroom::testkit::{ClusterFault, MemoryNetwork};
 use greenroom_cluster::backup::{self, Store};
 use greenroom_cluster::{Cluster, ClusterBuilder};
 use greenroom_protocols::journal::MemoryStorage;
@@ -15,8 +15,10 @@ use greenroom_protocols::paxos::{MAX_VALUE_SIZE, PaxosError, PaxosRegister};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use crate::shop::{Deployment, VOTERS, assert_contains, eventually, start, stop, wait_until_ready};
-use crate::simulation::start_node;
+use crate::shop::{
+    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+    wait_until_ready,
+};
 
 /// The limit for a proposal that should succeed.
 const LONG: Duration = Duration::from_secs(120);
@@ -73,14 +75,14 @@ async fn chosen_without_n3() -> Deployment {
 
 #[test]
 fn competing_proposers_agree_across_a_partition() {
-    run_cluster(1, async |simulation| {
-        let setup = async |cluster: Cluster| open(&cluster).await;
-        let registers = join_all(VOTERS.map(|name| start_node(simulation, name, setup))).await;
-        let learner = start_node(simulation, "n4", setup).await;
+    let nodes = simulation(4, async |cluster| open(&cluster).await);
+    nodes.configure(three_slow_voters).run(1..2, async |sim| {
+        let registers = join_all((0..3).map(|node| sim.node(node))).await;
+        let learner = sim.node(3).await;
         for register in &registers {
             register.wait_until_joined().await.unwrap();
         }
-        simulation.isolate(&["n3"]);
+        sim.inject(ClusterFault::Partition(vec![2]));
         let proposals = registers.iter().zip(VOTERS);
         let proposals = proposals.map(async |(it, name)| it.propose(&plan(name), SHORT).await);
         let results = join_all(proposals).await;
@@ -88,7 +90,7 @@ fn competing_proposers_agree_across_a_partition() {
         assert!([plan("n1"), plan("n2")].contains(&chosen));
         assert_eq!(results[1..], [Ok(chosen.clone()), Err(PaxosError::Timeout)]);
         assert_eq!(learner.wait_for_value().await, Ok(chosen.clone()));
-        simulation.heal_all();
+        sim.heal(&ClusterFault::Partition(vec![2]));
         assert_eq!(registers[2].propose(&plan("late"), LONG).await, Ok(chosen));
     });
 }

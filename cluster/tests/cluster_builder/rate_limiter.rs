@@ -4,19 +4,16 @@ use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::System;
-use greenroom::remote::NodeBuilder;
-use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::testkit::ClusterFault::{Crash, Partition, Stop};
+use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::rate_limit::{GlobalRateLimitConfig as Config, GlobalRateLimiter};
 use greenroom_resilience::pipeline::{CallError, RejectReason, Rejected};
 use greenroom_resilience::{BulkheadConfig, Pipeline, RateLimiterConfig, RetryConfig};
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{Deployment, assert_contains, eventually, stop};
-use crate::simulation::start_with_defaults;
+use crate::shop::{Deployment, assert_contains, eventually, network_faults, simulation, stop};
 
-const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const LIMIT: u32 = 300;
 
 const fn ms(millis: u64) -> Duration {
@@ -45,25 +42,21 @@ async fn metric(cluster: &Cluster, suffix: &str) -> u64 {
     sample.expect("the metric is reported").value
 }
 
-/// Starts the limiter on three nodes, and waits until they reach each other.
-async fn start(world: &TestCluster, config: &Config) -> Vec<(Cluster, Pipeline)> {
-    let mut nodes = Vec::new();
-    for name in NODES {
-        world.set_dns(&format!("{name}:7000"), &[name]);
-        let config = config.clone();
-        let setup = async move |system: System, node: NodeBuilder| {
-            // Two voters never start, so Raft is unavailable.
-            let voters = ["n1", "n2", "n3", "n4", "n5"];
-            let cluster = start_with_defaults(name, voters, &system, node).await;
-            let limiter = cluster.rate_limiter("api", config.clone()).await;
-            (cluster, pipeline(&limiter.expect("start the limiter")))
-        };
-        nodes.push(world.start(name, setup).await);
-    }
-    for (cluster, _) in &nodes {
-        wait_for(cluster, "reachable_nodes", 3).await;
-    }
-    nodes
+type Member = (Cluster, Pipeline);
+
+/// Starts the limiter on three nodes, and runs `test` once they reach each other.
+fn simulate(seed: u64, config: Config, test: impl AsyncFn(&SimulatedCluster<Member>, &[Member])) {
+    let members = simulation(3, async move |cluster: Cluster| {
+        let limiter = cluster.rate_limiter("api", config.clone()).await;
+        (cluster, pipeline(&limiter.expect("start the limiter")))
+    });
+    members.run(seed..seed + 1, async |sim| {
+        let nodes = join_all((0..3).map(async |node| Member::clone(&*sim.node(node).await))).await;
+        for (cluster, _) in &nodes {
+            wait_for(cluster, "reachable_nodes", 3).await;
+        }
+        test(sim, &nodes).await;
+    });
 }
 
 async fn wait_for(cluster: &Cluster, suffix: &str, value: u64) {
@@ -95,17 +88,17 @@ async fn assert_rate(pipeline: &Pipeline, expected: u32) {
 
 #[test]
 fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
-    run_cluster(1, async |world| {
-        let nodes = start(world, &Config::per_second(LIMIT)).await;
+    simulate(1, Config::per_second(LIMIT), async |sim, nodes| {
         let (cluster, busy) = &nodes[2];
         assert_rate(busy, LIMIT).await;
-        world.kill("n1");
+        sim.inject(Crash(0));
         assert_rate(busy, LIMIT * 2 / 3).await;
         assert_eq!(metric(cluster, "nodes").await, 3);
-        world.restart("n1").await;
+        sim.heal(&Crash(0));
         wait_for(cluster, "reachable_nodes", 3).await;
         assert_rate(busy, LIMIT).await;
-        stop(&nodes[1].0).await;
+        sim.inject(Stop(1));
+        nodes[1].0.system().terminated().await;
         assert_rate(busy, LIMIT).await;
         assert_eq!(metric(cluster, "nodes").await, 2);
     });
@@ -113,11 +106,10 @@ fn one_node_uses_the_whole_limit_through_a_crash_a_restart_and_a_shutdown() {
 
 #[test]
 fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
-    run_cluster(2, async |world| {
-        let config = Config::per_second(LIMIT).reclaim_after(ms(20_000));
-        let nodes = start(world, &config).await;
+    let config = Config::per_second(LIMIT).reclaim_after(ms(20_000));
+    simulate(2, config, async |sim, nodes| {
         let (minority, majority) = (&nodes[0].1, &nodes[2].1);
-        world.isolate(&["n1"]);
+        sim.inject(Partition(vec![0]));
         join_all([
             assert_rate(minority, LIMIT / 3),
             assert_rate(majority, LIMIT * 2 / 3),
@@ -125,8 +117,8 @@ fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
         .await;
         sleep(ms(15_000)).await;
         join_all([assert_rate(minority, LIMIT), assert_rate(majority, LIMIT)]).await;
-        world.heal_all();
-        for (cluster, _) in &nodes {
+        sim.heal(&Partition(vec![0]));
+        for (cluster, _) in nodes {
             wait_for(cluster, "reachable_nodes", 3).await;
         }
         assert_rate(majority, LIMIT).await;
@@ -135,33 +127,36 @@ fn partition_stays_within_the_limit_until_shares_are_reclaimed() {
 
 #[test]
 fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
-    run_cluster(3, async |world| {
-        let config = Config::per_second(LIMIT).min_nodes(3);
-        let nodes = start(world, &config.reclaim_after(Duration::ZERO)).await;
-        let faults = async {
-            world.inject_random_faults(ms(10_000), &[]).await;
-            world.isolate(&["n1"]);
-        };
-        let load = nodes.iter().map(|(_, api)| saturate(api, ms(35_000)));
-        let (admitted, ()) = tokio::join!(join_all(load), faults);
-        let admitted: u32 = admitted.iter().sum();
-        assert!(admitted <= 36 * LIMIT, "{admitted} calls in 35 s");
-        let members = nodes[2].0.membership().members().await.unwrap();
-        assert_eq!(members.len(), 2, "gossip has declared n1 down");
+    let config = Config::per_second(LIMIT).min_nodes(3);
+    simulate(
+        3,
+        config.reclaim_after(Duration::ZERO),
+        async |sim, nodes| {
+            let faults = async {
+                sim.inject_mix(&network_faults(ms(10_000))).await;
+                sim.inject(Partition(vec![0]));
+            };
+            let load = nodes.iter().map(|(_, api)| saturate(api, ms(35_000)));
+            let (admitted, ()) = tokio::join!(join_all(load), faults);
+            let admitted: u32 = admitted.iter().sum();
+            // The documented bound for an interval: the rate, two bursts and one call per node.
+            assert!(admitted <= 37 * LIMIT + 3, "{admitted} calls in 35 s");
+            let members = nodes[2].0.membership().members().await.unwrap();
+            assert_eq!(members.len(), 2, "gossip has declared n0 down");
 
-        world.heal_all();
-        for (cluster, _) in &nodes {
-            wait_for(cluster, "reachable_nodes", 3).await;
-        }
-        assert_rate(&nodes[0].1, LIMIT).await;
-        assert_rate(&nodes[2].1, LIMIT).await;
-    });
+            sim.heal(&Partition(vec![0]));
+            for (cluster, _) in nodes {
+                wait_for(cluster, "reachable_nodes", 3).await;
+            }
+            assert_rate(&nodes[0].1, LIMIT).await;
+            assert_rate(&nodes[2].1, LIMIT).await;
+        },
+    );
 }
 
 #[test]
 fn limiter_on_some_members_is_independent_of_another_limiter() {
-    run_cluster(4, async |world| {
-        let nodes = start(world, &Config::per_second(LIMIT)).await;
+    simulate(4, Config::per_second(LIMIT), async |_, nodes| {
         let name = "a".repeat(30);
         let mut others = Vec::new();
         for (cluster, _) in &nodes[1..] {
@@ -176,12 +171,13 @@ fn limiter_on_some_members_is_independent_of_another_limiter() {
 
 #[test]
 fn node_that_leaves_but_keeps_running_admits_only_its_own_share() {
-    run_cluster(5, async |world| {
-        let nodes = start(world, &Config::per_second(LIMIT)).await;
+    simulate(5, Config::per_second(LIMIT), async |sim, nodes| {
         nodes[0].0.membership().leave().await.unwrap();
         wait_for(&nodes[2].0, "nodes", 2).await;
         let (left, member) = (&nodes[0].1, &nodes[2].1);
         join_all([assert_rate(left, LIMIT / 3), assert_rate(member, LIMIT)]).await;
+        // Only a new process can join again.
+        sim.inject(Crash(0));
     });
 }
 

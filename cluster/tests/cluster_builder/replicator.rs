@@ -11,7 +11,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::remote::{NodeBuilder, ReconnectingRef, RemoteMessage};
-use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::testkit::ClusterFault::{Crash, Partition};
+use greenroom::testkit::{SimulatedCluster, TestCluster, run_cluster};
 use greenroom::{System, codec};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::crdt::Consistency::{All, Local, Majority};
@@ -24,49 +25,39 @@ use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::time::sleep;
 
-use crate::shop::{Deployment, VOTERS, assert_contains, eventually, start, stop};
-use crate::simulation::start_node;
+use crate::shop::{
+    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+};
 
 const KEY: u8 = 7;
 
-/// The replicator of the latest generation of each voter.
-struct Replicas<T: Crdt>(Rc<RefCell<BTreeMap<&'static str, Replicator<u8, T>>>>);
+type Nodes<T> = SimulatedCluster<Replicator<u8, T>>;
 
-impl<T: Crdt> Replicas<T> {
-    async fn start(simulation: &TestCluster, config: ReplicatorConfig) -> Self {
-        let replicas = Self(Rc::default());
-        for name in VOTERS {
-            let (replicas, config) = (Rc::clone(&replicas.0), config.clone());
-            let setup = async move |cluster: Cluster| {
-                let replicator = cluster.replicator("data", config.clone()).await;
-                let replicator = replicator.expect("start the replicator");
-                replicas.borrow_mut().insert(name, replicator);
-            };
-            start_node(simulation, name, setup).await;
-        }
-        replicas.wait_until_connected().await;
-        replicas
-    }
+/// Runs `test` once the replicators of three voters reach each other.
+fn simulate<T: Crdt>(seed: u64, config: ReplicatorConfig, test: impl AsyncFn(&Nodes<T>)) {
+    let nodes = simulation(3, async move |cluster: Cluster| {
+        let replicator = cluster.replicator("data", config.clone()).await;
+        replicator.expect("start the replicator")
+    });
+    nodes
+        .configure(three_slow_voters)
+        .run(seed..seed + 1, async |sim| {
+            wait_until_connected(sim).await;
+            test(sim).await;
+        });
+}
 
-    fn on(&self, node: &str) -> Replicator<u8, T> {
-        self.0.borrow()[node].clone()
+async fn wait_until_connected<T: Crdt>(sim: &Nodes<T>) {
+    for node in 0..3 {
+        let is_connected = async || sim.node(node).await.keys(All).await.is_ok();
+        eventually("all nodes respond", is_connected).await;
     }
+}
 
-    async fn wait_until_connected(&self) {
-        for node in VOTERS {
-            let is_connected = async || self.on(node).keys(All).await.is_ok();
-            eventually("all nodes respond", is_connected).await;
-        }
-    }
-
-    /// Returns the sum of a metric over all nodes.
-    async fn total(&self, name: &str) -> u64 {
-        let mut total = 0;
-        for node in VOTERS {
-            total += metric(&self.on(node), name).await;
-        }
-        total
-    }
+/// Returns the sum of a metric over all nodes.
+async fn total<T: Crdt>(sim: &Nodes<T>, name: &str) -> u64 {
+    let metrics = (0..3).map(async |node| metric(&*sim.node(node).await, name).await);
+    join_all(metrics).await.into_iter().sum()
 }
 
 async fn metric<T: Crdt>(replicator: &Replicator<u8, T>, name: &str) -> u64 {
@@ -118,11 +109,10 @@ impl Serialize for Element {
 
 #[test]
 fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
-    run_cluster(1, async |simulation| {
-        let mut config = ReplicatorConfig::durable();
-        config.max_update_bytes = 2 << 20;
-        let sets = Replicas::<OrSet<Element>>::start(simulation, config).await;
-        let (set, add) = (sets.on("n1"), |value| SetOp::Add(Element(value)));
+    let mut config = ReplicatorConfig::durable();
+    config.max_update_bytes = 2 << 20;
+    simulate::<OrSet<Element>>(1, config, async |sim| {
+        let (set, add) = (sim.node(0).await, |value| SetOp::Add(Element(value)));
         let fill = SetOp::AddAll((0..100_000).map(Element).collect());
         set.update(KEY, fill, All).await.unwrap();
         // The next disk write is a checkpoint, so trigger it before the measurement.
@@ -130,50 +120,49 @@ fn add_to_a_large_set_sends_writes_and_reads_a_tiny_part_of_it() {
         sleep(Duration::from_secs(2)).await;
         let size = |set: &OrSet<_>| codec::encode_unverified(1, set).unwrap().len() as u64;
         let full_state = set.read(KEY, Local, size).await.unwrap();
-        let sent = sets.total("sent_bytes_total").await;
-        let written = sets.total("written_bytes_total").await;
+        let sent = total(sim, "sent_bytes_total").await;
+        let written = total(sim, "written_bytes_total").await;
         ACCESSES.set(0);
 
         set.update(KEY, add(100_000), All).await.unwrap();
         sleep(Duration::from_secs(10)).await;
         // Compares the totals of all nodes, including acknowledgments and forwarded deltas, with
         // the size of one copy of the state.
-        let sent = sets.total("sent_bytes_total").await - sent;
-        let written = sets.total("written_bytes_total").await - written;
+        let sent = total(sim, "sent_bytes_total").await - sent;
+        let written = total(sim, "written_bytes_total").await - written;
         eprintln!("state: {full_state} bytes, sent: {sent}, written: {written}");
         assert!((1..full_state / 1000).contains(&sent), "{sent}");
         assert!((1..full_state / 1000).contains(&written), "{written}");
         assert!(ACCESSES.get() < 1000, "{} accesses", ACCESSES.get());
-        let len = sets.on("n3").read(KEY, Local, |set| set.len()).await;
+        let len = sim.node(2).await.read(KEY, Local, |set| set.len()).await;
         assert_eq!(len, Ok(100_001));
     });
 }
 
 #[test]
 fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
-    run_cluster(2, async |simulation| {
-        let counters = Replicas::<PnCounter>::start(simulation, ReplicatorConfig::default()).await;
-        let [n1, n2, n3] = VOTERS.map(|node| counters.on(node));
-        simulation.isolate(&["n3"]);
-        let is_down = async || n3.unreachable_nodes().await.unwrap().len() == 2;
+    simulate::<PnCounter>(2, ReplicatorConfig::default(), async |sim| {
+        let (n0, n1, n2) = tokio::join!(sim.node(0), sim.node(1), sim.node(2));
+        sim.inject(Partition(vec![2]));
+        let is_down = async || n2.unreachable_nodes().await.unwrap().len() == 2;
         eventually("the minority is the only member", is_down).await;
         let timeout = |responded, required| RequestError::Timeout {
             responded,
             required,
         };
-        n1.update(KEY, 100, Majority).await.unwrap();
-        assert_eq!(n2.get(KEY, Majority).await.unwrap().value(), 100);
-        assert_eq!(n1.get(KEY, All).await, Err(timeout(2, 3)));
-        n3.update(KEY, -1, Local).await.unwrap();
-        assert_eq!(n3.update(KEY, -10, Majority).await, Err(timeout(1, 2)));
-        assert_eq!(n3.get(KEY, Majority).await, Err(timeout(1, 2)));
+        n0.update(KEY, 100, Majority).await.unwrap();
+        assert_eq!(n1.get(KEY, Majority).await.unwrap().value(), 100);
+        assert_eq!(n0.get(KEY, All).await, Err(timeout(2, 3)));
+        n2.update(KEY, -1, Local).await.unwrap();
+        assert_eq!(n2.update(KEY, -10, Majority).await, Err(timeout(1, 2)));
+        assert_eq!(n2.get(KEY, Majority).await, Err(timeout(1, 2)));
 
-        let mut changes = n1.subscribe(KEY).await.unwrap();
+        let mut changes = n0.subscribe(KEY).await.unwrap();
         assert_eq!(changes.changed().now_or_never(), None);
-        simulation.heal_all();
+        sim.heal(&Partition(vec![2]));
         changes.changed().await.unwrap();
-        counters.wait_until_connected().await;
-        for node in [n1, n2, n3] {
+        wait_until_connected(sim).await;
+        for node in [n0, n1, n2] {
             assert_eq!(node.get(KEY, Local).await.unwrap().value(), 89);
         }
     });
@@ -182,12 +171,22 @@ fn minority_accepts_only_local_requests_and_merges_after_the_partition() {
 /// Five nodes, of which `n1` to `n3` are the voters however they are configured.
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
-/// Starts [`NODES`] with the settings `voters`. They restart with empty disks if `is_wiped`.
+/// The replicator of the latest generation of each node.
+struct Replicas(Rc<RefCell<BTreeMap<&'static str, Replicator<u8, GCounter>>>>);
+
+impl Replicas {
+    fn on(&self, node: &str) -> Replicator<u8, GCounter> {
+        self.0.borrow()[node].clone()
+    }
+}
+
+/// Starts [`NODES`] with the settings `voters`. They restart with empty disks if `is_wiped`. A
+/// `Simulation` always lists its voters, so it cannot test their discovery.
 async fn start_with_learners(
     simulation: &TestCluster,
     voters: &str,
     is_wiped: &Rc<Cell<bool>>,
-) -> Replicas<GCounter> {
+) -> Replicas {
     let replicas = Replicas(Rc::default());
     let addresses = NODES.map(|name| format!("{name}:7000"));
     let config = format!(
@@ -261,68 +260,70 @@ fn only_the_side_with_most_voters_has_a_majority_after_restarts() {
 
 #[test]
 fn node_that_lost_its_state_does_not_reuse_its_slot() {
-    run_cluster(3, async |simulation| {
-        let mut config = ReplicatorConfig::default();
-        config.prune_after = Duration::from_secs(20);
-        let counters = Replicas::<GCounter>::start(simulation, config).await;
-        counters.on("n1").update(KEY, 5, All).await.unwrap();
-        simulation.isolate(&["n1"]);
-        simulation.kill("n1");
-        simulation.restart("n1").await;
-        let n1 = counters.on("n1");
-        assert_eq!(n1.get(KEY, Local).await.unwrap().value(), 0);
-        n1.update(KEY, 2, Local).await.unwrap();
-        simulation.heal_all();
-        counters.wait_until_connected().await;
-        assert_eq!(n1.get(KEY, All).await.unwrap().value(), 7);
+    let mut config = ReplicatorConfig::default();
+    config.prune_after = Duration::from_secs(20);
+    simulate::<GCounter>(3, config, async |sim| {
+        sim.node(0).await.update(KEY, 5, All).await.unwrap();
+        sim.inject(Partition(vec![0]));
+        sim.inject_for(Crash(0), Duration::ZERO).await;
+        let n0 = sim.node(0).await;
+        assert_eq!(n0.get(KEY, Local).await.unwrap().value(), 0);
+        n0.update(KEY, 2, Local).await.unwrap();
+        sim.heal(&Partition(vec![0]));
+        wait_until_connected(sim).await;
+        assert_eq!(n0.get(KEY, All).await.unwrap().value(), 7);
 
-        let has_pruned = async || counters.total("pruned_total").await > 0;
+        let has_pruned = async || total(sim, "pruned_total").await > 0;
         eventually("the first generation is pruned", has_pruned).await;
-        let counter = n1.get(KEY, All).await.unwrap();
+        let counter = n0.get(KEY, All).await.unwrap();
         assert_eq!((counter.value(), counter.replicas().len()), (7, 1));
     });
 }
 
 #[test]
 fn absent_node_is_pruned_only_after_removal_and_can_still_return() {
-    run_cluster(4, async |simulation| {
-        let mut config = ReplicatorConfig::default();
-        config.prune_after = Duration::from_secs(5);
-        let counters = Replicas::<GCounter>::start(simulation, config).await;
-        let [n1, _, n3] = VOTERS.map(|node| counters.on(node));
-        n3.update(KEY, 5, All).await.unwrap();
-        simulation.isolate(&["n3"]);
-        n3.update(KEY, 2, Local).await.unwrap();
+    let mut config = ReplicatorConfig::default();
+    config.prune_after = Duration::from_secs(5);
+    simulate::<GCounter>(4, config, async |sim| {
+        let (n0, n2) = tokio::join!(sim.node(0), sim.node(2));
+        n2.update(KEY, 5, All).await.unwrap();
+        sim.inject(Partition(vec![2]));
+        n2.update(KEY, 2, Local).await.unwrap();
         sleep(Duration::from_secs(30)).await;
-        assert_eq!(counters.total("pruned_total").await, 0);
+        assert_eq!(total(sim, "pruned_total").await, 0);
 
-        let absent = n1.unreachable_nodes().await.unwrap().remove(0);
-        n1.remove_node(absent).await.unwrap();
-        n1.update(KEY, 10, All).await.unwrap();
-        let has_pruned = async || metric(&n1, "pruned_total").await == 1;
+        let absent = n0.unreachable_nodes().await.unwrap().remove(0);
+        n0.remove_node(absent).await.unwrap();
+        n0.update(KEY, 10, All).await.unwrap();
+        let has_pruned = async || metric(&n0, "pruned_total").await == 1;
         eventually("the removed node is pruned", has_pruned).await;
-        simulation.heal_all();
-        counters.wait_until_connected().await;
-        n3.update(KEY, 100, All).await.unwrap();
-        assert_eq!(n1.get(KEY, All).await.unwrap().value(), 117);
-        assert!(metric(&n3, "rejoins_total").await > 0);
+        sim.heal(&Partition(vec![2]));
+        wait_until_connected(sim).await;
+        n2.update(KEY, 100, All).await.unwrap();
+        assert_eq!(n0.get(KEY, All).await.unwrap().value(), 117);
+        assert!(metric(&n2, "rejoins_total").await > 0);
     });
 }
 
 #[test]
 fn value_larger_than_a_message_reaches_a_restarted_node() {
-    run_cluster(5, async |simulation| {
-        let sets = Replicas::<GSet<String>>::start(simulation, ReplicatorConfig::default()).await;
+    simulate::<GSet<String>>(5, ReplicatorConfig::default(), async |sim| {
         for letter in ["a", "b", "c", "d", "e", "f"] {
             let element = letter.repeat(900_000);
-            sets.on("n1").update(KEY, element, All).await.unwrap();
+            sim.node(0).await.update(KEY, element, All).await.unwrap();
         }
-        let oversized = sets.on("n1").update(KEY, "g".repeat(1 << 20), Local).await;
+        let oversized = sim
+            .node(0)
+            .await
+            .update(KEY, "g".repeat(1 << 20), Local)
+            .await;
         assert!(matches!(oversized, Err(RequestError::TooLarge { .. })));
-        simulation.kill("n2");
-        simulation.restart("n2").await;
-        sets.wait_until_connected().await;
-        assert_eq!(sets.on("n2").read(KEY, Local, |set| set.len()).await, Ok(6));
+        sim.inject_for(Crash(1), Duration::ZERO).await;
+        wait_until_connected(sim).await;
+        assert_eq!(
+            sim.node(1).await.read(KEY, Local, |set| set.len()).await,
+            Ok(6)
+        );
     });
 }
 

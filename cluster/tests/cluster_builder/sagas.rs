@@ -1,13 +1,14 @@
 //! Sagas that outlive their nodes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, join3};
-use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use futures::FutureExt;
+use futures::future::{join, join_all, join3};
+use greenroom::testkit::ClusterFault::{Crash, Pause, Stop};
+use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::backup::force_new_cluster;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
@@ -19,39 +20,43 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::orders::{Services, check_shipments, expected_outcome, start_all};
-use crate::shop::{Deployment, VOTERS, assert_contains, eventually, start, stop};
-use crate::simulation::start_node;
+use crate::shop::{
+    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-type Handles = (Cluster, Sagas<u64>);
+type Nodes = SimulatedCluster<Sagas<u64>>;
 
-/// The latest process of each node.
-#[derive(Clone, Default)]
-struct Nodes(Rc<RefCell<BTreeMap<&'static str, Handles>>>);
-
-impl Nodes {
-    async fn start(simulation: &TestCluster, services: &Services, names: &[&'static str]) -> Self {
-        let nodes = Self::default();
-        let starts = names.iter().map(|&name| {
-            let (nodes, services) = (nodes.clone(), services.clone());
-            start_node(simulation, name, async move |cluster| {
-                let orders = services.orders(&cluster, 1).await;
-                nodes.0.borrow_mut().insert(name, (cluster, orders));
-            })
+/// Runs `test` on `nodes` nodes, once the shards have spread over them.
+fn simulate(
+    nodes: usize,
+    seed: u64,
+    services: fn() -> Services,
+    test: impl AsyncFn(&Nodes, Services),
+) {
+    let current = Rc::new(RefCell::new(services()));
+    let shared = Rc::clone(&current);
+    let nodes = simulation(nodes, async move |cluster| {
+        let services = shared.borrow().clone();
+        services.orders(&cluster, 1).await
+    });
+    nodes
+        .configure(three_slow_voters)
+        .run(seed..seed + 1, async |sim| {
+            // The next run must not see the attempts of this one, even if this one panics.
+            let _reset = Reset(&current, services);
+            sleep(6 * SECOND).await;
+            let services = current.borrow().clone();
+            test(sim, services).await;
         });
-        join_all(starts).await;
-        // Lets the shards spread over all nodes.
-        sleep(6 * SECOND).await;
-        nodes
-    }
+}
 
-    fn cluster(&self, name: &str) -> Cluster {
-        self.0.borrow()[name].0.clone()
-    }
+struct Reset<'a>(&'a RefCell<Services>, fn() -> Services);
 
-    fn orders(&self, name: &str) -> Sagas<u64> {
-        self.0.borrow()[name].1.clone()
+impl Drop for Reset<'_> {
+    fn drop(&mut self) {
+        self.0.replace(self.1());
     }
 }
 
@@ -61,96 +66,83 @@ async fn start_alone(deployment: &mut Deployment) -> Cluster {
 
 #[test]
 fn every_order_runs_once_under_random_faults() {
-    const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
     let moved = Cell::new(0);
-    for_seeds(0..1, |seed| {
-        run_cluster(seed, async |simulation| {
-            let services = Services {
-                latency: SECOND / 2,
-                ..Services::default()
+    let services = || Services {
+        latency: SECOND / 2,
+        ..Services::default()
+    };
+    simulate(4, 0, services, async |sim, services| {
+        let client = async |order: u64| {
+            sleep(SECOND / 2 * order as u32).await;
+            let start = async |orders: &Sagas<u64>| {
+                let started = orders.start(order.to_string(), order).await;
+                assert!(!matches!(started, Err(SagaError::DuplicateId)));
+                started
             };
-            let nodes = Nodes::start(simulation, &services, &NAMES).await;
-            // Each client submits its order to one node after another until one confirms it.
-            let client = async |order: u64| {
-                sleep(SECOND / 2 * order as u32).await;
-                for name in NAMES.iter().cycle().skip(order as usize) {
-                    let orders = nodes.orders(name);
-                    let started = timeout(SECOND, orders.start(order.to_string(), order)).await;
-                    match started {
-                        Ok(Ok(())) => return,
-                        Ok(Err(error @ SagaError::DuplicateId)) => panic!("{error}"),
-                        _ => sleep(SECOND / 10).await,
-                    }
-                }
-            };
-            let outages = async {
-                for failing in [&["pay"][..], &["ship"], &["reserve"], &[]] {
-                    services.set_failing(failing);
-                    sleep(7 * SECOND).await;
-                }
-            };
-            let faults = simulation.inject_random_faults(25 * SECOND, &NAMES[2..]);
-            join3(join_all((0..50).map(client)), outages, faults).await;
-            // This node never returns, and no request prompts the others to take over.
-            simulation.kill(NAMES[1 + seed as usize % 3]);
-            let is_done = |order: &u64| match expected_outcome(*order) {
-                SagaOutcome::Completed => services.attempted("ship").contains(order),
-                SagaOutcome::Compensated => services.attempted("release").contains(order),
-            };
-            eventually("all are done", async || (0..50).all(|it| is_done(&it))).await;
-
-            let orders = nodes.orders("n1");
-            for order in 0..50 {
-                let outcome = orders.run(order.to_string(), order).await;
-                assert_eq!(outcome.unwrap(), expected_outcome(order));
+            sim.retry(start).await;
+        };
+        let outages = async {
+            for failing in [&["pay"][..], &["ship"], &["reserve"], &[]] {
+                services.set_failing(failing);
+                sleep(7 * SECOND).await;
             }
-            check_shipments(&orders, 0..50).await;
-            moved.set(moved.get() + services.check());
-        });
+        };
+        // Most random faults are shorter than a lease, so this crash ensures a takeover.
+        let crash = sleep(4 * SECOND).then(|()| sim.inject_for(Crash(3), 8 * SECOND));
+        let faults = join(sim.inject_random_faults(25 * SECOND), crash);
+        join3(join_all((0..50).map(client)), outages, faults).await;
+        // This node never returns, and no request prompts the others to take over.
+        sim.inject(Crash(1 + sim.seed() as usize % 3));
+        let is_done = |order: &u64| match expected_outcome(*order) {
+            SagaOutcome::Completed => services.attempted("ship").contains(order),
+            SagaOutcome::Compensated => services.attempted("release").contains(order),
+        };
+        eventually("all are done", async || (0..50).all(|it| is_done(&it))).await;
+
+        let orders = sim.node(0).await;
+        for order in 0..50 {
+            let outcome = orders.run(order.to_string(), order).await;
+            assert_eq!(outcome.unwrap(), expected_outcome(order));
+        }
+        check_shipments(&orders, 0..50).await;
+        moved.set(moved.get() + services.check());
     });
     assert!(moved.get() > 0, "no saga was taken over");
 }
 
 #[test]
 fn sagas_leave_a_node_that_is_paused_killed_or_stopped() {
-    run_cluster(1, async |simulation| {
-        let services = Services::default();
-        let names = ["n1", "n2", "n3", "n4", "n5"];
-        let nodes = Nodes::start(simulation, &services, &names).await;
+    simulate(5, 1, Services::default, async |sim, services| {
         services.set_failing(&["ship"]);
         let numbers = || (0..64).map(|order| order * 4);
-        start_all(&nodes.orders("n5"), numbers()).await;
-        let running = async |names: &[&str]| {
-            let infos = names
-                .iter()
-                .map(async |name| nodes.cluster(name).inspect().await);
+        start_all(&*sim.node(4).await, numbers()).await;
+        let running = async |nodes: usize| {
+            let infos = (0..nodes).map(async |node| sim.cluster(node).await.inspect().await);
             let infos = join_all(infos).await;
             let sagas = infos.iter().filter_map(|info| info.sagas.get("orders"));
             sagas.map(|sagas| sagas.in_flight).sum::<usize>()
         };
-        let has_taken_all = async |others: &[&str]| {
+        let has_taken_all = async |others: usize| {
             eventually("the others run all", async || running(others).await == 64).await;
         };
         sleep(SECOND).await;
-        assert!(running(&names[..4]).await < 64, "n5 runs no saga");
-        simulation.pause("n5");
-        has_taken_all(&names[..4]).await;
+        assert!(running(4).await < 64, "n4 runs no saga");
+        sim.inject(Pause(4));
+        has_taken_all(4).await;
         sleep(SECOND).await;
-        simulation.resume("n5");
+        sim.heal(&Pause(4));
         sleep(5 * SECOND).await;
-        simulation.kill("n5");
-        has_taken_all(&names[..4]).await;
+        sim.inject(Crash(4));
+        has_taken_all(4).await;
 
-        assert!(running(&names[..3]).await < 64, "n4 runs no saga");
-        let (leaving, left_at) = (nodes.cluster("n4"), Instant::now());
-        let handover = async {
-            has_taken_all(&names[..3]).await;
-            assert!(left_at.elapsed() < SECOND, "{:?}", left_at.elapsed());
-        };
-        tokio::join!(stop(&leaving), handover);
+        assert!(running(3).await < 64, "n3 runs no saga");
+        let left_at = Instant::now();
+        sim.inject(Stop(3));
+        has_taken_all(3).await;
+        assert!(left_at.elapsed() < SECOND, "{:?}", left_at.elapsed());
 
         services.set_failing(&[]);
-        let orders = nodes.orders("n1");
+        let orders = sim.node(0).await;
         eventually("all finish", async || {
             orders.in_flight().await.unwrap().is_empty()
         })
@@ -194,29 +186,26 @@ async fn attempt_does_not_start_after_the_lease_has_expired() {
 
 #[test]
 fn confirmed_requests_survive_the_loss_of_all_processes() {
-    run_cluster(2, async |simulation| {
-        let services = Services::default();
-        let nodes = Nodes::start(simulation, &services, &VOTERS).await;
+    simulate(3, 2, Services::default, async |sim, services| {
         let power_cycle = async || {
-            VOTERS.iter().for_each(|name| simulation.kill(name));
-            join_all(VOTERS.map(|name| simulation.restart(name))).await;
+            join_all((0..3).map(|node| sim.inject_for(Crash(node), Duration::ZERO))).await;
         };
         services.set_failing(&["reserve"]);
-        start_all(&nodes.orders("n1"), 0..16).await;
+        start_all(&*sim.node(0).await, 0..16).await;
         power_cycle().await;
-        let orders = nodes.orders("n2");
+        let orders = sim.node(1).await;
         assert_eq!(orders.in_flight().await.unwrap().len(), 16);
         let cancels = (0..16).map(|order| orders.cancel(order.to_string()));
         assert!(join_all(cancels).await.into_iter().all(Result::unwrap));
         power_cycle().await;
         services.set_failing(&[]);
         for order in 0..16 {
-            let outcome = nodes.orders("n3").outcome(order.to_string()).await;
+            let outcome = sim.node(2).await.outcome(order.to_string()).await;
             assert_eq!(outcome.unwrap(), Some(SagaOutcome::Compensated));
         }
 
-        VOTERS[1..].iter().for_each(|name| simulation.kill(name));
-        let error = nodes.orders("n1").run("late", 1).await.unwrap_err();
+        (1..3).for_each(|node| sim.inject(Crash(node)));
+        let error = sim.node(0).await.run("late", 1).await.unwrap_err();
         assert_contains(&error.to_string(), &["unavailable", "\"orders\"", "quorum"]);
     });
 }
@@ -328,17 +317,16 @@ async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
 
 #[test]
 fn finished_sagas_are_retained_and_expire_after_a_takeover() {
-    run_cluster(1, async |simulation| {
-        let services = Services {
-            retention: Some(40 * SECOND),
-            ..Services::default()
-        };
-        let nodes = Nodes::start(simulation, &services, &VOTERS).await;
-        start_all(&nodes.orders("n1"), 0..64).await;
+    let services = || Services {
+        retention: Some(40 * SECOND),
+        ..Services::default()
+    };
+    simulate(3, 1, services, async |sim, services| {
+        start_all(&*sim.node(0).await, 0..64).await;
         sleep(3 * SECOND).await;
-        simulation.kill("n1");
+        sim.inject(Crash(0));
         sleep(30 * SECOND).await;
-        let orders = nodes.orders("n2");
+        let orders = sim.node(1).await;
         for order in 0..64 {
             let (id, outcome) = (order.to_string(), expected_outcome(order));
             assert_eq!(orders.run(&id, order).await.unwrap(), outcome);

@@ -1,6 +1,7 @@
 //! The actors and the in-memory deployment that the tests share.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -11,7 +12,8 @@ use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
 use greenroom::journal::{MemoryDisk, MemoryStorage};
 use greenroom::prelude::*;
-use greenroom::testkit::MemoryNetwork;
+use greenroom::sim::FaultMix;
+use greenroom::testkit::{ClusterFault, MemoryNetwork, Simulation};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt;
@@ -82,6 +84,48 @@ pub(crate) fn node_builder(name: &str, disks: &(MemoryDisk, MemoryDisk)) -> Clus
             MemoryStorage::with_disk(&disks.0),
             MemoryStorage::with_disk(&disks.1),
         )
+}
+
+/// Returns a simulation in which `setup` cannot fail, and no seed is repeated.
+pub(crate) fn simulation<T: 'static>(
+    nodes: usize,
+    setup: impl AsyncFn(Cluster) -> T + 'static,
+) -> Simulation<T> {
+    let setup = async move |cluster| Ok::<_, Infallible>(setup(cluster).await);
+    Simulation::new(nodes, setup).repeat_every(0)
+}
+
+/// Makes the first three nodes the voters, with timeouts and a shard count that make virtual time
+/// cheaper.
+pub(crate) fn three_slow_voters(_: usize, builder: ClusterBuilder) -> ClusterBuilder {
+    let voters = (0..3).map(|node| (format!("n{node}"), format!("n{node}:7000")));
+    builder.voters(voters).toml(
+        "raft.heartbeat_interval = '250ms'
+         raft.election_timeout_min = '750ms'
+         raft.election_timeout_max = '1500ms'
+         sharding = { lease_duration = '4s', shard_count = 32 }",
+    )
+}
+
+/// Returns the number of the simulated node `name`.
+pub(crate) fn number(name: &str) -> usize {
+    name[1..].parse().expect("a name such as n0")
+}
+
+/// Returns faults of the network between three nodes, which leave their processes running.
+pub(crate) fn network_faults(within: Duration) -> FaultMix<ClusterFault> {
+    let link = |fault: fn(usize, usize) -> ClusterFault| {
+        move |sampler: &mut greenroom::sim::FaultSampler| {
+            let from = sampler.node().index();
+            fault(from, (from + sampler.integer(1..3) as usize) % 3)
+        }
+    };
+    let delay = Duration::from_millis(300);
+    FaultMix::new(3, within)
+        .with(4, link(ClusterFault::ConnectionReset))
+        .with(4, link(ClusterFault::OneWayPartition))
+        .with(4, link(ClusterFault::PartialPartition))
+        .with(2, move |it| ClusterFault::Delay(it.node().index(), delay))
 }
 
 /// Nodes on an in-memory network, whose disks survive restarts.

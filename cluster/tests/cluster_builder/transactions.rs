@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::prelude::*;
-use greenroom::testkit::{TestCluster, run_cluster};
+use greenroom::testkit::ClusterFault::{Crash, OneWayPartition};
+use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::two_phase::{
     Coordinator, Participant, ParticipantKey, TableOperation, TableTransaction, TransactionError,
@@ -14,8 +15,7 @@ use greenroom_protocols::two_phase::{
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::shop::{eventually, wait_until_ready};
-use crate::simulation::start_node;
+use crate::shop::{eventually, simulation, three_slow_voters};
 
 #[derive(Serialize, Deserialize)]
 struct Deposit(i64);
@@ -53,11 +53,12 @@ impl Wallet {
     }
 }
 
-async fn start_nodes(simulation: &TestCluster) -> Vec<Cluster> {
-    let names = ["n1", "n2", "n3", "n4", "n5"];
-    let nodes = join_all(names.map(|name| start_node(simulation, name, async |node| node))).await;
-    wait_until_ready(&nodes).await;
-    nodes
+/// Runs `test` on three voters and two learners.
+fn simulate(test: impl AsyncFn(&SimulatedCluster<()>, Vec<Cluster>)) {
+    let nodes = simulation(5, async |_| ()).configure(three_slow_voters);
+    nodes.run(1..2, async |sim| {
+        test(sim, join_all((0..5).map(|node| sim.cluster(node))).await).await;
+    });
 }
 
 async fn transfer(coordinator: Coordinator, to: &'static str) -> Result<(), TransactionError> {
@@ -78,19 +79,18 @@ async fn prepare(coordinator: &Coordinator, wallet: &Wallet) {
 #[test]
 fn transactions_of_a_lost_coordinator_are_finished() {
     for is_decided in [false, true] {
-        run_cluster(1, async |simulation| {
-            let nodes = start_nodes(simulation).await;
+        simulate(async |sim, nodes| {
             let wallets = join_all(["north", "south"].map(|it| Wallet::open(&nodes[4], it))).await;
             let coordinator = nodes[3].coordinator().await.unwrap();
             transfer(coordinator.clone(), "south").await.unwrap();
             // Either the votes or the decision are never delivered.
             if !is_decided {
-                simulation.block("n5", "n4");
+                sim.inject(OneWayPartition(4, 3));
             }
             prepare(&coordinator, &wallets[1]).await;
-            simulation.block("n4", "n5");
+            sim.inject(OneWayPartition(3, 4));
             sleep(Duration::from_secs(1)).await;
-            simulation.kill("n4");
+            sim.inject(Crash(3));
             for wallet in &wallets {
                 assert!(wallet.is_in_doubt().await);
             }
@@ -106,18 +106,17 @@ fn transactions_of_a_lost_coordinator_are_finished() {
 
 #[test]
 fn lost_participant_blocks_only_its_own_part() {
-    run_cluster(1, async |simulation| {
-        let nodes = start_nodes(simulation).await;
+    simulate(async |sim, nodes| {
         let north = Wallet::open(&nodes[0], "north").await;
         let south = Wallet::open(&nodes[4], "south").await;
         Wallet::open(&nodes[1], "east").await;
         let coordinator = nodes[3].coordinator().await.unwrap();
         transfer(coordinator.clone(), "south").await.unwrap();
         prepare(&coordinator, &south).await;
-        simulation.block("n4", "n5");
+        sim.inject(OneWayPartition(3, 4));
         sleep(Duration::from_millis(50)).await;
         assert!(south.is_in_doubt().await);
-        simulation.kill("n5");
+        sim.inject(Crash(4));
 
         let error = transfer(coordinator.clone(), "south").await.unwrap_err();
         assert_eq!(

@@ -1,0 +1,106 @@
+//! What a cluster does while it has no work.
+
+use std::time::Duration;
+
+use greenroom::cluster::timers::{DurableTimers, Schedule, Tick};
+use greenroom::prelude::*;
+use greenroom::replicated_log::{KeyValue, ReplicatedLog};
+use greenroom::saga::SagaDefinition;
+use greenroom::testkit::ClusterFault::{ClockAhead, Crash, OneWayPartition, Partition, Pause};
+use greenroom::testkit::SimulatedCluster;
+use tokio::time::{Instant, sleep};
+
+use crate::shop::{CounterMsg, counters, eventually, number, simulation};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Alarm;
+
+#[actor(remote = "shop/alarm@1")]
+impl Alarm {
+    #[message]
+    fn ring(&mut self, _tick: Tick, done: Reply<()>) {
+        done.send(());
+    }
+}
+
+/// Starts each kind of component that has a background loop.
+async fn start_all(cluster: Cluster) -> DurableTimers<u32> {
+    let counters = counters(&cluster).await;
+    let relay = cluster.outbox_relay("counters", &counters, CounterMsg::Receive);
+    relay.await.expect("start the relay");
+    let saga = SagaDefinition::<()>::builder("order").retriable("ship", [], async |_| Ok(()));
+    let sagas = cluster.sagas("orders", saga.build().expect("a valid saga"));
+    sagas.await.expect("start the sagas");
+    let alarms = cluster.entities("alarms", |_: &u32, _| Alarm).await;
+    let alarms = alarms.expect("start the entities");
+    let timers = cluster.timers("alarms").await.expect("open the timers");
+    let delivery = cluster.deliver_timers(&timers, &alarms, AlarmMsg::Ring);
+    delivery.await.expect("start the delivery");
+    for name in ["a", "b", "c", "d"] {
+        cluster.log::<KeyValue>(name).await.expect("start the log");
+    }
+    timers
+}
+
+async fn writes_per_second<T: 'static>(sim: &SimulatedCluster<T>) -> u64 {
+    sleep(3 * SECOND).await;
+    let before = sim.network_writes();
+    sleep(5 * SECOND).await;
+    (sim.network_writes() - before) / 5
+}
+
+#[test]
+fn ten_logs_and_a_waiting_timer_need_few_messages() {
+    simulation(3, start_all).run(0..1, async |sim| {
+        let timers = sim.node(0).await;
+        let hour = Duration::from_hours(1);
+        timers.set(&1, "ring", Schedule::after(hour)).await.unwrap();
+        // At most 120 heartbeats and responses, about 40 messages of sharding and gossip, and an
+        // acknowledgment for each. Ten logs with their own heartbeats would send 800 messages.
+        let writes = writes_per_second(sim).await;
+        assert!(writes < 350, "{writes} writes per second");
+        sim.inject_for(Crash(1), SECOND).await;
+        sim.settle().await;
+        let writes = writes_per_second(sim).await;
+        assert!(writes < 350, "{writes} writes per second after a restart");
+
+        // No event announces a clock step.
+        (0..3).for_each(|node| sim.inject(ClockAhead(node, hour)));
+        sleep(SECOND * 3 / 2).await;
+        assert_eq!(timers.list(&1).await.unwrap().len(), 0);
+    });
+}
+
+#[test]
+fn idle_leader_keeps_its_lease_and_loses_it_before_the_next_one_is_elected() {
+    let start = async |cluster: Cluster| cluster.log("kv").await.expect("start the log");
+    simulation::<ReplicatedLog<KeyValue>>(3, start).run(0..2, async |sim| {
+        let faults = [
+            |leader| vec![Pause(leader)],
+            |leader| vec![Partition(vec![leader])],
+            |leader| Vec::from_iter((1..3).map(|it| OneWayPartition(leader, (leader + it) % 3))),
+            |leader| Vec::from_iter((1..3).map(|it| OneWayPartition((leader + it) % 3, leader))),
+        ];
+        let logs = futures::future::join_all((0..3).map(|node| sim.node(node))).await;
+        let leases = || logs.iter().filter_map(|log| log.leadership()?.epoch());
+        for faults in faults {
+            sim.settle().await;
+            eventually("there is a leader", async || leases().count() == 1).await;
+            let leader = number(&logs[0].leader().await.unwrap().unwrap().node);
+            let leadership = logs[leader].leadership().unwrap();
+            let lost = tokio::time::timeout(2 * SECOND, leadership.lost()).await;
+            assert!(lost.is_err(), "an idle leader lost its lease");
+
+            let (faults, epoch): (Vec<_>, _) = (faults(leader), leadership.epoch());
+            faults.iter().for_each(|fault| sim.inject(fault.clone()));
+            let start = Instant::now();
+            while leases().all(|current| Some(current) == epoch) {
+                // A leader that cannot hear steps down only after `election_timeout_max`.
+                assert!(start.elapsed() < 4 * SECOND, "no failover: {faults:?}");
+                sleep(Duration::from_millis(5)).await;
+            }
+            assert_eq!(leadership.epoch(), None, "two leaders: {faults:?}");
+        }
+    });
+}
