@@ -274,7 +274,7 @@ impl ReplicaOptions {
             tracing::warn!(
                 log = self.name,
                 ?heartbeats,
-                "not sharing heartbeats: start them with this log's `RaftConfig`"
+                "not sharing heartbeats: their interval does not suit this log's timeouts and lease"
             );
         }
         let resolver = self.resolver();

@@ -25,7 +25,7 @@ pub(super) const PUBLISHED_NAME: &str = "greenroom/heartbeats";
 
 /// The maximum number of heartbeats in one message. With the longest node names, they still fit in
 /// the 16 KiB that the control connection accepts.
-const MAX_BATCH_LEN: usize = 64;
+const MAX_BATCH_LEN: usize = 24;
 
 /// Sends the heartbeats of all idle logs on a node in one message for each peer. Cheap to clone.
 ///
@@ -119,9 +119,11 @@ impl SharedHeartbeats {
     }
 
     /// Returns whether the heartbeats are frequent enough for a log with `config`. A shorter
-    /// interval than the log's own would skip some of them.
+    /// interval than the log's own would skip some of them. The lease must outlast the longest
+    /// gap, which follows the last heartbeat that the log sends itself.
     pub(super) fn suits(&self, config: &RaftConfig) -> bool {
         (config.heartbeat_interval..=idle_interval(config)).contains(&self.interval)
+            && config.heartbeat_interval + self.interval < config.lease_duration()
     }
 
     pub(super) fn register(
@@ -270,5 +272,39 @@ impl Drop for HeartbeatActor {
                 replica.wake(&core);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use greenroom::codec;
+    use greenroom_protocols_core::raft::{Body, Heartbeat, ImmediateMessage, ReplicaId};
+
+    use super::*;
+
+    #[test]
+    fn largest_batch_fits_in_a_control_message() {
+        let names = (1..1_000).map_while(|len| "a".repeat(len).parse::<NodeName>().ok());
+        let replica = ReplicaId {
+            node: names.last().unwrap(),
+            journal_id: u64::MAX,
+        };
+        let heartbeat = Heartbeat {
+            round: u64::MAX,
+            leader_commit: u64::MAX,
+            match_index: u64::MAX,
+            match_term: Some(u64::MAX),
+            revoked_transfer: u64::MAX,
+        };
+        let message = Message {
+            group: GroupId(u64::MAX),
+            from: replica.clone(),
+            to: replica,
+            term: u64::MAX,
+            body: Body::Immediate(ImmediateMessage::Heartbeat(heartbeat)),
+        };
+        let batch = Batch(Opaque(vec![message; MAX_BATCH_LEN]));
+        let size = codec::encode_unverified(1, &batch).unwrap().len();
+        assert!(size < 15 << 10, "{size} bytes");
     }
 }

@@ -197,7 +197,8 @@ impl RaftConfig {
     /// Returns the length of the leader lease, measured from when the acknowledged heartbeats were
     /// sent (thesis, 6.4.1). This is the time for which the quorum ignores vote requests, as
     /// measured by the fastest clock, less `lease_margin`.
-    pub(super) fn lease_duration(&self) -> Duration {
+    #[must_use]
+    pub fn lease_duration(&self) -> Duration {
         let drift = f64::from(self.max_clock_drift_ppm.min(1_000_000)) / 1e6;
         let lease = self.election_timeout_min.mul_f64(1.0 - drift);
         lease.saturating_sub(self.lease_margin)
