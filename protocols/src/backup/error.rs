@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use greenroom::Failure;
 use thiserror::Error;
 
+use super::format::VERSION;
 use crate::journal::{JournalError, MAX_SCAN_BACKLOG, RecordKey};
 use crate::replicated_log::{ConfigurationError, StartError};
 
@@ -54,7 +55,8 @@ pub enum BackupError {
     NotABackup,
     /// The backup has this format version, which only another release can read.
     #[error(
-        "the backup has format {0}, but this release reads format 1; use the one that wrote it"
+        "the backup has format {0}, but this release reads format {VERSION}; use the one that \
+         wrote it"
     )]
     UnsupportedVersion(u32),
     /// The backup ends early. Use another copy.

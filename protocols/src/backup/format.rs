@@ -15,7 +15,7 @@ use super::error::BackupError;
 use crate::journal::{OWNER_KEYSPACE, RecordKey, WriteOp};
 
 const MAGIC: &[u8; 8] = b"GRBACKUP";
-const VERSION: u32 = 2;
+pub(super) const VERSION: u32 = 2;
 
 /// The maximum size of a record. It is far above the size of a Raft write or a snapshot chunk.
 const MAX_RECORD_BYTES: usize = 1 << 30;
