@@ -84,13 +84,13 @@ pub(crate) async fn files(config: &Config) -> Result<OpenStores, ClusterError> {
         let reason = format!("cannot create {directory}: {error}; choose a writable directory");
         ClusterError::config(DATA_DIR, reason)
     })?;
-    let replicated = open_storage(&directory.join(REPLICATED_DIR)).await?;
+    let replicated = open_storage(&directory.join(REPLICATED_DIR), true).await?;
     if config.uses_postgres() {
         return Ok(custom(replicated, NoStorage::with_database()));
     }
     Ok(custom(
         replicated,
-        open_storage(&directory.join(LOCAL_DIR)).await?,
+        open_storage(&directory.join(LOCAL_DIR), false).await?,
     ))
 }
 
@@ -137,7 +137,7 @@ impl Storage for NoStorage {
     }
 }
 
-async fn open_storage(path: &Path) -> Result<FileStorage, ClusterError> {
+async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, ClusterError> {
     let mut retry = Retry::fixed(FILE_LOCK_TIMEOUT / 20).limit(FILE_LOCK_TIMEOUT);
     let (directory, mut warnings) = (path.display(), WarningLimiter::default());
     let reason = loop {
@@ -147,7 +147,7 @@ async fn open_storage(path: &Path) -> Result<FileStorage, ClusterError> {
         match result.unwrap_or_else(|error| Err(StorageError::from_error(error))) {
             Ok(storage) => return Ok(storage),
             Err(error) if io_kind(&error) == Some(io::ErrorKind::InvalidData) => {
-                return Err(corruption(path, &error));
+                return Err(corruption(path, is_replicated, &error));
             }
             Err(error) if !is_locked(&error) => {
                 break format!("{error}; check the permissions and the free space");
@@ -167,11 +167,13 @@ async fn open_storage(path: &Path) -> Result<FileStorage, ClusterError> {
 }
 
 /// Returns the error for the damaged storage in `directory`, with the remedy for its kind of data.
-fn corruption(directory: &Path, error: &StorageError) -> ClusterError {
+fn corruption(directory: &Path, is_replicated: bool, error: &StorageError) -> ClusterError {
     let path = directory.display();
-    let remedy = match directory.ends_with(LOCAL_DIR) {
-        true => format!("no other node has this data, so move {path} aside and restore its backup"),
-        false => format!(
+    let remedy = match is_replicated {
+        false => {
+            format!("no other node has this data, so move {path} aside and restore its backup")
+        }
+        true => format!(
             "if the other voters are a majority, move {path} aside and restart the node, which \
              then copies the logs from them"
         ),
@@ -212,7 +214,11 @@ impl Stores {
         }
         for store in stores {
             let other_node = claim(store, NODE_NAME, node).await?;
-            let other_cluster = claim(store, CLUSTER_NAME, cluster).await?;
+            // A refused node must not record its cluster, if a crash has left that unrecorded.
+            let other_cluster = match other_node {
+                Some(_) => recorded_owner(store, CLUSTER_NAME).await,
+                None => claim(store, CLUSTER_NAME, cluster).await?,
+            };
             if other_node.is_some() || other_cluster.is_some() {
                 let reason = format!(
                     "the data belongs to node {} of cluster {:?}, not to node {node} of cluster \
@@ -267,6 +273,11 @@ pub(crate) async fn reassign(
     let mut batch = WriteBatch::default();
     batch.delete_range(0, ..);
     Ok(store.journal(BOOTSTRAP_JOURNAL).write(batch).await?)
+}
+
+async fn recorded_owner(store: &JournalStore, journal: &str) -> Option<String> {
+    let records = store.journal(journal).read(OWNER_KEYSPACE, 1..=1).await;
+    String::from_utf8(records.ok()?.pop()?.1).ok()
 }
 
 /// Claims `journal` for `owner`. Returns the recorded owner if that is another one.
