@@ -102,7 +102,7 @@ struct Shared {
     store: SagaStore,
     counts: Arc<OutcomeCounts>,
     admission: Arc<Admission>,
-    activator: OnceLock<ActorRef<Hold>>,
+    activator: OnceLock<ActorRef<ActivatorMsg>>,
     /// Notified by a partition that is not running its sagas.
     needs_wake: Arc<Notify>,
 }
@@ -513,7 +513,7 @@ impl Shared {
     }
 
     /// Wakes this node's partitions whenever shards move or one of them is not running.
-    async fn wake_partitions(self: Arc<Self>) {
+    async fn wake_partitions(self: Arc<Self>) -> Infallible {
         loop {
             let (moved, delay) = (self.sharding.routes_changed(), sleep(WAKE_INTERVAL));
             for partition in self.local_partitions() {
@@ -542,7 +542,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         if let (Some(slot), Some(activator)) = (self.slot.take(), self.shared.activator.get()) {
             // If this fails, the slot is released early.
-            drop(activator.try_tell(Hold(self.id.to_owned(), slot)));
+            drop(activator.try_tell(ActivatorMsg::Hold(self.id.to_owned(), slot)));
         }
     }
 }
@@ -550,18 +550,27 @@ impl Drop for Running<'_> {
 /// Keeps this node's partitions active, so that their sagas resume without any request.
 struct Activator(Arc<Shared>);
 
-/// Asks to hold the slot until the saga with this ID has finished.
-struct Hold(String, Slot);
+enum ActivatorMsg {
+    /// The task that wakes the partitions has panicked.
+    Failed(Failure),
+    /// Holds the slot until the saga with this ID has finished.
+    Hold(String, Slot),
+}
 
 impl Actor for Activator {
-    type Msg = Hold;
+    type Msg = ActivatorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.spawn_task(Arc::clone(&self.0).wake_partitions())?;
+        let wake = Arc::clone(&self.0).wake_partitions();
+        ctx.pipe_to_self(wake, |Err(failure)| ActivatorMsg::Failed(failure))?;
         Ok(())
     }
 
-    async fn handle(&mut self, Hold(id, slot): Hold, ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: ActivatorMsg, ctx: &mut Context<Self>) -> ActorResult {
+        let (id, slot) = match message {
+            ActivatorMsg::Failed(failure) => return Err(failure),
+            ActivatorMsg::Hold(id, slot) => (id, slot),
+        };
         let sagas = AnySagas {
             shared: Arc::clone(&self.0),
             input: PhantomData,
