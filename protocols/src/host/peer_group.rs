@@ -173,7 +173,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
             Ok(actor) => self.insert(&to, &actor),
             Err(error) => {
                 tracing::debug!(actor = self.0.name, peer = %to, %error, "peer lookup failed");
-                sleep(RETRY_DELAY).await;
+                super::Retry::fixed(RETRY_DELAY).wait().await;
                 let mut peers = self.0.peers.lock();
                 if let Some(Peer::Resolving(_)) = peers.get(&to) {
                     let pending = peers.remove(&to);

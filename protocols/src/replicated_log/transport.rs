@@ -16,11 +16,10 @@ use greenroom::{ActorRef, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, GroupId};
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use super::heartbeats::{Batch, PUBLISHED_NAME, SharedHeartbeats};
 use super::rpc::{BootstrapState, LeaseParams, ReplicaRpc};
-use crate::host::WarningLimiter;
+use crate::host::{Retry, WarningLimiter};
 
 /// The actor references through which messages are sent to one peer replica.
 #[derive(Debug, Clone)]
@@ -260,7 +259,7 @@ impl Peers {
                     false => Resolution::LeaseParamsMismatch(peer_params),
                 };
             }
-            sleep(RESOLVE_RETRY_DELAY).await;
+            Retry::fixed(RESOLVE_RETRY_DELAY).wait().await;
             resolution
         };
         Some((name, resolve))
