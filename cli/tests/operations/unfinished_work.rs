@@ -44,8 +44,9 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
     let admin = format!("[admin]\nlisten = '127.0.0.1:0'\ntoken = '{TOKEN}'\nallow_writes = true");
     let builder = Cluster::builder().node_name(name).data_dir(dir.join(name));
     let builder = builder.toml(&admin).cluster_id(id);
-    let builder = builder.clock(move || UNIX_EPOCH + 2 * HOUR * u32::from(id));
-    let cluster = builder.start(&System::new("shop")).await.expect("start");
+    let clock = move || UNIX_EPOCH + 2 * HOUR * u32::from(id);
+    let system = System::builder("shop").wall_clock(clock).build();
+    let cluster = builder.start(&system).await.expect("start");
 
     let (ticked, ticks) = mpsc::channel(16);
     let alarms = cluster.entities("alarms", move |_: &String, _| Alarm(ticked.clone()));
