@@ -19,7 +19,7 @@ use greenroom::testkit::{ExternalService, Simulation};
 use greenroom_support::script::ScenarioRunner;
 use tokio::time::sleep;
 
-const SEEDS: u64 = 2;
+const SEEDS: u64 = 10;
 const ORDERS: u32 = 10;
 
 /// The orders that were charged, by idempotency key.
