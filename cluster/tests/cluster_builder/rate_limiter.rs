@@ -132,6 +132,8 @@ fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
         3,
         config.reclaim_after(Duration::ZERO),
         async |sim, nodes| {
+            // Uses up the permits that have accumulated while the cluster settled.
+            join_all(nodes.iter().map(|(_, api)| saturate(api, ms(1_000)))).await;
             let faults = async {
                 sim.inject_mix(&network_faults(ms(10_000))).await;
                 sim.inject(Partition(vec![0]));
@@ -139,8 +141,7 @@ fn min_nodes_keeps_the_limit_through_random_faults_and_a_long_partition() {
             let load = nodes.iter().map(|(_, api)| saturate(api, ms(35_000)));
             let (admitted, ()) = tokio::join!(join_all(load), faults);
             let admitted: u32 = admitted.iter().sum();
-            // The documented bound for an interval: the rate, two bursts and one call per node.
-            assert!(admitted <= 37 * LIMIT + 3, "{admitted} calls in 35 s");
+            assert!(admitted <= 36 * LIMIT, "{admitted} calls in 35 s");
             let members = nodes[2].0.membership().members().await.unwrap();
             assert_eq!(members.len(), 2, "gossip has declared n0 down");
 
