@@ -351,12 +351,15 @@ impl Shared {
         let events = (channel == Channel::Main).then(|| self.event_sender.clone());
         let (link_handle, commands, reporter) = LinkHandle::new(self, config, events);
         let dialer = target.map(|target| self.dialer(target, name, channel));
-        let (session_config, identity) = (self.config.clone(), self.identity.clone());
+        let session_config = match channel {
+            Channel::Main => self.config.clone(),
+            Channel::Control => self.config.clone().for_control_channel(),
+        };
         let link = Link::new(
             &link_handle.association,
             commands,
             session_config,
-            identity,
+            self.identity.clone(),
             dialer,
             Box::new(reporter),
         );

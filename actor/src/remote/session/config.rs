@@ -73,6 +73,13 @@ impl SessionConfig {
         }
     }
 
+    /// Returns the settings of the control connection. Its heartbeats are frequent enough to carry
+    /// the acknowledgments, and nobody waits for the outcome of its packets.
+    pub(in crate::remote) fn for_control_channel(mut self) -> Self {
+        self.delayed_ack.0 = Duration::from_millis(200);
+        self
+    }
+
     /// Checks that the timeouts are consistent. The error names the offending values.
     pub(in crate::remote) fn validate(&self) -> Result<(), String> {
         if self.heartbeat_timeout < self.heartbeat_interval * MIN_HEARTBEATS_PER_TIMEOUT {

@@ -18,7 +18,7 @@ pub(in crate::remote) enum Frame<P> {
     Packet(P),
     /// A cumulative acknowledgment: the sequence number of the last packet received.
     Ack(u64),
-    /// A keepalive, sent when there is no other traffic.
+    /// A keepalive, sent when there is no other traffic. The receiver acknowledges at once.
     Heartbeat,
     /// The last frame of a node that is leaving.
     Goodbye,

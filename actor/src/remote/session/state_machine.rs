@@ -27,6 +27,10 @@ use super::{
 /// holds reliable packets, such as fragments, until then, and reuses their memory only afterward.
 const MAX_PENDING_ACK_BYTES: u64 = 256 << 10;
 
+/// After this long without a frame, a packet takes a pending acknowledgment along, which saves a
+/// write. A busier connection acknowledges many packets at once anyway.
+const PIGGYBACK_AFTER: Duration = Duration::from_millis(20);
+
 /// One side of a session between two nodes, which outlives individual connections.
 ///
 /// The driver opens connections on request, passes in received frames, and reports when a
@@ -155,6 +159,9 @@ impl<P: SessionPacket> Session<P> {
 
     fn transmit(&mut self, now: Duration, packet: P) {
         self.idle = IdleState::active_at(now);
+        if self.last_sent_at + PIGGYBACK_AFTER <= now {
+            self.send_ack(now);
+        }
         self.acks.record_sent(packet.retained_copy());
         self.write_frame(now, Frame::Packet(packet));
     }
@@ -202,6 +209,7 @@ impl<P: SessionPacket> Session<P> {
 
     fn send_ack(&mut self, now: Duration) {
         if self.acks.pending_acks() > 0 {
+            self.timers.cancel(&Timer::DelayedAck);
             let ack_seq = self.acks.take_ack();
             self.write_frame(now, Frame::Ack(ack_seq));
         }
@@ -235,8 +243,8 @@ impl<P: SessionPacket> Session<P> {
             }
             (Phase::Closing, Frame::Refused(_)) => self.close(DeliveryOutcome::Unreachable),
             (Phase::Established, Frame::IdleClose) => self.handle_idle_close(now),
-            (Phase::Established, Frame::Heartbeat)
-            | (Phase::Closing | Phase::Disconnected | Phase::Closed, _) => {}
+            (Phase::Established, Frame::Heartbeat) => self.send_ack(now),
+            (Phase::Closing | Phase::Disconnected | Phase::Closed, _) => {}
             _ => self.close_on_violation("unexpected frame for the session state"),
         }
     }
@@ -268,6 +276,10 @@ impl<P: SessionPacket> Session<P> {
         if self.wake_from_idle(now) || self.phase == Phase::Established || is_reconnecting {
             self.timers
                 .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
+            if self.phase == Phase::Established && !self.acks.is_all_acked() {
+                // Spares the wait for a delayed acknowledgment.
+                self.write_frame(now, Frame::Heartbeat);
+            }
             self.maybe_send_goodbye(now);
         } else {
             self.close(DeliveryOutcome::Unknown);

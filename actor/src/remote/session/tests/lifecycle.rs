@@ -183,10 +183,9 @@ fn peer_with_older_generation_is_treated_as_restarted() {
     );
 }
 
-#[test]
-fn every_fourth_full_fragment_is_acknowledged_without_delay() {
+fn established_session(config: SessionConfig) -> Session<Packet> {
     let rng = ChaCha8Rng::seed_from_u64(1);
-    let mut session = Session::<Packet>::new(SessionConfig::default(), identity("a"), false, rng);
+    let mut session = Session::new(config, identity("a"), false, rng);
     let hello = Hello {
         identity: identity("b"),
         association_id: 1,
@@ -194,6 +193,47 @@ fn every_fourth_full_fragment_is_acknowledged_without_delay() {
     };
     session.handle(ms(0), Input::Connected);
     session.handle(ms(0), Input::Frame(Frame::Hello(hello)));
+    while session.poll_output().is_some() {}
+    session
+}
+
+#[test]
+fn quiet_control_connection_sends_acknowledgments_with_its_packets() {
+    let mut session = established_session(SessionConfig::default().for_control_channel());
+    let packet = || Packet::new(Header::Reply(0), Vec::new().into());
+    let received = || Some(Input::Frame(Frame::Packet(packet())));
+    let send = || Some(Input::Send(packet()));
+    let steps = [
+        (100, received(), vec![]),
+        (200, send(), vec![Frame::Ack(1), Frame::Packet(packet())]),
+        // A busy connection does not acknowledge with each packet.
+        (201, received(), vec![]),
+        (202, send(), vec![Frame::Packet(packet())]),
+        (400, None, vec![]),
+        (401, None, vec![Frame::Ack(2)]),
+        // A leaving node asks for the acknowledgments with a heartbeat.
+        (500, received(), vec![]),
+        (
+            501,
+            Some(Input::Frame(Frame::Heartbeat)),
+            vec![Frame::Ack(3)],
+        ),
+        (502, Some(Input::Leave), vec![Frame::Heartbeat]),
+    ];
+    for (at, input, expected) in steps {
+        session.handle_timeout(ms(at));
+        input.into_iter().for_each(|it| session.handle(ms(at), it));
+        let written = std::iter::from_fn(|| session.poll_output()).filter_map(|it| match it {
+            Output::Write(frame) => Some(frame),
+            _ => None,
+        });
+        assert_eq!(written.collect::<Vec<_>>(), expected, "at {at} ms");
+    }
+}
+
+#[test]
+fn every_fourth_full_fragment_is_acknowledged_without_delay() {
+    let mut session = established_session(SessionConfig::default());
     let packet = Packet::new(Header::Reply(0), vec![0_u8; MAX_FRAGMENT_SIZE].into());
     for _ in 0..10 {
         session.handle(ms(0), Input::Frame(Frame::Packet(packet.clone())));
