@@ -56,14 +56,14 @@ fn ten_logs_and_a_waiting_timer_need_few_messages() {
         let timers = sim.node(0).await;
         let hour = Duration::from_hours(1);
         timers.set(&1, "ring", Schedule::after(hour)).await.unwrap();
-        // At most 120 heartbeats and responses, about 40 messages of sharding and gossip, and an
-        // acknowledgment for each. Ten logs with their own heartbeats would send 800 messages.
+        // At most 120 heartbeats and responses, about 40 messages of sharding and gossip, and a
+        // few separate acknowledgments. Ten logs with their own heartbeats would send 800 messages.
         let writes = writes_per_second(sim).await;
-        assert!(writes < 350, "{writes} writes per second");
+        assert!(writes < 200, "{writes} writes per second");
         sim.inject_for(Crash(1), SECOND).await;
         sim.settle().await;
         let writes = writes_per_second(sim).await;
-        assert!(writes < 350, "{writes} writes per second after a restart");
+        assert!(writes < 200, "{writes} writes per second after a restart");
 
         // No event announces a clock step.
         (0..3).for_each(|node| sim.inject(ClockAhead(node, hour)));

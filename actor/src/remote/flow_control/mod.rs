@@ -246,8 +246,7 @@ impl<T> RecvBuffer<T> {
     }
 
     /// Records that `delivered` has moved into the mailbox. Returns `true` if a grant should be
-    /// sent: an eighth of the window, in messages or bytes, is free again, or the sender is
-    /// blocked.
+    /// sent: enough of the window, in messages or bytes, is free again, or the sender is blocked.
     pub(in crate::remote) fn record_delivered(&mut self, delivered: Credit) -> bool {
         self.delivered += delivered;
         let is_busy = self.delivered.messages >= self.window * WINDOW_GROWTH_ROUNDS;
@@ -260,7 +259,14 @@ impl<T> RecvBuffer<T> {
             bytes: self.received.bytes.max(self.delivered.bytes + WINDOW_BYTES),
         };
         let old_limit = self.last_grant.limit;
-        let is_significant = new_limit.messages - old_limit.messages >= self.window / 8
+        // A window that cannot grow is for a slow stream, such as heartbeats, of which every fourth
+        // would otherwise cause a write.
+        let fraction = if self.max_window > INITIAL_WINDOW {
+            8
+        } else {
+            2
+        };
+        let is_significant = new_limit.messages - old_limit.messages >= self.window / fraction
             || new_limit.bytes - old_limit.bytes >= WINDOW_BYTES / 8;
         let is_sender_blocked = !self.received.is_below(old_limit);
         let should_grant =

@@ -226,3 +226,16 @@ fn handled_count_advances_when_mailbox_is_never_empty() {
         .into();
     assert_eq!(handled, [0, 0, 0, 10, 10]);
 }
+
+#[test]
+fn window_that_cannot_grow_needs_fewer_grants() {
+    for (max_window, expected) in [(INITIAL_WINDOW, 4), (MAX_WINDOW, 16)] {
+        let mut buffer = RecvBuffer::new(max_window);
+        let message = single_message(100);
+        let grants = (0..64).filter(|_| {
+            buffer.push((), message, CreditState::Available).unwrap();
+            buffer.record_delivered(message)
+        });
+        assert_eq!(grants.count(), expected);
+    }
+}
