@@ -208,7 +208,7 @@ impl Association {
         for (message, _) in decode_batch(batch) {
             let descriptors = codec_scope::peek_descriptors(message.body);
             self.reject_descriptors(&descriptors, &AskError::Stopped);
-            self.record_lost(&Recipient::unknown(), &DeadLetterReason::Lost, 1);
+            self.record_lost(&Recipient::unknown(), &DeadLetterReason::Stopped, 1);
         }
     }
 
