@@ -9,13 +9,8 @@ use greenroom::remote::{ReconnectingRef, RemoteMessage};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use crate::membership::{Member, MemberState, Membership, NotAMember};
-
-/// The interval at which the member list is polled. Unlike a subscriber of the membership events,
-/// a poller cannot miss a change.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The delay after a failed lookup before [`PeerGroup::send`] starts another one.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -97,11 +92,15 @@ impl<M: RemoteMessage> PeerGroup<M> {
         known: &mut Vec<Arc<Member>>,
     ) -> Result<Vec<MemberChange>, NotAMember> {
         let membership = &self.0.membership;
-        let mut members = membership.members().await?;
-        while members == *known {
-            sleep(POLL_INTERVAL).await;
-            members = membership.members().await?;
-        }
+        let members = loop {
+            // A subscriber of the events could lag and miss a change.
+            let changed = membership.changed.notified();
+            let members = membership.members().await?;
+            if members != *known {
+                break members;
+            }
+            changed.await;
+        };
         self.forget_stopped();
         let names = member_names(&members);
         let mut left = &member_names(&mem::replace(known, members)) - &names;

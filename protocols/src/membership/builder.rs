@@ -1,6 +1,7 @@
 //! [`MembershipBuilder`]: configures and starts gossip on a node.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::remote::Node;
@@ -128,11 +129,12 @@ impl MembershipBuilder {
         let mut gossip = Gossip::new(local_member, config, rng)?;
         gossip.handle(Duration::ZERO, Input::Join(self.seeds));
         let events = system.topic(&name)?;
-        let (host_node, topic) = (node.clone(), events.clone());
+        let changed = Arc::default();
+        let (host_node, topic, notify) = (node.clone(), events.clone(), Arc::clone(&changed));
         let driver = system.spawn(name, move || {
             Driver::new(
                 gossip.clone(),
-                GossipHost::new(&host_node, &address, &topic),
+                GossipHost::new(&host_node, &address, &topic, &notify),
             )
         });
         let driver = driver.restart(RestartType::Temporary).await?;
@@ -141,6 +143,7 @@ impl MembershipBuilder {
             node,
             driver,
             events,
+            changed,
         };
         let handle = membership.clone();
         system.on_shutdown(

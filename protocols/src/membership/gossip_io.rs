@@ -1,9 +1,9 @@
 //! [`GossipHost`]: the I/O side of the gossip state machine.
 
 use std::collections::BTreeMap;
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{mem, slice};
 
 use greenroom::Topic;
 use greenroom::prelude::*;
@@ -12,6 +12,7 @@ use greenroom::supervision::RestartType;
 use greenroom_protocols_core::gossip::{
     Event as GossipEvent, Gossip, Input, MemberId, MemberState, Message, Output,
 };
+use tokio::sync::Notify;
 
 use super::peer_sender::{
     GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
@@ -32,6 +33,9 @@ pub(super) struct GossipHost {
     node: Node,
     address: String,
     topic: Topic<Event>,
+    changed: Arc<Notify>,
+    /// The number of members after the last step.
+    member_count: usize,
     publisher: Option<ActorRef<Event>>,
     senders: BTreeMap<String, (ActorRef<PeerSenderMsg>, SendQueue)>,
     /// The number of [`PeerSender`] actors spawned so far, used to give each a unique name.
@@ -46,11 +50,18 @@ pub(super) struct NameConflictProbe {
 }
 
 impl GossipHost {
-    pub(super) fn new(node: &Node, address: &str, topic: &Topic<Event>) -> Self {
+    pub(super) fn new(
+        node: &Node,
+        address: &str,
+        topic: &Topic<Event>,
+        changed: &Arc<Notify>,
+    ) -> Self {
         Self {
             node: node.clone(),
             address: address.to_owned(),
             topic: topic.clone(),
+            changed: Arc::clone(changed),
+            member_count: 0,
             publisher: None,
             senders: BTreeMap::new(),
             senders_spawned: 0,
@@ -158,11 +169,18 @@ impl GossipHost {
             GossipEvent::LeaveCompleted => ctx.stop(),
             _ => {}
         }
+        self.changed.notify_waiters();
         if let Some(publisher) = &self.publisher {
             // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }
         Ok(())
+    }
+}
+
+impl Drop for GossipHost {
+    fn drop(&mut self) {
+        self.changed.notify_waiters();
     }
 }
 
@@ -210,6 +228,14 @@ impl Host for GossipHost {
         ctx.system().fail(failure);
         ctx.stop();
         Ok(None)
+    }
+
+    /// The event for a member that is down can follow two probe intervals later.
+    fn before_outputs(&mut self, gossip: &Gossip<String>) {
+        let count = gossip.members().count();
+        if mem::replace(&mut self.member_count, count) != count {
+            self.changed.notify_waiters();
+        }
     }
 
     async fn handle_output(

@@ -24,6 +24,7 @@ pub use greenroom_protocols_core::gossip::{
 pub use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
 
 use thiserror::Error;
+use tokio::sync::Notify;
 
 pub use builder::{MembershipBuilder, MembershipError};
 use gossip_io::GossipHost;
@@ -56,6 +57,8 @@ pub struct Membership {
     pub(crate) node: Node,
     driver: ActorRef<DriverMsg<GossipHost>>,
     events: Topic<Event>,
+    /// Notified when the members may have changed, and when the driver has stopped.
+    pub(crate) changed: Arc<Notify>,
 }
 
 impl Membership {
