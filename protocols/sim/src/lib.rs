@@ -73,6 +73,7 @@ mod link_delay;
 mod network;
 mod node;
 mod node_lifecycle;
+mod panic_hook;
 mod seed_runner;
 mod stream;
 mod trace_hash;
@@ -86,5 +87,6 @@ pub use faults::{Fault, FaultMix, FaultSampler, Schedule, ScheduledFault, shrink
 pub use link::Link;
 pub use link_delay::LinkDelayModel;
 pub use node::{Boot, DiskRecord, Effect, Node, NodeId, Received};
-pub use seed_runner::{for_schedules, for_seeds, without_panic_output};
+pub use panic_hook::{observe_panics, without_panic_output};
+pub use seed_runner::{for_schedules, for_seeds};
 pub use world::World;

@@ -3,12 +3,12 @@
 use std::any::Any;
 use std::env;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind, set_hook, take_hook};
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread;
 
 use crate::coverage::Coverage;
 use crate::faults::{FaultMix, Schedule, shrink};
+use crate::panic_hook::without_panic_output;
 
 /// The environment variable that selects a single seed.
 pub(crate) const SEED_VAR: &str = "GREENROOM_SEED";
@@ -136,25 +136,4 @@ fn repro_command(seed: u64) -> String {
         }
         _ => format!("rerun the same command with {SEED_VAR}={seed}"),
     }
-}
-
-/// Calls `run` with panic messages suppressed on the current thread, for the runs that
-/// [`shrink`] a failure. `run` must catch those panics.
-///
-/// ```
-/// let result = greenroom_sim::without_panic_output(|| std::panic::catch_unwind(|| panic!()));
-/// assert!(result.is_err());
-/// ```
-pub fn without_panic_output<T>(run: impl FnOnce() -> T) -> T {
-    let previous_hook = Arc::new(take_hook());
-    let silenced_thread = thread::current().id();
-    let forward_hook = Arc::clone(&previous_hook);
-    set_hook(Box::new(move |panic| {
-        if thread::current().id() != silenced_thread {
-            forward_hook(panic);
-        }
-    }));
-    let result = run();
-    set_hook(Box::new(move |panic| previous_hook(panic)));
-    result
 }
