@@ -39,9 +39,10 @@ pub(crate) struct Monitor {
 struct State {
     /// The latest activation of each entity and singleton, by its description.
     activations: BTreeMap<String, Activation>,
-    singletons: BTreeSet<String>,
-    /// The term of each applied entry, by log and index.
-    terms: BTreeMap<String, BTreeMap<u64, u64>>,
+    /// Each singleton, with a process that has started it. A later release may drop it.
+    singletons: Vec<(String, Arc<Process>)>,
+    /// The term and the command's checksum of each applied entry, by log and index.
+    entries: BTreeMap<String, BTreeMap<u64, (u64, u32)>>,
     entity_types: BTreeSet<String>,
     events: BTreeMap<EntityId, Events>,
 }
@@ -96,10 +97,12 @@ impl Monitor {
     }
 
     /// Describes the singletons that no node runs.
-    pub(crate) fn missing_singletons(&self) -> Vec<String> {
+    pub(crate) fn missing_singletons(&self) -> BTreeSet<String> {
         let state = self.state.lock();
         let activation = |name| state.activations.get(name);
-        let singletons = state.singletons.iter();
+        let singletons = state.singletons.iter().filter_map(|(name, process)| {
+            process.is_running.load(Ordering::Relaxed).then_some(name)
+        });
         let missing =
             singletons.filter(|name| !activation(*name).is_some_and(Activation::is_active));
         missing.map(|name| format!("no node runs {name}")).collect()
@@ -135,17 +138,19 @@ impl NodeMonitor {
 
     /// Returns the observer of the entries that this node applies in the log `name`.
     ///
-    /// If a committed entry is lost, a later leader reuses its index with a higher term.
-    pub(crate) fn log(&self, name: &str) -> impl Fn(u64, u64) + Send + Sync + use<> {
+    /// If a committed entry is lost, a later leader reuses its index. Its term is higher, unless
+    /// the record of the terms is lost too.
+    pub(crate) fn log(&self, name: &str) -> impl Fn(u64, u64, &[u8]) + Send + Sync + use<> {
         let (this, name) = (self.clone(), name.to_owned());
-        move |index, term| {
+        move |index, term, command| {
             let mut state = this.monitor.state.lock();
-            let terms = state.terms.entry(name.clone()).or_default();
-            let first = *terms.entry(index).or_insert(term);
-            if first != term {
+            let entries = state.entries.entry(name.clone()).or_default();
+            let checksum = crc32c::crc32c(command);
+            let (first, first_checksum) = *entries.entry(index).or_insert((term, checksum));
+            if (first, first_checksum) != (term, checksum) {
                 this.monitor.report(format!(
                     "entry {index} of log {name:?} was committed in term {first} and then lost: {} \
-                     has applied one of term {term}",
+                     has applied another, of term {term}",
                     this.process.node
                 ));
             }
@@ -198,8 +203,9 @@ pub(crate) fn singleton<A, F: Fn(Leadership) -> A + Clone>(
     factory: F,
 ) -> impl Fn(Leadership) -> A + Clone + use<A, F> {
     let name = format!("singleton {name:?}");
-    if let Some(NodeMonitor { monitor, .. }) = &monitor {
-        monitor.state.lock().singletons.insert(name.clone());
+    if let Some(NodeMonitor { monitor, process }) = &monitor {
+        let singleton = (name.clone(), Arc::clone(process));
+        monitor.state.lock().singletons.push(singleton);
     }
     move |leadership| {
         if let Some(monitor) = &monitor {
@@ -328,10 +334,16 @@ mod tests {
 
     #[test]
     fn replaced_log_entry_is_reported() {
-        for (log, term, is_reported) in [("a", 1, false), ("b", 2, false), ("a", 2, true)] {
+        let cases = [
+            ("a", 1, b"x", false),
+            ("b", 2, b"y", false),
+            ("a", 2, b"x", true),
+            ("a", 1, b"y", true),
+        ];
+        for (log, term, command, is_reported) in cases {
             let violation = violation(|[first, second]| {
-                first.log("a")(5, 1);
-                second.log(log)(5, term);
+                first.log("a")(5, 1, b"x");
+                second.log(log)(5, term, command);
             });
             assert_eq!(violation.is_some(), is_reported, "{log} {term}");
         }

@@ -41,7 +41,9 @@ async fn setup(cluster: Cluster, bank: Bank, release: Release) -> Result<Sagas<u
             Release::Fixed => step.idempotency_key().to_string(),
         };
         async move {
-            let charge = bank.call(|charges| _ = charges.insert(key, order)).await;
+            let charge = bank
+                .call(move |charges| _ = charges.insert(key, order))
+                .await;
             charge.map_err(|error| StepError::Unknown(error.to_string()))
         }
     });

@@ -33,7 +33,9 @@ pub enum ClusterFault {
     ConnectionReset(usize, usize),
     /// Traffic to and from the node takes up to this much longer.
     Delay(usize, Duration),
-    /// Each write of the node takes this much longer.
+    /// Each write that the node starts takes this much longer, even if the fault is healed
+    /// meanwhile. After 10 s without progress, a replica gives up on its disk, and the node exits
+    /// and restarts as with a [`FullDisk`](Self::FullDisk).
     SlowDisk(usize, Duration),
     /// Each write of the node fails. That is a fatal error, after which the node exits, and is
     /// restarted a second later.
@@ -42,7 +44,8 @@ pub enum ClusterFault {
     ClockAhead(usize, Duration),
     /// The node's wall clock steps back by this much, and forward when the fault is healed.
     ClockBehind(usize, Duration),
-    /// Each call to the [service](super::ExternalService) of this name takes this much longer.
+    /// Each call to the [service](super::ExternalService) of this name takes this much longer,
+    /// half of it before the request is executed.
     ServiceSlow(&'static str, Duration),
     /// The service refuses all calls.
     ServiceDown(&'static str),

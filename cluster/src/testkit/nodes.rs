@@ -33,6 +33,10 @@ const DISK_LATENCY: Duration = Duration::from_millis(2);
 const MIN_LINK_DELAY: Duration = Duration::from_millis(1);
 const MAX_LINK_DELAY: Duration = Duration::from_millis(5);
 
+/// The latency from which a replica can find its disk stalled. It allows 10 s, less up to one, and
+/// its write can wait behind another.
+const STALLING_LATENCY: Duration = Duration::from_millis(4_500);
+
 /// How long after a fatal error a node is restarted, as a process supervisor would do.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
@@ -56,6 +60,8 @@ pub(super) struct Nodes {
     pub(super) monitor: Arc<Monitor>,
     hosts: Vec<Host>,
     faults: RefCell<Vec<ClusterFault>>,
+    /// The number of calls to [`fast_forward`](Self::fast_forward) in progress.
+    skips: Cell<usize>,
     /// Notified when the faults change, and when a node has started.
     changed: Notify,
 }
@@ -76,13 +82,16 @@ struct Process {
     /// `None` until the setup function has returned, and once the node is stopping.
     application: Option<(Cluster, Rc<dyn Any>)>,
     is_stopping: bool,
-    /// Whether a fatal error is expected.
-    has_had_full_disk: bool,
+    has_had_stalled_disk: bool,
 }
 
 impl Host {
     pub(super) fn application(&self) -> Option<(Cluster, Rc<dyn Any>)> {
         self.process.borrow().as_ref()?.application.clone()
+    }
+
+    fn refused_writes(&self) -> u64 {
+        self.disks.iter().map(MemoryDisk::refused_writes).sum()
     }
 
     fn address(&self) -> String {
@@ -100,7 +109,12 @@ impl Host {
 
 impl Nodes {
     /// Creates the hosts. Their nodes run in [`supervise`](Self::supervise).
-    pub(super) async fn new(deployment: Deployment, world: TestCluster, trace: Trace) -> Self {
+    pub(super) async fn new(
+        deployment: Deployment,
+        world: TestCluster,
+        trace: Trace,
+        monitor: Arc<Monitor>,
+    ) -> Self {
         let mut hosts = Vec::new();
         for index in 0..deployment.node_count {
             let host = Host {
@@ -122,9 +136,10 @@ impl Nodes {
             deployment,
             world,
             trace,
-            monitor: Arc::default(),
+            monitor,
             hosts,
             faults: RefCell::default(),
+            skips: Cell::new(0),
             changed: Notify::new(),
         }
     }
@@ -173,15 +188,17 @@ impl Nodes {
                 monitor,
                 application: None,
                 is_stopping: false,
-                has_had_full_disk: false,
+                has_had_stalled_disk: false,
             }));
             self.trace.record(&host.name, "starts".to_owned());
             self.apply_faults();
+            let refused_writes = host.refused_writes();
             let main = Box::pin(self.main(host, builder, &system));
             let Some(result) = self.world.run_on(&host.name, main).await else {
                 continue;
             };
-            let is_failure_expected = host.is(|process| process.has_had_full_disk);
+            let is_failure_expected = host.refused_writes() > refused_writes
+                || host.is(|process| process.has_had_stalled_disk);
             self.kill(host);
             match result {
                 Ok(()) => self.trace.record(&host.name, "exits".to_owned()),
@@ -279,6 +296,23 @@ impl Nodes {
         faults.iter().for_each(|fault| self.heal(fault));
     }
 
+    /// Keeps all nodes paused for `duration`, including those that start meanwhile.
+    pub(super) async fn fast_forward(&self, duration: Duration) {
+        struct Skip<'a>(&'a Nodes);
+
+        impl Drop for Skip<'_> {
+            fn drop(&mut self) {
+                self.0.skips.update(|skips| skips - 1);
+                self.0.apply_faults();
+            }
+        }
+
+        self.trace.record("test", format!("skips {duration:?}"));
+        self.skips.update(|skips| skips + 1);
+        let _skip = Skip(self);
+        self.world.fast_forward(duration).await;
+    }
+
     fn apply_faults(&self) {
         let faults = self.faults.borrow();
         for a in 0..self.hosts.len() {
@@ -307,13 +341,13 @@ impl Nodes {
             }
         }
         let is_full = faults.contains(&ClusterFault::FullDisk(node));
-        host.update(|process| process.has_had_full_disk |= is_full);
+        host.update(|process| process.has_had_stalled_disk |= latency >= STALLING_LATENCY);
         for disk in &host.disks {
             disk.set_latency(latency);
             disk.set_full(is_full);
         }
         self.world.set_clock_offset(&host.name, clock_offset);
-        match faults.contains(&ClusterFault::Pause(node)) {
+        match self.skips.get() > 0 || faults.contains(&ClusterFault::Pause(node)) {
             true => self.world.pause(&host.name),
             false => self.world.resume(&host.name),
         }

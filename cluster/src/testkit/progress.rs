@@ -72,6 +72,9 @@ impl Nodes {
             unfinished.extend(running.map(|saga| format!("saga {name}/{} is running", saga.id)));
         }
         unfinished.extend(self.monitor.missing_singletons());
+        let services = self.deployment.services.iter();
+        let services = services.filter(|service| service.has_delayed_request());
+        unfinished.extend(services.map(|it| format!("a request to {} is delayed", it.name())));
         unfinished.extend(self.check_events(first).await?);
         Ok(unfinished)
     }

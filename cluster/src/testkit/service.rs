@@ -1,12 +1,13 @@
 //! [`ExternalService`]: a stand-in for a service outside the cluster.
 
-use std::fmt;
+use std::fmt::{self, Debug};
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::fault::ClusterFault;
 use super::trace::Trace;
@@ -39,6 +40,8 @@ pub(super) struct Service<S> {
     state: Mutex<S>,
     faults: Mutex<Faults>,
     trace: Mutex<Option<Trace>>,
+    /// When the last request that a fault has delayed arrives.
+    delayed_until: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -69,6 +72,7 @@ impl<S: Default> ExternalService<S> {
             state: Mutex::default(),
             faults: Mutex::default(),
             trace: Mutex::default(),
+            delayed_until: Mutex::default(),
         }))
     }
 }
@@ -83,25 +87,45 @@ impl<S> ExternalService<S> {
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the request may have been executed.
-    pub async fn call<R>(&self, request: impl FnOnce(&mut S) -> R) -> Result<R, ServiceError> {
-        let service = &self.0;
+    /// Once it is sent, the request arrives even if the call is cancelled or its node crashes. A
+    /// slow request can therefore take effect after its retry.
+    pub async fn call<R: Send + 'static>(
+        &self,
+        request: impl FnOnce(&mut S) -> R + Send + 'static,
+    ) -> Result<R, ServiceError>
+    where
+        S: Send + 'static,
+    {
+        let service = Arc::clone(&self.0);
         let delay = LATENCY.saturating_add(service.faults.lock().delay / 2);
-        sleep(delay).await;
-        let faults = *service.faults.lock();
-        if faults.is_down {
-            service.record("refuses a call");
-            return Err(ServiceError::Refused);
+        let arrival = sleep(delay).deadline();
+        if delay > LATENCY {
+            let mut until = service.delayed_until.lock();
+            *until = until.max(Some(arrival));
         }
-        let reply = request(&mut service.state.lock());
-        if faults.loses_replies {
-            service.record("executes a call, and loses the reply");
-            sleep(TIMEOUT).await;
-            return Err(ServiceError::TimedOut);
+        // Unlike a task of the node, this one outlives a crash.
+        let reply = tokio::spawn(async move {
+            sleep_until(arrival).await;
+            let faults = *service.faults.lock();
+            if faults.is_down {
+                service.record("refuses a call");
+                return Err(ServiceError::Refused);
+            }
+            let reply = request(&mut service.state.lock());
+            if faults.loses_replies {
+                service.record("executes a call, and loses the reply");
+                sleep(TIMEOUT).await;
+                return Err(ServiceError::TimedOut);
+            }
+            service.record("executes a call");
+            sleep(delay).await;
+            Ok(reply)
+        });
+        match reply.await.map_err(|error| error.try_into_panic()) {
+            Ok(result) => result,
+            Err(Ok(panic)) => resume_unwind(panic),
+            Err(Err(_)) => Err(ServiceError::TimedOut),
         }
-        service.record("executes a call");
-        sleep(delay).await;
-        Ok(reply)
     }
 
     /// Reads the state at once and without faults, for the assertions of a test. `read` must not
@@ -128,9 +152,13 @@ pub(super) trait AnyService {
 
     /// Replaces the service's faults with those of `active` that name it.
     fn set_faults(&self, active: &[ClusterFault]);
+
+    fn has_delayed_request(&self) -> bool;
+
+    fn format_state(&self) -> String;
 }
 
-impl<S: Default> AnyService for Service<S> {
+impl<S: Default + Debug> AnyService for Service<S> {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -138,7 +166,16 @@ impl<S: Default> AnyService for Service<S> {
     fn reset(&self, trace: &Trace) {
         *self.state.lock() = S::default();
         *self.trace.lock() = Some(trace.clone());
+        *self.delayed_until.lock() = None;
         self.set_faults(&[]);
+    }
+
+    fn has_delayed_request(&self) -> bool {
+        *self.delayed_until.lock() >= Some(Instant::now())
+    }
+
+    fn format_state(&self) -> String {
+        format!("{:?}", *self.state.lock())
     }
 
     fn set_faults(&self, active: &[ClusterFault]) {
@@ -160,7 +197,7 @@ impl<S> Clone for ExternalService<S> {
     }
 }
 
-impl<S> fmt::Debug for ExternalService<S> {
+impl<S> Debug for ExternalService<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ExternalService")
             .field("name", &self.0.name)

@@ -17,8 +17,7 @@ use super::fault::ClusterFault;
 use super::nodes::{Nodes, Setup};
 use crate::cluster::Cluster;
 
-/// How long [`SimulatedCluster::retry`] waits for a node, and between two nodes.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long [`SimulatedCluster::retry`] waits between two nodes.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time between two readiness probes of a rolling restart.
@@ -38,6 +37,7 @@ pub(super) struct Run {
     pub(super) seed: u64,
     pub(super) nodes: Nodes,
     pub(super) settle_timeout: Duration,
+    pub(super) attempt_timeout: Duration,
     pub(super) random_faults: Rc<RandomFaults>,
     /// The node that [`SimulatedCluster::retry`] tries next.
     pub(super) next_node: Cell<usize>,
@@ -146,7 +146,8 @@ impl<T: 'static> SimulatedCluster<T> {
     }
 
     /// [Calls](Self::call) the nodes in turn until `request` succeeds, like a client behind a load
-    /// balancer. An attempt is cancelled after 5 s, and the next one starts 100 ms later.
+    /// balancer. An attempt is cancelled after its
+    /// [timeout](super::Simulation::attempt_timeout), and the next one starts 100 ms later.
     ///
     /// A failed attempt may have had its effect, so `request` must be idempotent.
     ///
@@ -154,16 +155,16 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// As cancel safe as `request`.
     pub async fn retry<R, E: Display>(&self, request: impl AsyncFn(&T) -> Result<R, E>) -> R {
-        let nodes = &self.run.nodes;
+        let (nodes, limit) = (&self.run.nodes, self.run.attempt_timeout);
         // Concurrent requests must not make one of them skip a node forever.
         let mut node = self.run.next_node.replace(self.run.next_node.get() + 1);
         loop {
             node %= nodes.hosts().len();
-            let error = match timeout(ATTEMPT_TIMEOUT, self.call(node, &request)).await {
+            let error = match timeout(limit, self.call(node, &request)).await {
                 Ok(Some(Ok(response))) => return response,
                 Ok(Some(Err(error))) => format!("{error:#}"),
                 Ok(None) => "the node is down".to_owned(),
-                Err(_) => "no response".to_owned(),
+                Err(_) => format!("no response within {limit:?}; see `attempt_timeout`"),
             };
             let event = format!("request to n{node} fails: {error}");
             nodes.trace.record("client", event);
@@ -254,16 +255,13 @@ impl<T: 'static> SimulatedCluster<T> {
     /// Lets `duration` pass at almost no cost, for a timer or a deadline that is days away.
     ///
     /// All nodes are paused for that long. Whatever expires meanwhile fires at the end, including
-    /// leases and the timeouts of calls in flight, and a periodic timer fires once. Do not run it
-    /// concurrently with faults, each of which would resume the nodes.
+    /// leases and the timeouts of calls in flight, and a periodic timer fires once.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves the nodes paused until the next fault is injected or healed.
+    /// Dropping the future resumes the nodes.
     pub async fn fast_forward(&self, duration: Duration) {
-        let nodes = &self.run.nodes;
-        nodes.trace.record("test", format!("skips {duration:?}"));
-        nodes.world.fast_forward(duration).await;
+        self.run.nodes.fast_forward(duration).await;
     }
 
     /// Heals all faults, and waits until the cluster has [finished its

@@ -1,11 +1,11 @@
 //! [`Simulation`]: runs a test with many seeds, and explains a failure.
 
 use std::any::Any;
-use std::cell::{Cell, OnceCell};
-use std::fmt::{self, Display, Write as _};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::fmt::{self, Debug, Display, Write as _};
 use std::marker::PhantomData;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, select};
 use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
-use greenroom_sim::{ScheduledFault, shrink, without_panic_output};
+use greenroom_sim::{ScheduledFault, observe_panics, shrink, without_panic_output};
 
 use super::fault::ClusterFault;
 use super::nodes::{Deployment, Nodes};
@@ -23,6 +23,7 @@ use super::simulated_cluster::{RandomFaults, Run, SimulatedCluster, erase};
 use super::trace::{Event, Trace, first_difference, last_events};
 use crate::builder::ClusterBuilder;
 use crate::cluster::Cluster;
+use crate::monitor::Monitor;
 
 const USUAL_CAUSES: &str = "\
 The usual causes, and what to use instead:
@@ -60,13 +61,17 @@ pub struct Simulation<T> {
 struct Runner {
     deployment: Deployment,
     settle_timeout: Duration,
+    attempt_timeout: Duration,
     time_limit: Duration,
     repeat_every: u64,
+    allows_panics: bool,
 }
 
 /// The result of one run.
 struct Outcome {
     failure: Option<String>,
+    /// The source location of the last panic.
+    location: String,
     events: Vec<Event>,
     random_faults: Vec<ScheduledFault<ClusterFault>>,
 }
@@ -78,7 +83,8 @@ impl<T: 'static> Simulation<T> {
     ///
     /// # Panics
     ///
-    /// Panics if `node_count` is 0.
+    /// Panics if `node_count` is 0. With an even count, [`run`](Self::run) fails, unless
+    /// [`configure`](Self::configure) lists an odd number of [voters](ClusterBuilder::voters).
     pub fn new<E: Display>(
         node_count: usize,
         setup: impl AsyncFn(Cluster) -> Result<T, E> + 'static,
@@ -92,8 +98,10 @@ impl<T: 'static> Simulation<T> {
                 services: Vec::new(),
             },
             settle_timeout: Duration::from_secs(60),
+            attempt_timeout: Duration::from_secs(5),
             time_limit: Duration::from_secs(600),
             repeat_every: 10,
+            allows_panics: false,
         };
         Self {
             runner,
@@ -115,8 +123,9 @@ impl<T: 'static> Simulation<T> {
         self
     }
 
-    /// Adds `service`, so that it is reset before each run and is a target of faults.
-    pub fn service<S: Default + 'static>(mut self, service: &ExternalService<S>) -> Self {
+    /// Adds `service`, so that it is reset before each run and is a target of faults. Two runs of
+    /// a seed must leave it with the same `Debug` output, so its state cannot have a `HashMap`.
+    pub fn service<S: Default + Debug + 'static>(mut self, service: &ExternalService<S>) -> Self {
         let services = &mut self.runner.deployment.services;
         services.push(Arc::clone(&service.0) as _);
         self
@@ -129,10 +138,24 @@ impl<T: 'static> Simulation<T> {
         self
     }
 
+    /// Sets how long [`retry`](SimulatedCluster::retry) waits for one node. It must exceed the time
+    /// that the slowest request takes without faults. Default: 5 s.
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.runner.attempt_timeout = timeout;
+        self
+    }
+
     /// Sets the virtual time after which a run fails, not counting
     /// [`fast_forward`](SimulatedCluster::fast_forward). Default: 10 minutes.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.runner.time_limit = limit;
+        self
+    }
+
+    /// Lets a run continue after a panic that is caught, such as one that a supervisor handles. By
+    /// default, any panic fails the run.
+    pub fn allow_panics(mut self) -> Self {
+        self.runner.allows_panics = true;
         self
     }
 
@@ -198,10 +221,10 @@ impl Runner {
     fn explain(&self, seed: u64, mut outcome: Outcome, test: &Test<'_>) -> String {
         let all: Vec<_> = (0..outcome.random_faults.len()).collect();
         // Without its faults, a test can fail for another reason, such as an unmet expectation.
-        let kind = outcome.failure.as_deref().map(failure_kind);
+        let kind = outcome.failure_kind();
         let needed = shrink(&all, |faults| {
             let candidate = self.run_once(seed, Some(faults), test);
-            let fails = candidate.failure.as_deref().map(failure_kind) == kind;
+            let fails = candidate.failure_kind() == kind;
             if fails {
                 outcome = candidate;
             }
@@ -226,31 +249,50 @@ impl Runner {
     /// Runs `test`, with `only` these of its random faults.
     fn run_once(&self, seed: u64, only: Option<&[usize]>, test: &Test<'_>) -> Outcome {
         let (random_faults, events) = (Rc::new(RandomFaults::only(only)), OnceCell::new());
+        let monitor = Arc::<Monitor>::default();
         let run = async |world: &TestCluster| {
             world.set_time_limit(self.time_limit);
             let trace = Trace::start();
-            let _finish = FinishTrace(&trace, &events);
+            let deployment = self.deployment.clone();
             let run = Rc::new(Run {
                 seed,
-                nodes: Nodes::new(self.deployment.clone(), world.clone(), trace.clone()).await,
+                nodes: Nodes::new(deployment, world.clone(), trace, Arc::clone(&monitor)).await,
                 settle_timeout: self.settle_timeout,
+                attempt_timeout: self.attempt_timeout,
                 random_faults: Rc::clone(&random_faults),
                 next_node: Cell::new(0),
             });
+            let _finish = FinishTrace(&run.nodes, &events);
             let test = async {
                 run.settle().await;
                 test(Rc::clone(&run)).await;
                 run.settle().await;
             };
-            let (violation, nodes) = (&run.nodes.monitor.violation, run.nodes.supervise());
+            let (violation, nodes) = (&monitor.violation, run.nodes.supervise());
             select(pin!(violation.wait()), select(pin!(nodes), pin!(test))).await;
             if let Some(violation) = violation.get() {
                 panic!("{violation}");
             }
         };
-        let result = catch_unwind(AssertUnwindSafe(|| run_cluster(seed, run)));
+        let last_location = Rc::new(RefCell::new(String::new()));
+        let (location, reporter) = (Rc::clone(&last_location), Arc::clone(&monitor));
+        let allows_panics = self.allows_panics;
+        let on_panic = move |panic: &PanicHookInfo<'_>| {
+            let at = panic
+                .location()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            if !allows_panics {
+                let message = panic_message(panic.payload());
+                reporter.report(format!("the code at {at} panicked: {message}"));
+            }
+            location.replace(at);
+        };
+        let run = AssertUnwindSafe(|| run_cluster(seed, run));
+        let result = observe_panics(on_panic, || catch_unwind(run));
         Outcome {
             failure: result.err().map(|panic| panic_message(&*panic)),
+            location: last_location.take(),
             events: events.into_inner().unwrap_or_default(),
             random_faults: random_faults.drawn.take(),
         }
@@ -258,11 +300,21 @@ impl Runner {
 }
 
 /// Ends the trace with the test, so that the teardown of the nodes does not hide its last events.
-struct FinishTrace<'a>(&'a Trace, &'a OnceCell<Vec<Event>>);
+struct FinishTrace<'a>(&'a Nodes, &'a OnceCell<Vec<Event>>);
 
 impl Drop for FinishTrace<'_> {
     fn drop(&mut self) {
-        self.1.get_or_init(|| self.0.finish());
+        let Self(nodes, events) = self;
+        for service in &nodes.deployment.services {
+            nodes
+                .trace
+                .record_state(service.name(), service.format_state());
+        }
+        for ((entity_type, key), events) in nodes.monitor.acknowledged_events() {
+            let entity = format!("entity {entity_type}/{key}");
+            nodes.trace.record_state(&entity, format!("{events:?}"));
+        }
+        events.get_or_init(|| nodes.trace.finish());
     }
 }
 
@@ -272,13 +324,17 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or("a panic without a message").to_owned()
 }
 
-/// Returns the part of a failure that stays the same when the values in it change.
-fn failure_kind(failure: &str) -> String {
-    let first_line = failure.lines().next().unwrap_or_default();
-    first_line.replace(|c: char| !c.is_alphabetic(), "")
+impl Outcome {
+    /// Returns the part of the failure that stays the same when the numbers in it change. The second
+    /// line tells apart the reasons why a cluster does not settle.
+    fn failure_kind(&self) -> Option<(String, String)> {
+        let lines = self.failure.as_ref()?.lines().take(2);
+        let letters = lines.flat_map(str::chars).filter(|c| c.is_alphabetic());
+        Some((self.location.clone(), letters.collect()))
+    }
 }
 
-impl<T> fmt::Debug for Simulation<T> {
+impl<T> Debug for Simulation<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Simulation")
             .field("node_count", &self.runner.deployment.node_count)

@@ -42,6 +42,8 @@ enum Kind {
     Step(String),
     /// A line of the log. Runs are compared without these, which may contain paths or addresses.
     Log(String),
+    /// What a service or the entities hold at the end. Reports omit it, because it can be long.
+    State(String),
 }
 
 impl Trace {
@@ -58,6 +60,10 @@ impl Trace {
 
     pub(super) fn record(&self, source: &str, step: String) {
         self.push(source, Kind::Step(step));
+    }
+
+    pub(super) fn record_state(&self, source: &str, state: String) {
+        self.push(source, Kind::State(state));
     }
 
     pub(super) fn record_send(&self, from: &str, to: &str, bytes: &[u8]) {
@@ -115,7 +121,7 @@ impl io::Write for LogWriter {
 pub(super) fn last_events(events: &[Event]) -> String {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
     for event in events {
-        if !matches!(event.kind, Kind::Send { .. }) {
+        if matches!(event.kind, Kind::Step(_) | Kind::Log(_)) {
             by_source.entry(&event.source).or_default().push(event);
         }
     }
@@ -175,6 +181,7 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Send { to, bytes } => write!(f, "sends to {to}: {}", bytes.escape_ascii()),
+            Self::State(state) => write!(f, "ends with {state}"),
             Self::Step(text) | Self::Log(text) => f.write_str(text),
         }
     }

@@ -92,6 +92,7 @@ fn simulate(seed: u64, test: impl AsyncFn(&SimulatedCluster<Products>, &Database
     let hosts = simulation(3, async move |cluster| loader.cache(&cluster).await);
     hosts
         .configure(three_slow_voters)
+        .allow_panics() // The loader panics for one key.
         .run(seed..seed + 1, async |sim| {
             *database.0.lock() = Default::default();
             test(sim, &database).await;

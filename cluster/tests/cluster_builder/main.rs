@@ -5,7 +5,6 @@
     reason = "the lint exempts `Fn` closures, but not the `AsyncFn` ones that tests pass"
 )]
 
-mod application;
 mod backup;
 mod bootstrap;
 mod cache;

@@ -132,6 +132,82 @@ fn service_faults_have_their_effects() {
 }
 
 #[test]
+fn slow_request_arrives_after_its_node_has_crashed() {
+    let counter = ExternalService::<u32>::new("counter");
+    bare(1).service(&counter).run(0..1, async |sim| {
+        sim.inject(ServiceSlow("counter", 20 * SECOND));
+        let call = sim.call(0, async |_| counter.call(|count| *count += 1).await);
+        let crash = async {
+            sleep(SECOND).await;
+            sim.inject(Crash(0));
+        };
+        assert_eq!(join(call, crash).await.0, None);
+        assert_eq!(counter.inspect(|count| *count), 0);
+        sim.settle().await;
+        assert_eq!(counter.inspect(|count| *count), 1);
+    });
+}
+
+#[test]
+fn nodes_that_restart_during_a_skip_stay_paused() {
+    bare(3).run(0..1, async |sim| {
+        for fault in [Crash(0), Stop(1)] {
+            sim.inject_for(fault, 3 * SECOND).await;
+            let before = sim.network_writes();
+            sim.fast_forward(20 * SECOND).await;
+            assert_eq!(sim.network_writes(), before);
+            sim.settle().await;
+        }
+    });
+}
+
+#[test]
+fn only_a_disk_that_has_failed_excuses_a_fatal_error() {
+    let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+    Simulation::new(1, setup).run(0..1, async |sim| {
+        let system = sim.cluster(0).await.system().clone();
+        sim.inject(SlowDisk(0, 11 * SECOND));
+        let counter = sim.node(0).await.get(&"a".to_owned()).unwrap();
+        assert!(counter.add(1).await.is_err());
+        assert!(system.terminated().await.failure().is_some());
+    });
+    let report = report(bare(1), async |sim| {
+        sim.inject_for(FullDisk(0), Duration::ZERO).await;
+        let failure = Failure::message("no license");
+        sim.node(0).await.system().fail(failure);
+        sleep(SECOND).await;
+    });
+    assert_contains(&report, &["n0 fails", "no license"]);
+}
+
+#[test]
+fn caught_panic_fails_the_run_unless_it_is_allowed() {
+    let test = async |sim: &SimulatedCluster<Cluster>| {
+        let task = async { panic!("paid twice") };
+        assert!(sim.node(0).await.system().spawn_task(task).await.is_err());
+    };
+    let parts = ["the code at ", "simulator.rs:", "panicked: paid twice"];
+    assert_contains(&report(bare(1), test), &parts);
+    bare(1).allow_panics().run(0..1, test);
+}
+
+struct Auditor;
+
+#[actor]
+impl Auditor {
+    #[message]
+    fn audit(&mut self) {}
+}
+
+#[test]
+fn release_can_drop_a_singleton() {
+    let setup = async |cluster: Cluster| cluster.singleton("auditor", |_| Auditor).await.map(drop);
+    Simulation::new(1, setup).run(0..1, async |sim| {
+        sim.rolling_restart(async |_| Ok::<_, Infallible>(())).await;
+    });
+}
+
+#[test]
 fn rolling_restart_runs_the_new_release_on_the_old_data() {
     let release = |number: u32| {
         async move |cluster: Cluster| Ok::<_, Infallible>((number, counters(&cluster).await))
@@ -145,6 +221,17 @@ fn rolling_restart_runs_the_new_release_on_the_old_data() {
             assert_eq!((*number, add(counters, "a", 0).await), (2, 5));
         }
     });
+}
+
+#[test]
+fn request_that_outlasts_the_attempt_timeout_needs_a_longer_one() {
+    let slow = async |sim: &SimulatedCluster<Cluster>| {
+        let request = async |_: &Cluster| timeout(10 * SECOND, sleep(6 * SECOND)).await;
+        sim.retry(request).await;
+    };
+    let report = report(bare(1).time_limit(15 * SECOND), slow);
+    assert_contains(&report, &["no response within 5s; see `attempt_timeout`"]);
+    bare(1).attempt_timeout(7 * SECOND).run(0..1, slow);
 }
 
 #[test]
@@ -174,6 +261,39 @@ fn failure_is_shrunk_to_the_fault_that_causes_it() {
         "became Raft leader",
     ];
     assert_contains(&report, &parts);
+}
+
+#[test]
+fn shrinking_does_not_switch_to_another_assertion() {
+    let counter = ExternalService::<u32>::new("counter");
+    let report = report(bare(1).service(&counter), async |sim| {
+        let mix = FaultMix::new(1, SECOND).with(8, |_| ServiceDown("counter"));
+        let calls = async {
+            for _ in 0..200 {
+                let _ = counter.call(|count| *count += 1).await;
+            }
+        };
+        join(sim.inject_mix(&mix), calls).await;
+        assert_eq!(counter.inspect(|count| *count), 200);
+        assert_eq!(sim.seed(), 1);
+    });
+    assert_contains(&report, &["right: 200", "it needs 1 of the "]);
+}
+
+#[test]
+fn nondeterministic_data_is_reported_without_traffic() {
+    let (service, runs) = (ExternalService::<u64>::new("keys"), Cell::new(0));
+    for (is_event, expected) in [(false, "keys ends with 1"), (true, "counters/a ends with")] {
+        let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+        let report = report(Simulation::new(1, setup).service(&service), async |sim| {
+            let run = runs.replace(runs.get() + 1);
+            match is_event {
+                true => _ = add(&*sim.node(0).await, "a", run).await,
+                false => service.call(move |key| *key = run).await.unwrap(),
+            }
+        });
+        assert_contains(&report, &["two runs of seed 0 differ", expected]);
+    }
 }
 
 #[test]
@@ -231,6 +351,21 @@ fn lost_write_is_reported() {
         disk.copy_from(&backup);
     });
     assert_contains(&report, &["of log \"greenroom.", "and then lost"]);
+}
+
+#[test]
+fn loss_of_all_data_is_reported_although_the_terms_repeat() {
+    let setup = async |cluster: Cluster| cluster.timers::<u32>("carts").await;
+    let report = report(Simulation::new(1, setup), async |sim| {
+        for name in ["first", "second"] {
+            let later = Schedule::after(Duration::from_hours(1));
+            sim.node(0).await.set(&1, name, later).await.unwrap();
+            sim.inject(Crash(0));
+            sim.disks(0).iter().for_each(|disk| disk.wipe());
+            sim.settle().await;
+        }
+    });
+    assert_contains(&report, &["in term 1 and then lost"]);
 }
 
 #[test]

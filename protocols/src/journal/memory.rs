@@ -31,6 +31,7 @@ struct State {
     next_write_fault: Option<bool>,
     latency: Duration,
     is_full: bool,
+    refused_writes: u64,
 }
 
 impl MemoryDisk {
@@ -48,6 +49,12 @@ impl MemoryDisk {
     /// Sets whether the disk is full. Writes to a full disk fail and have no effect.
     pub fn set_full(&self, is_full: bool) {
         self.0.lock().is_full = is_full;
+    }
+
+    /// Returns how many writes have failed because the disk was [full](Self::set_full).
+    #[must_use]
+    pub fn refused_writes(&self) -> u64 {
+        self.0.lock().refused_writes
     }
 
     /// Deletes all records, to simulate a replaced disk.
@@ -106,6 +113,7 @@ impl Storage for MemoryStorage {
     fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
         let mut state = self.0.0.lock();
         if state.is_full {
+            state.refused_writes += 1;
             return Err(StorageError::new("no space left on the simulated disk"));
         }
         let fault = state.next_write_fault.take();

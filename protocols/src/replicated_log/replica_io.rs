@@ -139,9 +139,12 @@ pub(super) struct ReplicaHost {
     pub(super) on_apply: Option<ApplyObserver>,
 }
 
-/// A function that receives the index and the term of each applied entry.
+/// A function that receives the index, the term and the command of each applied entry.
 #[cfg(feature = "testkit")]
-pub(super) struct ApplyObserver(pub(super) Box<dyn Fn(u64, u64) + Send + Sync>);
+pub(super) struct ApplyObserver(pub(super) Box<ApplyFn>);
+
+#[cfg(feature = "testkit")]
+type ApplyFn = dyn Fn(u64, u64, &[u8]) + Send + Sync;
 
 #[cfg(feature = "testkit")]
 impl std::fmt::Debug for ApplyObserver {
@@ -312,7 +315,11 @@ impl ReplicaHost {
             };
             #[cfg(feature = "testkit")]
             if let Some(observer) = &self.on_apply {
-                observer.0(index, entry.id.term);
+                match &entry.payload {
+                    _ if self.join_as.0 == MemberKind::Witness => {}
+                    Payload::Command(command) => observer.0(index, entry.id.term, command),
+                    _ => observer.0(index, entry.id.term, &[]),
+                }
             }
             self.applied_index = index;
             self.snapshots.schedule.record_applied(entry.command_size);

@@ -3,6 +3,11 @@
 //! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
 //! a ledger under a lock. The timer sends a bonus through the outbox to another account.
 
+#![expect(
+    clippy::needless_pass_by_value,
+    reason = "the lint exempts `Fn` closures, but not the `AsyncFn` ones that tests pass"
+)]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Duration;
@@ -89,7 +94,7 @@ impl Auditor {
     fn audit(&mut self) {}
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Bank {
     /// The charged orders, by idempotency key.
     charges: BTreeMap<String, u32>,
@@ -120,7 +125,7 @@ type StepResult = Result<(), Box<dyn Error + Send + Sync>>;
 impl Clients {
     async fn charge(self, step: StepContext<u32>) -> StepResult {
         let (key, order) = (step.idempotency_key().to_string(), *step.input());
-        let charge = |bank: &mut Bank| _ = bank.charges.insert(key, order);
+        let charge = move |bank: &mut Bank| _ = bank.charges.insert(key, order);
         Ok(self.bank.call(charge).await?)
     }
 
@@ -135,10 +140,11 @@ impl Clients {
         let (lock, bank, order) = (self.cluster.lock("ledger").await?, self.bank, *step.input());
         let book = async move |lease: greenroom::lock::LockLease| -> StepResult {
             let fence = lease.fence(()).ok_or("the lock was lost")?;
-            let read = |bank: &mut Bank| bank.ledger(fence.clone()).cloned();
+            let read_fence = fence.clone();
+            let read = |bank: &mut Bank| bank.ledger(read_fence).cloned();
             let mut ledger = bank.call(read).await?.ok_or("the read was fenced")?;
             ledger.insert(order);
-            let write = |bank: &mut Bank| bank.ledger(fence).map(|stored| *stored = ledger);
+            let write = move |bank: &mut Bank| bank.ledger(fence).map(|stored| *stored = ledger);
             Ok(bank.call(write).await?.ok_or("the write was fenced")?)
         };
         lock.run(2 * SECOND, book).await?
@@ -193,14 +199,14 @@ fn simulation(bank: &ExternalService<Bank>, bonus_delay: Duration) -> Simulation
     Simulation::new(3, setup).service(bank)
 }
 
-async fn place_orders(sim: &SimulatedCluster<Shop>, interval: Duration) {
+async fn place_orders(sim: &SimulatedCluster<Shop>, count: u32, interval: Duration) {
     let place = async |order: u32| {
         sleep(interval * order).await;
         let id = order.to_string();
         sim.retry(async |shop| shop.orders.start(&id, order).await)
             .await;
     };
-    join_all((0..ORDERS).map(place)).await;
+    join_all((0..count).map(place)).await;
 }
 
 async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
@@ -219,15 +225,18 @@ async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
 #[test]
 fn orders_take_effect_once_under_all_faults() {
     let bank = ExternalService::new("bank");
-    simulation(&bank, SECOND).run(0..2, async |sim| {
-        let faults = sim.inject_random_faults(12 * SECOND);
-        join(faults, place_orders(sim, SECOND)).await;
+    let simulation = simulation(&bank, SECOND).repeat_every(25);
+    simulation.run(0..2, async |sim| {
+        // The faults of a long run outlast more timeouts, and those of a short one overlap more.
+        let count = if sim.seed() % 4 == 0 { ORDERS } else { 4 };
+        let faults = sim.inject_random_faults(count * SECOND);
+        join(faults, place_orders(sim, count, SECOND)).await;
         sim.settle().await;
         // A timer may have been set by a clock that was up to 10 s ahead.
         sim.fast_forward(11 * SECOND).await;
         sim.settle().await;
 
-        let orders = Vec::from_iter(0..ORDERS);
+        let orders = Vec::from_iter(0..count);
         assert_eq!(received_bonuses(sim).await, orders, "bonuses");
         bank.inspect(|bank| {
             let mut charges = Vec::from_iter(bank.charges.values().copied());
@@ -244,7 +253,7 @@ fn timer_fires_after_a_day() {
     simulation(&bank, day)
         .repeat_every(0)
         .run(0..1, async |sim| {
-            place_orders(sim, Duration::ZERO).await;
+            place_orders(sim, ORDERS, Duration::ZERO).await;
             sim.settle().await;
             sim.fast_forward(day - 120 * SECOND).await;
             sim.settle().await;
@@ -288,7 +297,7 @@ fn last_node_of_a_stopping_cluster_exits_without_a_quorum() {
     simulation(&bank, SECOND)
         .repeat_every(0)
         .run(0..1, async |sim| {
-            place_orders(sim, Duration::ZERO).await;
+            place_orders(sim, ORDERS, Duration::ZERO).await;
             sleep(2 * SECOND).await;
             let stop = async |node: usize| {
                 let system = sim.cluster(node).await.system().clone();
@@ -304,4 +313,20 @@ fn last_node_of_a_stopping_cluster_exits_without_a_quorum() {
             let times = join_all((0..3).map(stop)).await;
             assert!(times.iter().all(|time| *time < 15 * SECOND), "{times:?}");
         });
+}
+
+/// Two runs of a seed differ unless the branches are chosen alike.
+#[cfg(tokio_unstable)]
+#[test]
+fn unbiased_select_follows_the_seed() {
+    let bank = ExternalService::new("bank");
+    simulation(&bank, SECOND).run(0..1, async |_| {
+        for _ in 0..32 {
+            tokio::select! {
+                () = std::future::ready(()) => sleep(Duration::from_millis(1)).await,
+                () = std::future::ready(()) => {}
+            }
+            bank.call(|_| ()).await.expect("no fault is active");
+        }
+    });
 }
