@@ -57,7 +57,7 @@ impl AssociationConfig {
     pub(super) const fn max_window(&self) -> u64 {
         match self.channel {
             Channel::Main => flow_control::MAX_WINDOW,
-            Channel::Control => flow_control::INITIAL_WINDOW,
+            Channel::Control => flow_control::CONTROL_WINDOW,
         }
     }
 

@@ -24,6 +24,11 @@ pub(in crate::remote) const INITIAL_WINDOW: u64 = 32;
 /// sender to a fast actor was blocked half of the time, because it ran out of credit before the
 /// first grant arrived.
 pub(in crate::remote) const MAX_WINDOW: u64 = 4_096;
+/// The fixed window on the control channel, in messages.
+pub(in crate::remote) const CONTROL_WINDOW: u64 = 40;
+/// The number of control messages that cause a grant. Each grant is a write of its own in a slow
+/// stream such as heartbeats, while the rest of the window is what a burst can count on.
+const CONTROL_GRANT_INTERVAL: u64 = 10;
 /// The number of full windows that must be delivered for the flow control window to grow even
 /// though no sender was blocked. A larger window needs fewer credit grants: at the initial size,
 /// every fourth ask causes one, and grants took a seventh of the time per ask.
@@ -199,7 +204,10 @@ impl<T> RecvBuffer<T> {
     pub(in crate::remote) const fn new(max_window: u64) -> Self {
         Self {
             queue: VecDeque::new(),
-            window: INITIAL_WINDOW,
+            window: match max_window {
+                CONTROL_WINDOW => CONTROL_WINDOW,
+                _ => INITIAL_WINDOW,
+            },
             max_window,
             received: Credit::ZERO,
             delivered: Credit::ZERO,
@@ -259,14 +267,11 @@ impl<T> RecvBuffer<T> {
             bytes: self.received.bytes.max(self.delivered.bytes + WINDOW_BYTES),
         };
         let old_limit = self.last_grant.limit;
-        // A window that cannot grow is for a slow stream, such as heartbeats, of which every fourth
-        // would otherwise cause a write.
-        let fraction = if self.max_window > INITIAL_WINDOW {
-            8
-        } else {
-            2
+        let interval = match self.max_window {
+            CONTROL_WINDOW => CONTROL_GRANT_INTERVAL,
+            _ => self.window / 8,
         };
-        let is_significant = new_limit.messages - old_limit.messages >= self.window / fraction
+        let is_significant = new_limit.messages - old_limit.messages >= interval
             || new_limit.bytes - old_limit.bytes >= WINDOW_BYTES / 8;
         let is_sender_blocked = !self.received.is_below(old_limit);
         let should_grant =

@@ -228,13 +228,14 @@ fn handled_count_advances_when_mailbox_is_never_empty() {
 }
 
 #[test]
-fn window_that_cannot_grow_needs_fewer_grants() {
-    for (max_window, expected) in [(INITIAL_WINDOW, 4), (MAX_WINDOW, 16)] {
-        let mut buffer = RecvBuffer::new(max_window);
-        let message = single_message(100);
-        let grants = (0..64).filter(|_| {
+fn control_window_needs_fewer_grants_for_the_same_burst() {
+    for (max_window, expected) in [(CONTROL_WINDOW, 7), (MAX_WINDOW, 16)] {
+        let (mut buffer, message) = (RecvBuffer::new(max_window), single_message(100));
+        let grants = (1..=64).filter(|sent| {
             buffer.push((), message, CreditState::Available).unwrap();
-            buffer.record_delivered(message)
+            let should_grant = buffer.record_delivered(message);
+            assert!(buffer.grant(0).limit.messages - sent >= 29, "after {sent}");
+            should_grant
         });
         assert_eq!(grants.count(), expected);
     }

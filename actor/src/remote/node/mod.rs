@@ -160,7 +160,7 @@ impl Node {
     ///
     /// The control channel is a second connection between each pair of nodes, for latency-sensitive
     /// messages that must not queue behind other traffic, such as membership and leadership
-    /// messages. Messages are limited to 16 KiB, and the flow control window is fixed at 32
+    /// messages. Messages are limited to 16 KiB, and the flow control window is fixed at 40
     /// messages per peer.
     pub fn publish_control<M: RemoteMessage>(&self, name: impl Into<String>, actor: &ActorRef<M>) {
         self.publish_on_channel(Channel::Control, name.into(), actor);

@@ -177,7 +177,7 @@ async fn control_channel_has_its_own_connection_and_limits() {
         matches!(tell_result, Err(SendError::Unprocessable(_))),
         "{tell_result:?}"
     );
-    // The window keeps its initial size, however fast the actor is.
+    // The window does not grow, however fast the actor is.
     for _ in 0..1_000 {
         counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
