@@ -315,18 +315,24 @@ fn last_node_of_a_stopping_cluster_exits_without_a_quorum() {
         });
 }
 
-/// Two runs of a seed differ unless the branches are chosen alike.
+/// The two runs of the seed differ unless the receivers wake in the same order.
 #[cfg(tokio_unstable)]
 #[test]
-fn unbiased_select_follows_the_seed() {
-    let bank = ExternalService::new("bank");
-    simulation(&bank, SECOND).run(0..1, async |_| {
-        for _ in 0..32 {
-            tokio::select! {
-                () = std::future::ready(()) => sleep(Duration::from_millis(1)).await,
-                () = std::future::ready(()) => {}
-            }
-            bank.call(|_| ()).await.expect("no fault is active");
+fn watch_channel_follows_the_seed() {
+    let order = ExternalService::<Vec<u32>>::new("order");
+    let simulation = Simulation::new(1, async |_| Ok::<_, std::convert::Infallible>(()));
+    simulation.service(&order).run(0..1, async |_| {
+        let (sender, receiver) = tokio::sync::watch::channel(());
+        for number in 0..32 {
+            let (order, mut receiver) = (order.clone(), receiver.clone());
+            tokio::spawn(async move {
+                receiver.changed().await.expect("the sender is alive");
+                order.call(move |order| order.push(number)).await
+            });
         }
+        sleep(SECOND).await;
+        sender.send(()).expect("the receivers are alive");
+        sleep(SECOND).await;
+        assert_eq!(order.inspect(Vec::len), 32);
     });
 }

@@ -325,8 +325,8 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 }
 
 impl Outcome {
-    /// Returns the part of the failure that stays the same when the numbers in it change. The second
-    /// line tells apart the reasons why a cluster does not settle.
+    /// Returns the part of the failure that stays the same when the numbers in it change. The
+    /// second line tells apart the reasons why a cluster does not settle.
     fn failure_kind(&self) -> Option<(String, String)> {
         let lines = self.failure.as_ref()?.lines().take(2);
         let letters = lines.flat_map(str::chars).filter(|c| c.is_alphabetic());
