@@ -176,7 +176,7 @@ async fn simulate(cluster: &TestCluster, seed: u64, level: Consistency) -> Run {
         values_read: RefCell::default(),
     };
     let mut tokens: [SessionToken; 3] = Default::default();
-    for _ in 0..3 {
+    for round in 0..3 {
         let victim = run.below(3);
         run.inject_fault(cluster, NODES[victim]).await;
         // Otherwise the calls may overlap with an election.
@@ -185,6 +185,9 @@ async fn simulate(cluster: &TestCluster, seed: u64, level: Consistency) -> Run {
         }
         let clients = tokens.iter_mut().enumerate();
         join_all(clients.map(|(client, token)| run.run_client(client, token, victim))).await;
+        // The other clients soon know a write that `victim` lacks, so it rarely serves them.
+        let (newcomer, mut token) = (tokens.len() + round, SessionToken::default());
+        run.read(newcomer, &mut token, victim, 0).await;
         cluster.heal_all();
         for log in 0..2 {
             converge(&run.nodes, log).await;
