@@ -17,6 +17,10 @@ pub(crate) fn check_calls(source: &Source) -> Vec<String> {
     if source.is_snippet() || source.path.starts_with("tests/tidy/") {
         return Vec::new();
     }
+    // It tests the build in which the seed controls tokio's RNG.
+    if source.path == "cluster/tests/application/seeded_tokio.rs" {
+        return Vec::new();
+    }
     let mut violations = check_biased_select(source);
     if is_published(source) {
         for (line, code) in source.all_code() {

@@ -8,6 +8,9 @@
     reason = "the lint exempts `Fn` closures, but not the `AsyncFn` ones that tests pass"
 )]
 
+#[cfg(tokio_unstable)]
+mod seeded_tokio;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Duration;
@@ -313,26 +316,4 @@ fn last_node_of_a_stopping_cluster_exits_without_a_quorum() {
             let times = join_all((0..3).map(stop)).await;
             assert!(times.iter().all(|time| *time < 15 * SECOND), "{times:?}");
         });
-}
-
-/// The two runs of the seed differ unless the receivers wake in the same order.
-#[cfg(tokio_unstable)]
-#[test]
-fn watch_channel_follows_the_seed() {
-    let order = ExternalService::<Vec<u32>>::new("order");
-    let simulation = Simulation::new(1, async |_| Ok::<_, std::convert::Infallible>(()));
-    simulation.service(&order).run(0..1, async |_| {
-        let (sender, receiver) = tokio::sync::watch::channel(());
-        for number in 0..32 {
-            let (order, mut receiver) = (order.clone(), receiver.clone());
-            tokio::spawn(async move {
-                receiver.changed().await.expect("the sender is alive");
-                order.call(move |order| order.push(number)).await
-            });
-        }
-        sleep(SECOND).await;
-        sender.send(()).expect("the receivers are alive");
-        sleep(SECOND).await;
-        assert_eq!(order.inspect(Vec::len), 32);
-    });
 }
