@@ -184,8 +184,10 @@ pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
     }
 }
 
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+
 pub(crate) async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition().await {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
         sleep(Duration::from_millis(100)).await;
@@ -194,8 +196,11 @@ pub(crate) async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
 
 pub(crate) async fn wait_until_ready(clusters: &[Cluster]) {
     for cluster in clusters {
-        let what = format!("{cluster:?} is ready");
-        eventually(&what, async || cluster.readiness().await.is_ok()).await;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while let Err(error) = cluster.readiness().await {
+            assert!(Instant::now() < deadline, "{cluster:?}: {error}");
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 }
 
