@@ -3,11 +3,6 @@
 //! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
 //! a ledger under a lock. The timer sends a bonus through the outbox to another account.
 
-#![expect(
-    clippy::needless_pass_by_value,
-    reason = "the lint exempts `Fn` closures, but not the `AsyncFn` ones that tests pass"
-)]
-
 #[cfg(tokio_unstable)]
 mod seeded_tokio;
 
