@@ -86,8 +86,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} knows no owner for shards of {{ $labels.group }}."
-          description: Their entities are unavailable. Check the log of the shard coordinator.
+          summary: "{{ $labels.instance }} knows no owner for shards of {{ $labels.name }}."
+          description: Their entities are unavailable. Check that a node hosts the type, and the log of the shard coordinator.
 
       - alert: GreenroomSagasStuck
         expr: greenroom_sagas_stuck > 0

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, Entities, Failure, Reply, SpawnError};
+use greenroom::{Actor, Entities, Failure, Reply, SpawnEntities, SpawnError};
 #[cfg(feature = "cache")]
 use greenroom_protocols::cache::{CacheConfig, DistributedCache};
 #[cfg(feature = "consistency")]
@@ -111,8 +111,9 @@ impl Cluster {
     /// key on one node at a time. `factory` creates an actor from its key and the lease on its
     /// shard, with which it can fence writes to its own database.
     ///
-    /// All entity types share the shards, and a node receives shards once it has started one type.
-    /// Start all other types right after it, because messages for a missing type time out.
+    /// The entities run only on the nodes that have started their type, so a type can be added in a
+    /// rolling upgrade or confined to some nodes. The others use
+    /// [`entity_client`](Self::entity_client).
     ///
     /// # Errors
     ///
@@ -130,7 +131,63 @@ impl Cluster {
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
-        let start = self.start_entities(name, factory);
+        self.entities_with(name, factory, |options| options).await
+    }
+
+    /// Like [`entities`](Self::entities), but `configure` sets the [options](SpawnEntities) of the
+    /// entities on this node: passivation, `max_active`, the mailbox and supervision.
+    ///
+    /// ```no_run
+    /// # use greenroom::{cluster::{Cluster, ClusterError}, prelude::*};
+    /// # struct Room;
+    /// # #[actor(remote = "chat/room@1")]
+    /// # impl Room { #[message] fn join(&mut self) {} }
+    /// # async fn demo(cluster: Cluster) -> Result<(), ClusterError> {
+    /// let hour = std::time::Duration::from_secs(3_600);
+    /// let rooms = cluster.entities_with("rooms", |_: &String, _| Room, |options| {
+    ///     options.passivate_after(hour).max_active(10_000)
+    /// });
+    /// let rooms = rooms.await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Same as [`entities`](Self::entities).
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`entities`](Self::entities).
+    pub async fn entities_with<K, A>(
+        &self,
+        name: &str,
+        factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
+        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
+    ) -> Result<Entities<K, A::Msg>, ClusterError>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        A: Actor<Msg: RemoteMessage>,
+    {
+        let start = self.start_entities(name, factory, configure);
+        self.start_component("entities", name, start).await
+    }
+
+    /// Returns a handle to the entities of type `name`, without hosting any on this node. Their
+    /// messages wait until a node has [started](Self::entities) the type.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`entities`](Self::entities).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, it can be called again.
+    pub async fn entity_client<K, M>(&self, name: &str) -> Result<Entities<K, M>, ClusterError>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        M: RemoteMessage,
+    {
+        let start = async { Ok(self.services().await?.sharding.entity_client(name).await?) };
         self.start_component("entities", name, start).await
     }
 
@@ -138,6 +195,7 @@ impl Cluster {
         &self,
         name: &str,
         factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
+        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
     ) -> Result<Entities<K, A::Msg>, Failure>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
@@ -146,24 +204,25 @@ impl Cluster {
         let sharding = self.services().await?.sharding;
         #[cfg(feature = "testkit")]
         let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
-        let entities = sharding.entities(name, factory).await?;
-        self.host_shards(sharding).await;
+        let entities = sharding.entities_with(name, factory, configure).await?;
+        self.host_shards(sharding, name).await;
         Ok(entities)
     }
 
-    /// Lets this node receive shards. Only the first call has an effect.
-    async fn host_shards(&self, sharding: Sharding) {
-        let start = || async move {
+    /// Lets this node receive shards, and keeps it unready until `entity_type` has an owner.
+    async fn host_shards(&self, sharding: Sharding, entity_type: &str) {
+        let start = || async {
             if !self.is_shutting_down() {
                 sharding.set_weight(self.0.config.weight).await;
             }
-            self.registry().add_check(Arc::new(move || {
-                // A shard has no owner during each handoff, while its messages are buffered.
-                let is_unassigned = sharding.owners().iter().all(Option::is_none);
-                ready(is_unassigned.then(|| "no shard has an owner".to_owned())).boxed()
-            }));
         };
         self.0.hosts_entities.get_or_init(start).await;
+        let entity_type = entity_type.to_owned();
+        self.registry().add_check(Arc::new(move || {
+            let is_unassigned = sharding.owners(&entity_type).iter().all(Option::is_none);
+            let problem = || format!("no shard has an owner for the entities {entity_type:?}");
+            ready(is_unassigned.then(problem)).boxed()
+        }));
     }
 
     /// Like [`entities`](Self::entities), but passes `factory` the entity's
@@ -189,12 +248,37 @@ impl Cluster {
         S: EventSourced,
         A: Actor<Msg: RemoteMessage>,
     {
+        self.event_sourced_with(name, factory, |options| options)
+            .await
+    }
+
+    /// Like [`event_sourced`](Self::event_sourced), with the options of
+    /// [`entities_with`](Self::entities_with).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`entities`](Self::entities).
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`entities`](Self::entities).
+    pub async fn event_sourced_with<K, S, A>(
+        &self,
+        name: &str,
+        factory: impl Fn(&K, Journaled<S>) -> A + Send + Sync + 'static,
+        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
+    ) -> Result<Entities<K, A::Msg>, ClusterError>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        S: EventSourced,
+        A: Actor<Msg: RemoteMessage>,
+    {
         let start = async {
             let store = self.backend().event_store(name).await?;
             #[cfg(feature = "testkit")]
             let store = monitor::event_store(self.0.config.monitor.clone(), name, store);
             let factory = move |key: &K, lease| factory(key, Journaled::new(&store, key, lease));
-            self.start_entities(name, factory).await
+            self.start_entities(name, factory, configure).await
         };
         self.start_component("entities", name, start).await
     }
@@ -282,8 +366,7 @@ impl Cluster {
     /// voters is running, or on [etcd](crate#etcd), until etcd responds. A cluster on etcd needs
     /// `postgres.url` for this method.
     ///
-    /// Sagas share the shards of the [entities](Self::entities), so call it on every node that
-    /// hosts those, right after starting them.
+    /// Like [entities](Self::entities), the sagas run only on the nodes that have started them.
     ///
     /// # Errors
     ///
@@ -305,7 +388,7 @@ impl Cluster {
             let store = self.backend().saga_store().await?;
             let sharding = self.services().await?.sharding;
             let sagas = Sagas::open(self.system(), name, definition, &sharding, store).await?;
-            self.host_shards(sharding).await;
+            self.host_shards(sharding, sagas.entity_type()).await;
             self.registry()
                 .inspect(|inspector| inspector.sharded_sagas(name, &sagas));
             self.0.sagas.lock().insert(name.to_owned(), sagas.erase());

@@ -51,6 +51,7 @@ const REMOTE_LAYERS: &[&str] = &[
     "stream",
     "link",
     "node",
+    "routing",
     "fuzzing",
 ];
 

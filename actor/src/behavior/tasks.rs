@@ -230,6 +230,11 @@ impl Attachment for InstanceTag {
             StartDecision::Stale
         }
     }
+
+    #[cfg(feature = "remote")]
+    fn is_for_instance(&self) -> bool {
+        true
+    }
 }
 
 /// Logs the failure of a background task. A separate function, so that the tracing macro is not

@@ -47,7 +47,9 @@ pub(super) type ValidateKeyFn<K> = dyn Fn(&K) -> Result<(), String> + Send + Syn
 /// A set of virtual actors, one per key, such as an account, a session or a device. An entity is
 /// created on demand and stays in memory only while it is in use.
 ///
-/// Keys are compared by their `Display` text. The handle is cheap to clone.
+/// Keys are compared by their `Display` text. The handle is cheap to clone. If the entities are
+/// sharded, [`get`](Self::get) reaches them on any node, through a reference that outlives each of
+/// them, and the other methods apply to those on this node.
 ///
 /// An idle entity is [passivated](crate::Context::passivate). Its references stay valid: the next
 /// message activates a new instance, and no message is lost. An entity must therefore load its
@@ -92,7 +94,11 @@ pub struct Entities<K, M> {
     pub(super) supervisor: Arc<ActorCell<EntitySupervisorMsg>>,
     pub(super) spawn_entity: Arc<SpawnEntityFn<K, M>>,
     pub(super) validate_key: Option<Arc<ValidateKeyFn<K>>>,
+    /// Creates the references of entities that may be on other nodes.
+    pub(crate) routing: Option<Arc<RouteFn<K, M>>>,
 }
+
+pub(crate) type RouteFn<K, M> = dyn Fn(&K) -> Result<ActorRef<M>, EntityError> + Send + Sync;
 
 impl<K: Display, M: Send + 'static> Entities<K, M> {
     /// Returns the entity for `key`, creating it if it does not exist. Concurrent callers get the
@@ -108,12 +114,21 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
         if let Some(validate) = &self.validate_key {
             validate(key).map_err(EntityError::KeyRejected)?;
         }
-        let name = escape_key(key)?;
+        match &self.routing {
+            Some(route) => route(key),
+            None => self.get_local(key),
+        }
+    }
+
+    pub(crate) fn get_local(&self, key: &K) -> Result<ActorRef<M>, EntityError> {
+        let text = key.to_string();
+        check_key(&text)?;
+        let name = escape(&text);
         loop {
             if let Some(existing) = self.find(&name) {
                 return Ok(existing);
             }
-            match (self.spawn_entity)(&self.supervisor, name.clone(), key) {
+            match (self.spawn_entity)(&self.supervisor, name.as_ref().to_owned(), key) {
                 // Another caller created the entity first; look it up again.
                 Err(SpawnError::NameTaken(_)) => {}
                 result => return Ok(result?),
@@ -121,7 +136,7 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
         }
     }
 
-    fn find(&self, name: &str) -> Option<ActorRef<M>> {
+    pub(crate) fn find(&self, name: &str) -> Option<ActorRef<M>> {
         let children = self.supervisor.header.children.lock();
         let cell = children.as_ref()?.find(name)?;
         drop(children);
@@ -131,7 +146,18 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
 }
 
 impl<K, M> Entities<K, M> {
-    /// Returns the number of entities that are not passivated.
+    /// Returns the name of the set, which for sharded entities is the name of their type.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.supervisor.header.name
+    }
+
+    #[cfg(feature = "remote")]
+    pub(crate) fn supervisor(&self) -> Arc<dyn crate::tree::AnyCell> {
+        self.supervisor.to_any_cell()
+    }
+
+    /// Returns the number of entities on this node that are not passivated.
     #[must_use]
     pub fn active_count(&self) -> usize {
         let children = self.supervisor.header.children.lock();
@@ -189,23 +215,25 @@ impl<K, M> Entities<K, M> {
     }
 }
 
-/// Converts `key` to an actor name by percent-encoding `/`, NUL and `%`.
-fn escape_key(key: &impl Display) -> Result<String, EntityError> {
-    let text = key.to_string();
-    if text.is_empty() || text.len() > MAX_KEY_LEN {
-        return Err(EntityError::InvalidKey(text.len()));
+/// Checks the length of a key's text.
+pub(crate) fn check_key(text: &str) -> Result<(), EntityError> {
+    match text.len() {
+        1..=MAX_KEY_LEN => Ok(()),
+        len => Err(EntityError::InvalidKey(len)),
     }
-    if !text.contains(['/', '\0', '%']) {
-        return Ok(text);
-    }
-    Ok(text
-        .replace('%', "%25")
-        .replace('/', "%2F")
-        .replace('\0', "%00"))
 }
 
-/// Reverses [`escape_key`].
-pub(super) fn unescape_key(name: &str) -> Cow<'_, str> {
+/// Converts the text of a key to an actor name by percent-encoding `/`, NUL and `%`.
+pub(crate) fn escape(text: &str) -> Cow<'_, str> {
+    if !text.bytes().any(|byte| matches!(byte, b'/' | 0 | b'%')) {
+        return Cow::Borrowed(text);
+    }
+    let name = text.replace('%', "%25").replace('/', "%2F");
+    Cow::Owned(name.replace('\0', "%00"))
+}
+
+/// Reverses [`escape`].
+pub(crate) fn unescape_key(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);
     }
@@ -219,6 +247,7 @@ impl<K, M> Clone for Entities<K, M> {
             supervisor: Arc::clone(&self.supervisor),
             spawn_entity: Arc::clone(&self.spawn_entity),
             validate_key: self.validate_key.clone(),
+            routing: self.routing.clone(),
         }
     }
 }

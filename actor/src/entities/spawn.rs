@@ -5,15 +5,14 @@ use std::future::{Future, IntoFuture};
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use super::handle::{Entities, SpawnEntityFn, ValidateKeyFn};
-use super::supervisor::{EntitySupervisor, EntitySupervisorMsg, PassivationLimits};
+use super::eviction::Eviction;
+use super::handle::{Entities, SpawnEntityFn, ValidateKeyFn, escape};
+use super::supervisor::{EntitySupervisor, EntitySupervisorMsg};
 use crate::behavior::{Actor, Context};
 use crate::failure::Failure;
 use crate::mailbox::MailboxConfig;
-use crate::refs::ActorRef;
 use crate::runtime::{Instance, InstanceFn, SpawnError, spawn_child};
 use crate::supervision::Strategy;
 use crate::system::System;
@@ -49,6 +48,9 @@ pub struct SpawnEntities<'a, K, A: Actor> {
 struct EntitySpec<K, A: Actor> {
     factory: FactoryFn<K, A>,
     mailbox: Option<MailboxConfigFn<A::Msg>>,
+    is_traced: bool,
+    /// Whether queued messages must stay in the mailbox, from where a handoff can take them.
+    is_sharded: bool,
 }
 
 fn spawn_child_entities<'a, K, A: Actor>(
@@ -60,6 +62,8 @@ fn spawn_child_entities<'a, K, A: Actor>(
     let spec = EntitySpec {
         factory: Box::new(factory),
         mailbox: None,
+        is_traced: false,
+        is_sharded: false,
     };
     SpawnEntities {
         parent,
@@ -92,9 +96,9 @@ where
 
     /// Sets the maximum number of active entities. A `limit` of 0 is treated as 1.
     ///
-    /// Above the limit, the least recently used entities are passivated, each as soon as it is
-    /// idle. The limit is soft: no activation is refused, so it is exceeded while all entities are
-    /// busy.
+    /// Above the limit, each activation passivates an entity that was not used recently, as soon as
+    /// that is idle. The limit is soft: no activation is refused, so it is exceeded while entities
+    /// are busy.
     ///
     /// Default: 100,000, which takes a few hundred megabytes in addition to the entities' own
     /// state.
@@ -120,6 +124,20 @@ where
         self
     }
 
+    /// Creates a tracing span for each message, like
+    /// [`Spawn::trace_messages`](crate::Spawn::trace_messages). Default: disabled.
+    pub fn trace_messages(mut self) -> Self {
+        self.spec.is_traced = true;
+        self
+    }
+
+    /// Prepares the entities for being moved between nodes.
+    #[cfg(feature = "remote")]
+    pub(crate) fn sharded(mut self) -> Self {
+        self.spec.is_sharded = true;
+        self
+    }
+
     /// Sets a check that [`Entities::get`] runs on each key before it looks up the entity. An error
     /// becomes [`EntityError::KeyRejected`](crate::EntityError::KeyRejected). Default: no check.
     pub fn validate_keys<E: Display>(
@@ -133,21 +151,17 @@ where
     }
 
     async fn start(self) -> Result<Entities<K, A::Msg>, SpawnError> {
-        let limits = Arc::new(PassivationLimits {
-            passivate_after: self.passivate_after,
-            max_active: self.max_active,
-            active_count: AtomicUsize::new(0),
-        });
-        let (supervisor_limits, strategy) = (Arc::clone(&limits), self.strategy);
-        let factory =
-            move || EntitySupervisor::new(Arc::clone(&supervisor_limits), strategy.clone());
+        let eviction = Arc::new(Eviction::new(self.passivate_after, self.max_active));
+        let (shared, strategy) = (Arc::clone(&eviction), self.strategy);
+        let factory = move || EntitySupervisor::new(Arc::clone(&shared), strategy.clone());
         let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory);
         let supervisor = supervisor.start().await?;
-        let spawn_entity = entity_spawner(Arc::new(self.spec), limits);
+        let spawn_entity = entity_spawner(Arc::new(self.spec), eviction);
         Ok(Entities {
             supervisor,
             spawn_entity,
             validate_key: self.validate_key,
+            routing: None,
         })
     }
 }
@@ -156,40 +170,46 @@ where
 /// mailbox, but its actor instance is not created until the first message arrives.
 fn entity_spawner<K, A>(
     spec: Arc<EntitySpec<K, A>>,
-    limits: Arc<PassivationLimits>,
+    eviction: Arc<Eviction>,
 ) -> Arc<SpawnEntityFn<K, A::Msg>>
 where
-    K: Clone + Send + Sync + 'static,
+    K: Display + Clone + Send + Sync + 'static,
     A: Actor,
 {
     Arc::new(
         move |supervisor: &Arc<ActorCell<EntitySupervisorMsg>>, name: String, key: &K| {
-            let (key, limits, sweep_target) =
-                (key.clone(), Arc::clone(&limits), Arc::clone(supervisor));
-            let (spec, mailbox_spec) = (Arc::clone(&spec), Arc::clone(&spec));
+            let (key, eviction) = (key.clone(), Arc::clone(&eviction));
+            let (parent, factory_spec) = (Arc::clone(supervisor), Arc::clone(&spec));
             let factory = move || {
-                if limits.record_activation() {
-                    // If the supervisor's mailbox is full, a sweep is already pending.
-                    drop(
-                        ActorRef::new(Arc::clone(&sweep_target) as _)
-                            .try_tell(EntitySupervisorMsg::Sweep),
-                    );
-                }
-                (spec.factory)(&key)
+                let text = key.to_string();
+                let children = parent.header.children.lock();
+                let entity = children.as_ref().and_then(|it| it.find(&escape(&text)));
+                drop(children);
+                entity.inspect(|entity| eviction.record_activation(entity));
+                (factory_spec.factory)(&key)
             };
-            spawn_child::<A, _>(
-                Arc::clone(supervisor) as _,
-                Strategy::default,
-                name,
-                InstanceFn(factory),
-            )
-            .mailbox(move |mailbox| match &mailbox_spec.mailbox {
-                Some(configure) => configure(mailbox),
-                None => mailbox,
-            })
-            .spawn_passivated()
+            let (parent, mailbox_spec) = (Arc::clone(supervisor) as _, Arc::clone(&spec));
+            let spawn = spawn_child::<A, _>(parent, Strategy::default, name, InstanceFn(factory));
+            let spawn = spawn.mailbox(move |mailbox| mailbox_spec.configure(mailbox));
+            match spec.is_traced {
+                true => spawn.trace_messages().spawn_passivated(),
+                false => spawn.spawn_passivated(),
+            }
         },
     )
+}
+
+impl<K, A: Actor> EntitySpec<K, A> {
+    fn configure(&self, mailbox: MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> {
+        let mailbox = match &self.mailbox {
+            Some(configure) => configure(mailbox),
+            None => mailbox,
+        };
+        match self.is_sharded {
+            true => mailbox.disable_batching(),
+            false => mailbox,
+        }
+    }
 }
 
 impl<'a, K, A> IntoFuture for SpawnEntities<'a, K, A>

@@ -42,6 +42,12 @@ impl<M> Envelope<M> {
             attachment: None,
         }
     }
+
+    #[cfg(feature = "remote")]
+    pub(crate) fn is_for_instance(&self) -> bool {
+        let attachment = self.attachment.as_ref();
+        attachment.is_some_and(|attachment| attachment.is_for_instance())
+    }
 }
 
 /// Metadata that accompanies a message and receives callbacks as the message is processed.
@@ -89,6 +95,18 @@ pub(crate) trait Attachment: Send + Sync {
         if let Some(inner) = self.inner() {
             inner.on_poll_end(status);
         }
+    }
+
+    /// Returns whether the message is an ask.
+    #[cfg(feature = "remote")]
+    fn is_ask(&self) -> bool {
+        self.inner().is_some_and(|inner| inner.is_ask())
+    }
+
+    /// Returns whether only the current instance of the actor may handle the message.
+    #[cfg(feature = "remote")]
+    fn is_for_instance(&self) -> bool {
+        self.inner().is_some_and(|inner| inner.is_for_instance())
     }
 
     /// Returns whether the caller is no longer waiting for the result.

@@ -165,6 +165,39 @@ impl<M> Mailbox<M> {
     }
 }
 
+#[cfg(feature = "remote")]
+impl<M> Mailbox<M> {
+    /// Removes the newest messages, back to the last one that this instance must handle, and
+    /// returns them oldest first. The consumer is left with a prefix of the queue.
+    ///
+    /// Priority lanes are emptied, so the caller must put back the messages for this instance.
+    /// Nothing is removed while a signal waits for a position in the queue.
+    /// Batching must be disabled, or the consumer may already hold older messages.
+    pub(crate) fn recall(&self) -> VecDeque<Envelope<M>> {
+        let is_movable = |envelope: &mut Envelope<M>| !envelope.is_for_instance();
+        let (mut recalled, mut state) = (VecDeque::new(), self.state.lock());
+        let has_signals = state.signals.is_some();
+        match &mut state.queue {
+            _ if has_signals => {}
+            Queue::Fifo {
+                first, messages, ..
+            } => {
+                while let Some(envelope) = match messages.is_empty() {
+                    true => first.take_if(is_movable),
+                    false => messages.pop_back_if(is_movable),
+                } {
+                    recalled.push_front(envelope);
+                }
+            }
+            Queue::Lanes(lanes) => recalled.extend(std::iter::from_fn(|| lanes.pop())),
+        }
+        let wakers = state.grant();
+        drop(state);
+        wakers.wake();
+        recalled
+    }
+}
+
 impl<M> State<M> {
     /// Takes the next message, batch or signal from the mailbox, and adds the messages taken to the
     /// `dequeued` counter under the same lock, so that an observer never mistakes a dequeued

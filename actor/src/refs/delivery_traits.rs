@@ -197,6 +197,12 @@ pub(crate) trait Deliver<M>: AnyActor {
         None
     }
 
+    /// Takes queued messages back out of a local mailbox, oldest first, to deliver them elsewhere.
+    #[cfg(feature = "remote")]
+    fn recall(&self) -> std::collections::VecDeque<Envelope<M>> {
+        std::collections::VecDeque::new()
+    }
+
     /// Returns whether the actor is on another node.
     #[cfg(feature = "remote")]
     fn is_remote(&self) -> bool {

@@ -361,6 +361,11 @@ impl<R: Send> Attachment for ReplySlot<R> {
         notification.deliver();
     }
 
+    #[cfg(feature = "remote")]
+    fn is_ask(&self) -> bool {
+        true
+    }
+
     fn is_finished(&self) -> bool {
         self.stage.load(Ordering::Acquire) == stage::CLOSED
     }

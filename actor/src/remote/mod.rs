@@ -14,6 +14,8 @@ mod link;
 mod messages;
 mod node;
 mod remote_ref;
+#[doc(hidden)]
+pub mod routing;
 mod session;
 mod stream;
 mod transport;

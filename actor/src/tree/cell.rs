@@ -308,6 +308,18 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
     fn release(&self, reservation: &mut Reservation) {
         self.mailbox.release(reservation);
     }
+
+    #[cfg(feature = "remote")]
+    fn recall(&self) -> VecDeque<Envelope<M>> {
+        let recalled = self.mailbox.recall().into_iter();
+        let (kept, recalled): (VecDeque<_>, _) = recalled.partition(Envelope::is_for_instance);
+        for envelope in kept {
+            if let Err(Undelivered::Refused(Refused { envelope, reason })) = self.push(envelope) {
+                self.dead_letter(envelope, reason, reason.dead_letter_reason());
+            }
+        }
+        recalled
+    }
 }
 
 /// Notifies the actor that one of its timers is due.

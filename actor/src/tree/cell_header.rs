@@ -46,6 +46,8 @@ pub(crate) mod flag {
     pub(crate) const PASSIVATE: u16 = 1 << 10;
     /// No instance has started since the last one failed.
     pub(crate) const RECOVERING: u16 = 1 << 11;
+    /// The actor is an entity that its set counts as active.
+    pub(crate) const TRACKED: u16 = 1 << 12;
 }
 
 /// The options that an actor was spawned with.

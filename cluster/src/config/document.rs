@@ -111,6 +111,8 @@ document! {
     sharding: ShardingSection {
         shard_count: u32 => sharding.shard_count = Ok,
         lease_duration: HumanDuration => sharding.lease_duration = duration,
+        buffer_size: usize => sharding.buffer_size = Ok,
+        handoff_timeout: HumanDuration => sharding.handoff_timeout = duration,
         weight: u32 => weight = Ok,
     }
 }

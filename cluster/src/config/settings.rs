@@ -138,6 +138,13 @@ impl Config {
             let reason = "use a duration from 100 ms to 24 hours";
             return refuse("sharding.lease_duration", reason.to_owned());
         }
+        if self.sharding.buffer_size == 0 {
+            return refuse("sharding.buffer_size", "use a number above 0".to_owned());
+        }
+        if !(MIN_LEASE..=MAX_LEASE).contains(&self.sharding.handoff_timeout) {
+            let reason = "use a duration from 100 ms to 24 hours";
+            return refuse("sharding.handoff_timeout", reason.to_owned());
+        }
         Ok(())
     }
 }

@@ -207,9 +207,10 @@ where
             .filter(|start| start.elapsed() < SLOW_DELIVERY);
         let limit = MAX_CONCURRENT_DELIVERIES.saturating_sub(concurrent.count());
         let (entity_type, sharding) = (self.timers.entity_type.clone(), self.sharding.clone());
+        let hosted = self.entities.name().to_owned();
         let query = move |table: &TimerTable| {
             let due = table.deliverable(&entity_type, now).filter(|(id, timer)| {
-                !running.contains_key(id) && sharding.is_local(&timer.address.key)
+                !running.contains_key(id) && sharding.is_local(&hosted, &timer.address.key)
             });
             let due = due.take(limit).map(|(id, timer)| (id, timer.clone()));
             (due.collect(), table.earliest_delivery(&entity_type))

@@ -31,8 +31,8 @@ async fn later_sources_override_earlier_ones() {
     ];
     let node = start(builder().cluster_name("from-code").file(&file).env(env)).await;
     assert_contains(&format!("{node:?}"), &["\"shop\"", "\"from-env\""]);
-    node.lock("wait for the start").await.unwrap();
-    assert_eq!(node.inspect().await.shards["entities"].len(), 16);
+    crate::shop::counters(&node).await;
+    assert_eq!(node.inspect().await.shards["counters"].len(), 16);
     stop(&node).await;
 }
 

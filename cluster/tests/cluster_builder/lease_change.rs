@@ -77,7 +77,7 @@ fn entities_are_active_once_and_failover_follows_the_new_lease() {
     nodes.run(1..2, async |sim| {
         let learner = sim.cluster(LEARNER).await;
         let uses_learner =
-            async || learner.inspect().await.local_shards["entities"] > 0 && call_all(sim).await;
+            async || learner.inspect().await.local_shards["idle"] > 0 && call_all(sim).await;
         eventually("the learner hosts entities", uses_learner).await;
 
         // The next coordinator has the short duration, while the learner holds a long lease.

@@ -25,6 +25,7 @@ mod paxos;
 mod pbft;
 mod rate_limiter;
 mod replicator;
+mod routing;
 mod sagas;
 mod scaling;
 mod seeds;

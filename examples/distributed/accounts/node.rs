@@ -117,7 +117,7 @@ async fn report_status(
     let mut ticks = interval(Duration::from_millis(50));
     loop {
         ticks.tick().await;
-        let owners = sharding.owners().into_iter();
+        let owners = sharding.owners("accounts").into_iter();
         let node_digit = |owner: MemberId| owner.name().chars().last();
         let owners = owners.map(|owner| owner.and_then(node_digit).unwrap_or('.'));
         let voters = voters().await?;

@@ -312,7 +312,7 @@ where
         } = &self.relay;
         let is_local = sharding
             .as_ref()
-            .is_none_or(|sharding| sharding.is_local(&message.to));
+            .is_none_or(|sharding| sharding.is_local(entities.name(), &message.to));
         let is_in_flight = self.redeliver_at.contains_key(&message.id);
         if !is_local || is_in_flight || self.blocked.contains(&message.to) {
             return;

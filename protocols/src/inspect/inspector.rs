@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::statistics::{Sample, Statistics};
+use super::statistics::{Sample, Statistics, samples};
 use crate::membership::{MemberState, Membership};
 use crate::replicated_log::stats::ReplicaInfo;
 use crate::replicated_log::{LeaderElection, LeaderInfo, ReplicatedLog, StateMachine};
@@ -48,9 +48,9 @@ pub struct ClusterInfo {
     pub logs: BTreeMap<String, Option<LeaderInfo>>,
     /// The local replica of each log that runs on the built-in Raft.
     pub replicas: BTreeMap<String, ReplicaInfo>,
-    /// The node that owns each shard, or `None` while the shard is moving between nodes.
+    /// The node that owns each shard of each entity type, or `None` if this node knows none.
     pub shards: BTreeMap<String, Vec<Option<String>>>,
-    /// The number of shards that this node owns in each sharding group.
+    /// The number of shards that this node owns of each entity type.
     pub local_shards: BTreeMap<String, usize>,
     /// The node that is elected to run each cluster singleton, or `None` if no leader is known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -225,19 +225,30 @@ impl Inspector {
         })
     }
 
-    /// Reports the owner of each shard under `name` in [`ClusterInfo::shards`], and the number of
-    /// local shards in [`ClusterInfo::local_shards`].
+    /// Reports the owners of each entity type's shards in [`ClusterInfo::shards`], the number of
+    /// local ones in [`ClusterInfo::local_shards`], and the buffers in [`ClusterInfo::statistics`].
     #[must_use]
     pub fn sharding(self, name: &str, sharding: &Sharding) -> Self {
-        let query = |sharding: Sharding| async move {
-            let owners = sharding.owners().into_iter();
-            let owners = owners.map(|owner| Some(owner?.name().to_owned()));
-            Some((owners.collect(), sharding.local_shard_count()))
-        };
-        self.with_collector("shards", name, sharding, query, |info, name, result| {
-            let (owners, local) = result;
-            info.local_shards.extend([(name.clone(), local)]);
-            info.shards.extend([(name, owners)]);
+        let query = |sharding: Sharding| async move { Some(sharding) };
+        self.with_collector("shards", name, sharding, query, |info, _, sharding| {
+            for name in sharding.entity_types() {
+                let owners = sharding.owners(&name).into_iter();
+                let owners = owners.map(|owner| Some(owner?.name().to_owned()));
+                let local = sharding.local_shard_count(&name);
+                info.local_shards.insert(name.clone(), local);
+                info.shards.insert(name, owners.collect());
+            }
+            for (name, stats) in sharding.router_stats() {
+                let samples = samples! {
+                    /// Messages that wait for an owner, a connection or a full mailbox.
+                    "greenroom_shard_buffered_messages" => stats.buffered,
+                    /// Sends that were refused, or had to wait, because a shard's buffer was full.
+                    "greenroom_shard_buffer_full_total" => stats.buffer_full,
+                    /// Shards that this node is handing off.
+                    "greenroom_shards_moving" => stats.moving,
+                };
+                info.add_samples("entities", name, samples);
+            }
         })
     }
 

@@ -199,16 +199,16 @@ fn report_fsyncs(labels: &Labels, replica: &ReplicaInfo, previous: &ReplicaInfo)
 
 fn report_shards(labels: &Labels, info: &ClusterInfo) {
     for (name, owners) in &info.shards {
-        let labels = labels.with("group", name);
+        let labels = labels.with("name", name);
         labels.report(samples! {
-            /// Shards in the sharding group.
+            /// Shards of the entity type.
             "greenroom_shards" => owners.len(),
             /// Shards for which this node knows no owner.
             "greenroom_shards_unassigned" => owners.iter().filter(|owner| owner.is_none()).count(),
         });
     }
     for (name, count) in &info.local_shards {
-        labels.with("group", name).report(samples! {
+        labels.with("name", name).report(samples! {
             /// Shards that this node owns.
             "greenroom_shards_local" => *count,
         });

@@ -158,8 +158,8 @@ impl Shared {
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
-    /// Starts this node's part of the sagas `name`, which are kept in `store`. Call it on every
-    /// node that hosts shards of `sharding`. Unfinished sagas resume in the background.
+    /// Starts this node's part of the sagas `name`, which are kept in `store`. They run on the
+    /// nodes that have called this. Unfinished sagas resume in the background.
     ///
     /// # Errors
     ///
@@ -425,6 +425,12 @@ impl<I> Sagas<I> {
         }
     }
 
+    /// Returns the name of the [sharded](crate::sharding) entity type that runs these sagas.
+    #[must_use]
+    pub fn entity_type(&self) -> &str {
+        self.shared.partitions.name()
+    }
+
     /// Returns the unfinished sagas of this node.
     pub(crate) async fn in_flight_locally(&self) -> Result<Vec<ActiveSaga>, SagaError> {
         let local: Vec<_> = self.shared.local_partitions().collect();
@@ -452,7 +458,10 @@ impl<I> Sagas<I> {
     /// that was lost with its node would otherwise be repeated only after its timeout.
     async fn follow<F: Future>(&self, partition: u32, request: impl Fn() -> F) -> F::Output {
         loop {
-            let moved = self.shared.sharding.reassigned(&partition);
+            let moved = self
+                .shared
+                .sharding
+                .reassigned(self.shared.partitions.name(), &partition);
             if let Either::Left((output, _)) = select(pin!(request()), pin!(moved)).await {
                 return output;
             }
@@ -500,7 +509,7 @@ impl<I> Sagas<I> {
             }
             Err(error) => Err(SagaError::Unavailable(format!(
                 "partition {partition} of {:?} did not answer ({error}); check that the cluster \
-                 has a quorum and that all nodes have started these sagas",
+                 has a quorum and that a node has started these sagas",
                 self.shared.name
             ))),
         }
@@ -509,7 +518,8 @@ impl<I> Sagas<I> {
 
 impl Shared {
     fn local_partitions(&self) -> impl Iterator<Item = u32> {
-        (0..PARTITIONS).filter(|partition| self.sharding.is_local(partition))
+        (0..PARTITIONS)
+            .filter(|partition| self.sharding.is_local(self.partitions.name(), partition))
     }
 
     /// Wakes this node's partitions whenever shards move or one of them is not running.

@@ -27,6 +27,10 @@ impl StateMachine for ShardMap<MemberId> {
     type Command = ShardMapCommand<MemberId>;
     type Response = Result<u64, ShardMapError>;
 
+    // Version 1 had one set of shards for all entity types.
+    const VERSION: u32 = 2;
+    const STATE_VERSION: u32 = 2;
+
     fn raise_tokens(&mut self, floor: u64) {
         self.raise_epochs(floor);
     }
@@ -45,7 +49,7 @@ pub(super) struct RenewLease(
 );
 
 impl RemoteMessage for RenewLease {
-    const NAME: &'static str = "greenroom/shards@1";
+    const NAME: &'static str = "greenroom/shards@2";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -156,11 +160,11 @@ impl CoordinatorHost {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let log = self.log.clone();
-        let (routing, name) = (Arc::clone(&self.routing), self.name.clone());
+        let routing = Arc::clone(&self.routing);
         let propose = async move {
             let epoch = log.propose(&command).await??;
             if let ShardMapCommand::Assign(_, owners) = &command {
-                routing.log_assignment(&name, owners);
+                routing.log_assignment(owners);
             }
             Ok(epoch)
         };
@@ -208,7 +212,7 @@ impl Host for CoordinatorHost {
                     tracing::error!(
                         node = %member.name(), ?theirs, ours = ?(shards, lease),
                         "rejected lease renewal: the node's `shard_count` or `lease_duration` \
-                         differs from the shard coordinator's"
+                         differs from the shard coordinator's, or it has too many entity types"
                     );
                     return Ok(None);
                 }

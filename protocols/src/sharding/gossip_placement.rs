@@ -6,17 +6,16 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use greenroom::prelude::*;
 use greenroom::remote::{PeerState, RemoteMessage};
 use greenroom::supervision::RestartType;
 use greenroom::{Actor, Entities, SlowSubscriber};
 use greenroom_protocols_core::sharding::{
-    self, LeaseGrant, ShardMap, ShardMapCommand, ShardingConfig, rendezvous_assignment,
+    self, LeaseGrant, ShardMap, ShardMapCommand, ShardingConfig, rendezvous_assignment, shard_of,
 };
 
 use super::coordinator::RenewLease;
-use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
 use crate::membership::{Member, MemberId, Membership};
@@ -66,6 +65,15 @@ impl Membership {
             ..ShardingConfig::default()
         };
         let routing = Arc::new(RoutingTable::new(&self.node, 1, config));
+        let entities = self.system.entities(name, factory);
+        let (entities, _) = routing.route(entities, false).await?;
+        let local = entities.clone();
+        let drain: DrainFn = Arc::new(move |shards| {
+            let local = local.clone();
+            let is_lost =
+                move |key: &str| shards.binary_search(&shard_of(key, SHARD_COUNT)).is_ok();
+            Box::pin(async move { local.drain_where(is_lost).await })
+        });
         let (actor_routing, membership, tag) =
             (Arc::clone(&routing), self.clone(), name.to_owned());
         let placement = self
@@ -74,15 +82,19 @@ impl Membership {
                 routing: Arc::clone(&actor_routing),
                 membership: membership.clone(),
                 tag: tag.clone(),
+                drain: Arc::clone(&drain),
                 members: BTreeMap::new(),
                 shard_map: ShardMap::default(),
                 pending_grant: None,
             });
         placement.restart(RestartType::Temporary).await?;
         RegionHost::spawn(&self.system, &routing, name.to_owned(), None).await?;
-        spawn_sharded_entities(&self.system, &routing, name, factory).await
+        Ok(entities)
     }
 }
+
+/// Stops the local entities in the given shards, which are in ascending order.
+type DrainFn = Arc<dyn Fn(Vec<u32>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// An actor that replaces the shard coordinator when there is no replicated log. It derives shard
 /// owners from the gossip membership, and grants leases only to the local shard region.
@@ -90,6 +102,7 @@ struct GossipPlacement {
     routing: Arc<RoutingTable>,
     membership: Membership,
     tag: String,
+    drain: DrainFn,
     /// The members that host entities (those whose metadata has `tag`), by name.
     members: BTreeMap<String, MemberId>,
     /// The shard owners according to this node's view of the membership.
@@ -134,9 +147,8 @@ impl GossipPlacement {
         self.connect_to_members(&members, ctx)?;
         let lost_shards = self.reassign(&members);
         self.send_grant();
-        let routing = Arc::clone(&self.routing);
         if !lost_shards.is_empty() {
-            ctx.spawn_task(async move { routing.drain(lost_shards).await })?;
+            ctx.spawn_task((self.drain)(lost_shards))?;
         }
         Ok(())
     }
@@ -171,7 +183,7 @@ impl GossipPlacement {
         let assignment = rendezvous_assignment(&eligible.collect::<Vec<_>>(), SHARD_COUNT);
         let previous_owner = |shard: u32| {
             self.shard_map
-                .owners()
+                .owners(&self.tag)
                 .get(shard as usize)
                 .map(|owner| &owner.node)
         };
@@ -187,7 +199,8 @@ impl GossipPlacement {
             .filter(|shard| previous_owner(*shard) == Some(local_id))
             .collect();
         if !changed.is_empty() {
-            self.routing.log_assignment(&self.tag, &changed);
+            let changed = BTreeMap::from([(self.tag.clone(), changed)]);
+            self.routing.log_assignment(&changed);
             let result = self.shard_map.apply(ShardMapCommand::Assign(0, changed));
             debug_assert!(result.is_ok(), "only this actor modifies the shard map");
         }
@@ -199,8 +212,7 @@ impl GossipPlacement {
             reply.send(LeaseGrant {
                 version: self.shard_map.version(),
                 owners: self.shard_map.changes_since(known_version),
-                handoff: None,
-                has_eligible_owner: true,
+                ..LeaseGrant::default()
             });
         }
     }

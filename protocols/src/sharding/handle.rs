@@ -1,25 +1,27 @@
 //! [`Sharding`]: the public handle for cluster sharding, and its builder.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::marker::PhantomData;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
-use greenroom::{Actor, Entities, ShutdownPhase, System};
-use greenroom_protocols_core::sharding::{RegionInput, ShardMap, ShardingConfig};
+use greenroom::{Actor, Entities, ShutdownPhase, SpawnEntities, System};
+use greenroom_protocols_core::sharding::{LeaseRenewal, RegionInput, ShardMap, ShardingConfig};
 
 use super::lease::ShardLease;
-use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
 use crate::host::DriverMsg;
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 
-/// The maximum time that a system shutdown waits for this node's shards to be handed off.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much longer than the handoff timeout a system shutdown waits for the shards to move.
+const LEAVE_MARGIN: Duration = Duration::from_secs(10);
 
 /// A handle to this node's shard region, which hosts sharded entities and routes messages to them.
 /// Cheap to clone.
@@ -55,26 +57,31 @@ impl Sharding {
         }
     }
 
-    /// Returns the last known owner of each shard, indexed by shard number. An entry is `None`
-    /// until this node has learned the owner.
+    /// Returns the names of the entity types that this node has started, or that have shards.
     #[must_use]
-    pub fn owners(&self) -> Vec<Option<MemberId>> {
-        self.routing.owners()
+    pub fn entity_types(&self) -> BTreeSet<String> {
+        let started = self.routing.routers().into_iter().map(|(name, _)| name);
+        started.chain(self.routing.assigned_types()).collect()
     }
 
-    /// Returns whether this node currently owns the shard of `key`.
+    /// Returns the last known owner of each shard of `entity_type`, indexed by shard number. An
+    /// entry is `None` until this node has learned the owner.
     #[must_use]
-    pub fn is_local(&self, key: &(impl Display + ?Sized)) -> bool {
-        self.routing
-            .owned_epoch(self.routing.shard_of(key))
-            .is_some()
+    pub fn owners(&self, entity_type: &str) -> Vec<Option<MemberId>> {
+        self.routing.owners(entity_type)
+    }
+
+    /// Returns whether this node currently owns the entity of `entity_type` with `key`.
+    #[must_use]
+    pub fn is_local(&self, entity_type: &str, key: &(impl Display + ?Sized)) -> bool {
+        let shard = self.routing.shard_of(key);
+        self.routing.owned_epoch(entity_type, shard).is_some()
     }
 
     /// Waits until the shard of `key` has lost the owner that it has when this is first polled.
-    pub(crate) async fn reassigned(&self, key: &(impl Display + Sync + ?Sized)) {
+    pub(crate) async fn reassigned(&self, entity_type: &str, key: &(impl Display + Sync + ?Sized)) {
         let shard = self.routing.shard_of(key);
-        let epoch = self.routing.last_epoch(shard);
-        self.routing.reassigned(shard, epoch).await;
+        self.routing.reassigned(entity_type, shard).await;
     }
 
     /// Returns a future that completes when the owner of any shard may have changed.
@@ -82,10 +89,16 @@ impl Sharding {
         self.routing.changed.notified()
     }
 
-    pub(crate) fn local_shard_count(&self) -> usize {
+    pub(crate) fn local_shard_count(&self, entity_type: &str) -> usize {
         let shards = 0..self.routing.config.shard_count;
-        let owned = shards.filter_map(|shard| self.routing.owned_epoch(shard));
+        let owned = shards.filter_map(|shard| self.routing.owned_epoch(entity_type, shard));
         owned.count()
+    }
+
+    /// Returns the counters of each entity type that this node has started.
+    pub(crate) fn router_stats(&self) -> Vec<(String, RouterStats)> {
+        let routers = self.routing.routers().into_iter();
+        routers.map(|(name, it)| (name, it.stats())).collect()
     }
 
     /// Changes this node's [weight](ShardingBuilder::weight). The shards are rebalanced in the
@@ -120,15 +133,17 @@ impl Sharding {
 
     /// Registers the entity type `name`, with one actor per key on one node at a time.
     ///
-    /// Call this on every node. `factory` builds the entities that this node hosts, from the key
-    /// and the lease on its shard.
+    /// The entities run only on the nodes that have called this. `factory` builds them from the key
+    /// and the lease on its shard. Other nodes reach them through
+    /// [`entity_client`](Self::entity_client).
     ///
     /// [`Entities::get`] rejects a key whose text does not parse back to an equal key; see
     /// [`encode_key`](greenroom::codec::encode_key).
     ///
     /// # Errors
     ///
-    /// Returns a [`SpawnError`] if `name` is taken or the system is shutting down.
+    /// Returns a [`SpawnError`] if `name` is taken or longer than 256 bytes, the node has 1,024
+    /// types, or the system is shutting down.
     ///
     /// # Cancel safety
     ///
@@ -142,9 +157,110 @@ impl Sharding {
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
-        let routing = Arc::clone(&self.routing);
-        let factory = move |key: &K| factory(key, ShardLease::new(&routing, routing.shard_of(key)));
-        spawn_sharded_entities(&self.system, &self.routing, name, factory).await
+        self.entities_with(name, factory, |options| options).await
+    }
+
+    /// Like [`entities`](Self::entities), but `configure` sets the options that local entities
+    /// have, such as passivation, the mailbox and supervision. They apply to this node.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`entities`](Self::entities).
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`entities`](Self::entities).
+    pub async fn entities_with<K, A>(
+        &self,
+        name: &str,
+        factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
+        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
+    ) -> Result<Entities<K, A::Msg>, SpawnError>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        A: Actor<Msg: RemoteMessage>,
+    {
+        self.check_limits(name)?;
+        let (routing, entity_type) = (Arc::clone(&self.routing), Arc::from(name));
+        let factory = move |key: &K| {
+            let lease = ShardLease::new(&routing, &entity_type, routing.shard_of(key));
+            factory(key, lease)
+        };
+        let entities = configure(self.system.entities(name, factory));
+        let (entities, router) = self.routing.route(entities, true).await?;
+        let host = host_shards(self.region.clone(), name.to_owned(), router);
+        self.system.spawn_task(host);
+        Ok(entities)
+    }
+
+    /// Refuses a type that would make the coordinator ignore this node's lease renewals.
+    fn check_limits(&self, name: &str) -> Result<(), SpawnError> {
+        let (max_len, max_types) = (
+            LeaseRenewal::MAX_ENTITY_TYPE_LEN,
+            LeaseRenewal::MAX_ENTITY_TYPES,
+        );
+        if name.len() <= max_len && self.routing.routers().len() < max_types {
+            return Ok(());
+        }
+        Err(SpawnError::Failed(Failure::message(format!(
+            "cannot start the entity type {name:?}: a node can have {max_types} types, with \
+             names of up to {max_len} bytes"
+        ))))
+    }
+
+    /// Returns a handle to the entities of type `name`, without hosting any on this node. Their
+    /// messages wait until a node has started the type.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if `name` is taken or the system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, nothing is left running.
+    pub async fn entity_client<K, M>(&self, name: &str) -> Result<Entities<K, M>, SpawnError>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        M: RemoteMessage,
+    {
+        let entities = self.system.entities(name, |_: &K| NotHosted(PhantomData));
+        Ok(self.routing.route(entities, true).await?.0)
+    }
+}
+
+/// Asks for shards of `entity_type`, and reports each one that its router has released.
+async fn host_shards(
+    region: ActorRef<DriverMsg<RegionHost>>,
+    entity_type: String,
+    router: Arc<dyn ShardRouter>,
+) {
+    // A region that has stopped renews no lease, so its shards move anyway.
+    let report = async |input| {
+        let tell = region.tell(DriverMsg::Input(input));
+        drop(tell.timeout(Duration::MAX).await);
+    };
+    report(RegionInput::Host(entity_type.clone())).await;
+    while let Some(released) = Arc::clone(&router).release_moving().await {
+        for (shard, epoch) in released {
+            let entity_type = entity_type.clone();
+            report(RegionInput::Released {
+                entity_type,
+                shard,
+                epoch,
+            })
+            .await;
+        }
+    }
+}
+
+/// The actor of an entity type for which this node gets no shards.
+struct NotHosted<M>(PhantomData<fn(M)>);
+
+impl<M: Send + 'static> Actor for NotHosted<M> {
+    type Msg = M;
+
+    async fn handle(&mut self, _: M, _: &mut Context<Self>) -> ActorResult {
+        Err(Failure::message("this node does not host the entity type"))
     }
 }
 
@@ -188,6 +304,7 @@ impl ShardingBuilder {
             weight,
             config,
         } = self;
+        let leave_timeout = config.handoff_timeout.saturating_add(LEAVE_MARGIN);
         let routing = Arc::new(RoutingTable::new(&node, weight, config));
         let sharding = Sharding {
             system: system.clone(),
@@ -198,7 +315,7 @@ impl ShardingBuilder {
         system.on_shutdown(
             ShutdownPhase::Announce,
             "shards",
-            LEAVE_TIMEOUT,
+            leave_timeout,
             async move || handle.leave().await,
         );
         Ok(sharding)

@@ -14,16 +14,18 @@ use super::routing::RoutingTable;
 #[derive(Debug, Clone)]
 pub struct ShardLease {
     routing: Arc<RoutingTable>,
+    entity_type: Arc<str>,
     shard: u32,
     epoch: Option<u64>,
 }
 
 impl ShardLease {
-    pub(super) fn new(routing: &Arc<RoutingTable>, shard: u32) -> Self {
+    pub(super) fn new(routing: &Arc<RoutingTable>, entity_type: &Arc<str>, shard: u32) -> Self {
         Self {
             routing: Arc::clone(routing),
+            entity_type: Arc::clone(entity_type),
             shard,
-            epoch: routing.owned_epoch(shard),
+            epoch: routing.owned_epoch(entity_type, shard),
         }
     }
 
@@ -33,7 +35,7 @@ impl ShardLease {
     pub fn epoch(&self) -> Option<Epoch<u32>> {
         let epoch = self
             .epoch
-            .filter(|_| self.routing.owned_epoch(self.shard) == self.epoch)?;
+            .filter(|_| self.routing.owned_epoch(&self.entity_type, self.shard) == self.epoch)?;
         Some(Epoch::new(self.shard, epoch))
     }
 

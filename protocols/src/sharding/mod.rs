@@ -6,7 +6,6 @@ mod coordinator;
 mod gossip_placement;
 mod handle;
 mod lease;
-mod proxy;
 mod region;
 mod routing;
 

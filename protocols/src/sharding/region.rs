@@ -1,4 +1,4 @@
-//! [`RegionHost`]: renews this node's lease with the shard coordinator and runs its handoff steps.
+//! [`RegionHost`]: renews this node's lease with the shard coordinator.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +18,8 @@ use crate::host::{Driver, DriverMsg, Host};
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 
-/// Renews the lease and runs the handoff steps of this node's shard region (the shards that it
-/// hosts), on behalf of the region's state machine.
+/// Renews the lease of this node's shard region (the shards that it hosts), on behalf of the
+/// region's state machine.
 pub(super) struct RegionHost {
     routing: Arc<RoutingTable>,
     /// The name under which the shard coordinator is published.
@@ -55,7 +55,7 @@ impl RegionHost {
                 last_sent: Arc::default(),
                 coordinator_log: log.clone(),
             };
-            Driver::with_start_time(routing.started_at, SharedRegion(Arc::clone(&routing)), host)
+            Driver::with_start_time(routing.started_at, SharedRegion::new(&routing), host)
         });
         spawn.restart(RestartType::Temporary).await
     }
@@ -182,22 +182,8 @@ impl Host for RegionHost {
         output: RegionOutput,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        match output {
-            RegionOutput::RenewLease(seq, renewal) => self.renew_lease(seq, renewal, ctx)?,
-            RegionOutput::Handoff(handoff) => {
-                let (routing, step) = (Arc::clone(&self.routing), handoff.step);
-                let run_step = async move { routing.run_handoff_step(&handoff).await };
-                ctx.pipe_to_self(run_step, move |_| {
-                    DriverMsg::Input(RegionInput::HandoffStepDone(step))
-                })?;
-            }
-            RegionOutput::Evict => {
-                let entity_types = self.routing.entity_types.lock();
-                entity_types
-                    .values()
-                    .for_each(|entities| entities.kill_all());
-            }
-            RegionOutput::RefreshRoutes => self.routing.changed.notify_waiters(),
+        if let RegionOutput::RenewLease(seq, renewal) = output {
+            self.renew_lease(seq, renewal, ctx)?;
         }
         Ok(())
     }

@@ -1,20 +1,24 @@
-//! [`RoutingTable`]: this node's view of shard ownership, shared with its entities and proxies.
+//! [`RoutingTable`]: this node's view of shard ownership, which it passes on to its routers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display};
 use std::pin::pin;
-use std::sync::Arc;
+use std::str::FromStr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, select};
-use greenroom::ActorRef;
-use greenroom::remote::Node;
+use futures::future::{join_all, select};
+use greenroom::remote::routing::{
+    RouterConfig, ShardOwner, ShardRoute, ShardRouter, route_entities,
+};
+use greenroom::remote::{Node, RemoteMessage};
+use greenroom::{Actor, ActorRef, Entities, SpawnEntities, SpawnError};
 use greenroom_machine::Machine;
 use greenroom_protocols_core::sharding::{
-    Handoff, HandoffPhase, Owner, RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
+    RegionInput, RegionOutput, ShardRegion, ShardingConfig, shard_of,
 };
 use parking_lot::Mutex;
-use tokio::sync::{Notify, RwLock, RwLockReadGuard};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::coordinator::RenewLease;
@@ -29,34 +33,16 @@ pub(super) struct RoutingTable {
     /// The instant from which the times passed to the region's state machine are measured.
     pub(super) started_at: Instant,
     pub(super) changed: Notify,
-    /// One lock per shard. Senders hold it for reading; a handoff acquires it for writing to wait
-    /// for them.
-    send_locks: Vec<RwLock<()>>,
     /// The shard coordinator, if it runs on this node.
     pub(super) local_coordinator: Mutex<Option<ActorRef<RenewLease>>>,
-    /// The locally hosted entities, by entity type.
-    pub(super) entity_types: Mutex<BTreeMap<String, Arc<dyn AnyLocalEntities>>>,
-}
-
-/// A type-erased set of the entities of one type on this node.
-pub(super) trait AnyLocalEntities: Send + Sync {
-    /// Stops the entities in `shards` after they have handled their queued messages.
-    fn drain(&self, shards: Vec<u32>) -> BoxFuture<'static, ()>;
-
-    /// Kills all entities immediately.
-    fn kill_all(&self);
-}
-
-/// A permit to send to a shard. A handoff of the shard waits until the guard is dropped.
-pub(super) struct RouteGuard<'a> {
-    pub(super) owner: Owner<MemberId>,
-    _send_lock: RwLockReadGuard<'a, ()>,
+    /// The router of each entity type that this node has started. Weak, because the leases of the
+    /// entities refer to this table.
+    routers: Mutex<BTreeMap<String, Weak<dyn ShardRouter>>>,
 }
 
 impl RoutingTable {
     pub(super) fn new(node: &Node, weight: u32, config: ShardingConfig) -> Self {
         let local_id = local_member_id(node);
-        let send_locks = (0..config.shard_count).map(|_| RwLock::default()).collect();
         Self {
             node: node.clone(),
             region: Mutex::new(ShardRegion::new(
@@ -69,10 +55,69 @@ impl RoutingTable {
             config,
             started_at: Instant::now(),
             changed: Notify::new(),
-            send_locks,
             local_coordinator: Mutex::default(),
-            entity_types: Mutex::default(),
+            routers: Mutex::default(),
         }
+    }
+
+    /// Spawns `entities`, and routes their messages according to this table.
+    pub(super) async fn route<K, A>(
+        &self,
+        entities: SpawnEntities<'_, K, A>,
+        has_shared_epochs: bool,
+    ) -> Result<(Entities<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
+    where
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+        A: Actor<Msg: RemoteMessage>,
+    {
+        let config = RouterConfig {
+            shard_count: self.config.shard_count,
+            shard_of,
+            buffer_size: self.config.buffer_size.max(1),
+            handoff_timeout: self.config.handoff_timeout,
+            has_shared_epochs,
+        };
+        let (entities, router) = route_entities(&self.node, entities, config).await?;
+        self.add_router(entities.name(), &router);
+        Ok((entities, router))
+    }
+
+    fn add_router(&self, entity_type: &str, router: &Arc<dyn ShardRouter>) {
+        // The lock keeps the region's actor from passing on a newer state in between.
+        let mut routers = self.routers.lock();
+        routers.insert(entity_type.to_owned(), Arc::downgrade(router));
+        self.set_routes(entity_type, router);
+        Arc::clone(router).set_lease(self.lease_expiry());
+    }
+
+    fn set_routes(&self, entity_type: &str, router: &Arc<dyn ShardRouter>) {
+        let region = self.region.lock();
+        let route = |shard| ShardRoute {
+            owner: region.last_owner(entity_type, shard).map(|it| ShardOwner {
+                node: it.node.name().to_owned(),
+                epoch: it.epoch,
+                is_local: it.node == self.local_id,
+            }),
+            is_moving: region.is_moving(entity_type, shard),
+        };
+        let routes: Vec<_> = (0..self.config.shard_count).map(route).collect();
+        let live_nodes = region.live_nodes().iter();
+        let live_nodes = live_nodes.map(|it| it.name().to_owned()).collect();
+        drop(region);
+        Arc::clone(router).set_routes(routes, live_nodes);
+    }
+
+    /// Returns the entity types that this node has started, with their routers.
+    pub(super) fn routers(&self) -> Vec<(String, Arc<dyn ShardRouter>)> {
+        let routers = self.routers.lock();
+        let upgrade = |(name, router): (&String, &Weak<_>)| Some((name.clone(), router.upgrade()?));
+        routers.iter().filter_map(upgrade).collect()
+    }
+
+    /// Returns the entity types whose shards have been assigned.
+    pub(super) fn assigned_types(&self) -> Vec<String> {
+        let region = self.region.lock();
+        region.entity_types().map(str::to_owned).collect()
     }
 
     pub(super) fn shard_of(&self, key: &(impl Display + ?Sized)) -> u32 {
@@ -80,129 +125,64 @@ impl RoutingTable {
     }
 
     /// Returns the epoch of `shard` if this node owns it and the lease is valid.
-    pub(super) fn owned_epoch(&self, shard: u32) -> Option<u64> {
-        self.region
-            .lock()
-            .owned_epoch(self.started_at.elapsed(), shard)
+    pub(super) fn owned_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+        let region = self.region.lock();
+        region.owned_epoch(self.started_at.elapsed(), entity_type, shard)
     }
 
     /// Returns the last known owner of each shard.
-    pub(super) fn owners(&self) -> Vec<Option<MemberId>> {
+    pub(super) fn owners(&self, entity_type: &str) -> Vec<Option<MemberId>> {
         let region = self.region.lock();
-        let owner = |shard| region.last_owner(shard).map(|owner| owner.node.clone());
+        let owner = |shard| Some(region.last_owner(entity_type, shard)?.node.clone());
         (0..self.config.shard_count).map(owner).collect()
     }
 
-    /// Waits until this node's shards have been handed off.
+    /// Waits until this node's shards have been handed off, and their messages forwarded.
     pub(super) async fn wait_until_drained(&self) {
         loop {
             let changed = self.changed.notified();
             if self.region.lock().can_leave(self.started_at.elapsed()) {
-                return;
+                break;
             }
             let expired = sleep_until(self.lease_expiry());
             select(pin!(changed), pin!(expired)).await;
         }
+        // A sender that has not learned of the move within a lease has stopped sending.
+        let (routers, grace) = (self.routers(), self.config.lease_duration);
+        join_all(routers.into_iter().map(|(_, router)| router.settle(grace))).await;
     }
 
     /// Returns the time at which this node's lease expires unless it is renewed.
-    pub(super) fn lease_expiry(&self) -> Instant {
+    fn lease_expiry(&self) -> Instant {
         self.started_at + self.region.lock().lease_expiry()
     }
 
-    /// Waits until `shard` has a known owner, and returns a permit to send to it.
-    pub(super) async fn route(&self, shard: u32) -> RouteGuard<'_> {
-        loop {
-            let changed = self.changed.notified();
-            let send_lock = self.send_locks[shard as usize].read().await;
-            let now = self.started_at.elapsed();
-            let owner = self.region.lock().owner(now, shard).cloned();
-            if let Some(owner) = owner {
-                return RouteGuard {
-                    owner,
-                    _send_lock: send_lock,
-                };
-            }
-            drop(send_lock);
-            changed.await;
-        }
-    }
-
     /// Returns the epoch of the last known owner of `shard`.
-    pub(super) fn last_epoch(&self, shard: u32) -> Option<u64> {
-        self.region.lock().last_owner(shard).map(|it| it.epoch)
+    fn last_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+        Some(self.region.lock().last_owner(entity_type, shard)?.epoch)
     }
 
-    /// Waits until the [last epoch](Self::last_epoch) of `shard` differs from `epoch`.
-    pub(super) async fn reassigned(&self, shard: u32, epoch: Option<u64>) {
+    /// Waits until `shard` has lost the owner that it has when this is first polled.
+    pub(super) async fn reassigned(&self, entity_type: &str, shard: u32) {
+        let epoch = self.last_epoch(entity_type, shard);
         loop {
             let changed = self.changed.notified();
-            if self.last_epoch(shard) != epoch {
+            if self.last_epoch(entity_type, shard) != epoch {
                 return;
             }
             changed.await;
         }
     }
 
-    /// Performs this node's part of one phase of a shard handoff: flushes the messages sent to the
-    /// shards, or stops their local entities.
-    pub(super) async fn run_handoff_step(&self, handoff: &Handoff) {
-        match handoff.step.phase {
-            HandoffPhase::Buffer => {
-                // No new routes are granted for these shards, so acquiring the write locks waits
-                // for the last sends in progress.
-                let send_locks = handoff.shards.iter();
-                let send_locks =
-                    send_locks.filter_map(|shard| self.send_locks.get(*shard as usize));
-                drop(join_all(send_locks.map(RwLock::write)).await);
-                self.flush(&handoff.shards).await;
+    /// Logs one line for each entity type, with the number of shards that each new owner receives.
+    pub(super) fn log_assignment(&self, owners: &BTreeMap<String, BTreeMap<u32, MemberId>>) {
+        for (entity_type, owners) in owners {
+            let mut counts = BTreeMap::<_, u32>::new();
+            for owner in owners.values() {
+                *counts.entry(owner.name()).or_default() += 1;
             }
-            HandoffPhase::Drain => {
-                let owned = handoff.shards.iter().copied();
-                let owned = owned.filter(|shard| self.owned_epoch(*shard).is_some());
-                self.drain(owned.collect()).await;
-            }
-            HandoffPhase::Assign => {}
-        }
-    }
-
-    /// Stops the local entities in `shards` after they have handled their queued messages.
-    pub(super) async fn drain(&self, shards: Vec<u32>) {
-        let entity_types: Vec<_> = self.entity_types.lock().values().cloned().collect();
-        join_all(
-            entity_types
-                .iter()
-                .map(|entities| entities.drain(shards.clone())),
-        )
-        .await;
-    }
-
-    /// Waits until all messages sent to `shards` have reached their owners.
-    async fn flush(&self, shards: &[u32]) {
-        let owners = {
-            let region = self.region.lock();
-            let owners = shards.iter().filter_map(|shard| region.last_owner(*shard));
-            let mut names: Vec<_> = owners.map(|owner| owner.node.name().to_owned()).collect();
-            names.sort_unstable();
-            names.dedup();
-            names
-        };
-        let peers = self.node.peers().into_iter();
-        let peers = peers.filter(|peer| owners.iter().any(|name| name == peer.name()));
-        // Use a lookup as a barrier: any response means that all earlier messages have arrived.
-        let barriers = peers.map(|peer| async move { drop(peer.lookup::<RenewLease>("").await) });
-        join_all(barriers).await;
-    }
-
-    /// Logs one line for a handoff, with the number of shards that each new owner receives.
-    pub(super) fn log_assignment(&self, group: &str, owners: &BTreeMap<u32, MemberId>) {
-        let mut counts = BTreeMap::<_, u32>::new();
-        for owner in owners.values() {
-            *counts.entry(owner.name()).or_default() += 1;
-        }
-        if !counts.is_empty() {
             tracing::info!(
-                %group, node = %self.local_id, shards = owners.len(), to = ?counts,
+                %entity_type, node = %self.local_id, shards = owners.len(), to = ?counts,
                 "shards assigned"
             );
         }
@@ -210,27 +190,74 @@ impl RoutingTable {
 }
 
 /// An adapter that lets a `Driver` actor run the shard region's state machine, which is stored in
-/// the shared [`RoutingTable`].
-pub(super) struct SharedRegion(pub(super) Arc<RoutingTable>);
+/// the shared [`RoutingTable`]. Only lease renewals are left as outputs.
+pub(super) struct SharedRegion {
+    routing: Arc<RoutingTable>,
+    renewals: VecDeque<RegionOutput>,
+}
+
+impl SharedRegion {
+    pub(super) fn new(routing: &Arc<RoutingTable>) -> Self {
+        let mut region = Self {
+            routing: Arc::clone(routing),
+            renewals: VecDeque::new(),
+        };
+        region.step(|_| {});
+        region
+    }
+
+    /// Changes the region, and then the routers. They get the lease last, because a renewed lease
+    /// must not make the routes from before its expiry valid again.
+    fn step(&mut self, change: impl FnOnce(&mut ShardRegion<MemberId>)) {
+        let routing = &*self.routing;
+        let routers = routing.routers.lock();
+        let routers = || {
+            routers
+                .iter()
+                .filter_map(|(name, it)| Some((name, it.upgrade()?)))
+        };
+        let (mut region, mut has_changed) = (routing.region.lock(), false);
+        change(&mut region);
+        let outputs: Vec<_> = std::iter::from_fn(|| region.poll_output()).collect();
+        drop(region);
+        for output in outputs {
+            match output {
+                RegionOutput::RenewLease(..) => self.renewals.push_back(output),
+                RegionOutput::Evict => routers().for_each(|(_, router)| router.evict()),
+                RegionOutput::RefreshRoutes => has_changed = true,
+            }
+        }
+        let expiry = routing.lease_expiry();
+        for (entity_type, router) in routers() {
+            if has_changed {
+                routing.set_routes(entity_type, &router);
+            }
+            router.set_lease(expiry);
+        }
+        if has_changed {
+            routing.changed.notify_waiters();
+        }
+    }
+}
 
 impl Machine for SharedRegion {
     type Input = RegionInput<MemberId>;
     type Output = RegionOutput;
 
     fn handle(&mut self, now: Duration, input: RegionInput<MemberId>) {
-        self.0.region.lock().handle(now, input);
+        self.step(|region| region.handle(now, input));
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        self.0.region.lock().handle_timeout(now);
+        self.step(|region| region.handle_timeout(now));
     }
 
     fn poll_output(&mut self) -> Option<RegionOutput> {
-        self.0.region.lock().poll_output()
+        self.renewals.pop_front()
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
-        self.0.region.lock().poll_timeout()
+        self.routing.region.lock().poll_timeout()
     }
 }
 

@@ -58,11 +58,12 @@ async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
         .coordinator_log(&log)
         .start(system)
         .await;
+    let sharding = crate::sharding::bank::host_idle(sharding.expect("sharding starts")).await;
     let bank = Pipeline::builder("bank").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
     Inspector::default()
         .membership(&membership.expect("membership starts"))
         .log("shards", &log)
-        .sharding("shop", &sharding.expect("sharding starts"))
+        .sharding("shop", &sharding.expect("the name is free"))
         .sagas("trips", &start_stuck_saga(system, &store).await)
         .pipeline(&bank.build().expect("the pipeline is valid"))
         .pipeline(
@@ -103,14 +104,15 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         sleep(SETTLE_TIME).await;
 
         let info = get_cluster_info(&inspector).await;
-        assert_eq!(info, inspector.snapshot().await);
         let json = serde_json::to_value(&info).expect("`ClusterInfo` serializes");
+        // The descriptions of samples are not serialized.
+        assert_eq!(json, serde_json::json!(inspector.snapshot().await));
         assert_eq!(
             json["members"],
             serde_json::json!({ "ann": "alive", "bob": "alive" })
         );
         assert_eq!(json["logs"]["shards"]["node"], "ann");
-        let owners = &info.shards["shop"];
+        let owners = &info.shards["idle"];
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
         let trips = serde_json::json!({
             "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0, "throttled": 0

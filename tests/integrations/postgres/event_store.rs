@@ -277,7 +277,7 @@ async fn entity_state_survives_shard_handoff() {
         .await
         .expect("sharding starts");
     let bea_accounts = shard_accounts(&sharding, &store).await;
-    while !(0..50).any(|id: u32| sharding.is_local(&id)) {
+    while !(0..50).any(|id: u32| sharding.is_local("accounts", &id)) {
         tokio::task::yield_now().await;
     }
     assert_eq!(deposit_all(&ann_accounts).await, [2; 50]);

@@ -6,4 +6,5 @@ pub(super) mod golden;
 pub(super) mod lookup;
 mod ref_serialization;
 pub(super) mod remote_message;
+pub(super) mod routed;
 pub(super) mod versions;

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use super::directory_protocol::PublishedActor;
 use super::lookup::{LookupTarget, RemoteLookupError, lookup};
 use super::remote_message::{RemoteMessage, TypeName};
+use super::routed::Routed;
 use crate::failure::Failure;
 use crate::refs::{ActorRef, Adapter};
 use crate::remote::connection::Channel;
@@ -75,8 +76,11 @@ use crate::remote::connection::Channel;
 /// }
 /// ```
 pub struct Versions<M> {
-    pub(in crate::remote) accepted: Vec<fn(&ActorRef<M>, Channel) -> PublishedActor>,
+    pub(in crate::remote) accepted: Vec<AcceptFn<M>>,
     pub(in crate::remote) downgrades: Vec<Downgrade<M>>,
+    /// The same conversions, for the shards of entities that handle `M`.
+    pub(super) routed_accepted: Vec<AcceptFn<Routed<M>>>,
+    pub(super) routed_downgrades: Vec<Downgrade<Routed<M>>>,
 }
 
 /// Another version of the message type `M`, to which a remote lookup falls back if the actor does
@@ -90,6 +94,8 @@ type LookupFn<M> = for<'a> fn(
     &'a dyn LookupTarget,
     &'a str,
 ) -> BoxFuture<'a, Result<ActorRef<M>, RemoteLookupError>>;
+
+type AcceptFn<M> = fn(&ActorRef<M>, Channel) -> PublishedActor;
 
 impl<M> fmt::Debug for Versions<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -105,6 +111,8 @@ impl<M: RemoteMessage> Versions<M> {
         let mut versions = Self {
             accepted: Vec::new(),
             downgrades: Vec::new(),
+            routed_accepted: Vec::new(),
+            routed_downgrades: Vec::new(),
         };
         M::versions(&mut versions);
         versions
@@ -120,6 +128,10 @@ impl<M: RemoteMessage> Versions<M> {
                 &adapt_ref(actor, |other: Other| Ok(M::from(other))),
                 channel,
             )
+        });
+        self.routed_accepted.push(|shard, channel| {
+            let convert = |other: Routed<Other>| other.try_map(|other| Ok(M::from(other)));
+            PublishedActor::new(&adapt_ref(shard, convert), channel)
         });
     }
 
@@ -137,6 +149,18 @@ impl<M: RemoteMessage> Versions<M> {
                 Box::pin(async move {
                     let other: ActorRef<Other> = lookup(peer, name).await?;
                     Ok(other.for_version())
+                })
+            },
+        });
+        self.routed_downgrades.push(Downgrade {
+            type_name: TypeName::of::<Other>(),
+            lookup: |peer, name| {
+                Box::pin(async move {
+                    let other: ActorRef<Routed<Other>> = lookup(peer, name).await?;
+                    Ok(adapt_ref(&other, |routed: Routed<M>| {
+                        let converted = routed.try_map(Other::try_from);
+                        converted.map_err(|error| Failure::message(error.to_string()))
+                    }))
                 })
             },
         });

@@ -210,6 +210,14 @@ impl Node {
         peers.active().values().cloned().collect()
     }
 
+    pub(in crate::remote) fn peer(&self, name: &str) -> Option<Peer> {
+        self.shared.peer(name)
+    }
+
+    pub(in crate::remote) fn propagates_traces(&self) -> bool {
+        self.shared.trace_propagator.is_some()
+    }
+
     /// Declares the peer `node` lost immediately, as if [`down_after`](NodeBuilder::down_after) had
     /// elapsed. All references to its actors become dead.
     ///

@@ -119,6 +119,17 @@ async fn least_recently_used_entities_are_passivated_above_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn evicted_entities_are_removed_without_a_sweep() {
+    let (system, bank) = (System::new("test"), Bank::default());
+    let accounts = spawn_bounded_accounts(&system, &bank, 100).await;
+    for key in 0..2_000 {
+        accounts.get(&key).unwrap().deposit(1).await.unwrap();
+        let actors = (key % 100 == 99).then(|| system.inspect().actors.len());
+        assert!(actors < Some(110), "{actors:?} actors after key {key}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn idle_timeout_mailbox_and_supervision_config_is_applied() {
     let (system, bank) = (System::new("test"), Bank::default());
     let bank_clone = bank.clone();

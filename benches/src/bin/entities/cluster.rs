@@ -76,7 +76,7 @@ impl Cluster {
         while NODE_NAMES
             .iter()
             .any(|name| cluster.owned_shards(name) < shard_count as usize / 3)
-            || cluster.sharding[0].owners() != cluster.sharding[1].owners()
+            || cluster.sharding[0].owners("counters") != cluster.sharding[1].owners("counters")
         {
             sleep(Duration::from_millis(10)).await;
         }
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// Returns the number of shards that node `name` owns, according to the first node.
     pub fn owned_shards(&self, name: &str) -> usize {
-        let owners = self.sharding[0].owners();
+        let owners = self.sharding[0].owners("counters");
         owners
             .iter()
             .flatten()
@@ -95,7 +95,7 @@ impl Cluster {
 
     /// Returns the entity keys whose shards are owned by the node with index `node`.
     pub fn keys_on(&self, node: usize) -> impl Iterator<Item = u64> {
-        let (owners, shard_count) = (self.sharding[0].owners(), self.shard_count);
+        let (owners, shard_count) = (self.sharding[0].owners("counters"), self.shard_count);
         (0..).filter(move |key: &u64| {
             let owner = &owners[shard_of(&key.to_string(), shard_count) as usize];
             owner

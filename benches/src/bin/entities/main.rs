@@ -24,6 +24,11 @@ const CASES: &[Case] = &[
         run: |tasks, duration| Box::pin(sharded::hot(0, tasks, duration)),
     },
     Case {
+        name: "lookup and ask, local shard",
+        in_flight: &[1, 64],
+        run: |tasks, duration| Box::pin(sharded::by_key(tasks, duration)),
+    },
+    Case {
         name: "ask, remote shard",
         in_flight: &[1, 64],
         run: |tasks, duration| Box::pin(sharded::hot(1, tasks, duration)),

@@ -18,6 +18,19 @@ pub async fn hot(owner_node: usize, tasks: usize, duration: Duration) -> Result<
     measure_asks(Arc::new(refs?), tasks, duration).await
 }
 
+/// Measures asks to entities on the same node, each through a new reference.
+pub async fn by_key(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let cluster = Cluster::start(256).await?;
+    let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(0).take(tasks).collect());
+    let add = async |(counters, keys): (Entities<u64, CounterMsg>, Arc<Vec<u64>>),
+                     task: usize,
+                     iteration: u64| {
+        let value = counters.get(&keys[task])?.add(1).await?;
+        check_eq("counter value", value, iteration + 1)
+    };
+    measure(tasks, duration, 1, (cluster.counters[0].clone(), keys), add).await
+}
+
 /// Measures asks from the first node that each activate a new entity on `owner_node`.
 pub async fn cold(
     owner_node: usize,
@@ -27,11 +40,11 @@ pub async fn cold(
     let cluster = Cluster::start(256).await?;
     // More keys than a round can use.
     let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(owner_node).take(1_000_000).collect());
-    let state = (cluster.counters[0].clone(), keys);
-    let add = async |(counters, keys): (Entities<u64, CounterMsg>, Arc<Vec<u64>>),
+    let state = (cluster.counters[0].clone(), keys, tasks);
+    let add = async |(counters, keys, tasks): (Entities<u64, CounterMsg>, Arc<Vec<u64>>, usize),
                      task: usize,
                      iteration: u64| {
-        let key = keys[(iteration as usize * 64 + task) % keys.len()];
+        let key = keys[(iteration as usize * tasks + task) % keys.len()];
         check_eq("counter value", counters.get(&key)?.add(1).await?, 1)
     };
     measure(tasks, duration, 1, state, add).await

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::Hashing;
 
-/// The sharding configuration, which must be identical on all nodes.
+/// The sharding configuration, which must be identical on all nodes unless a field says otherwise.
 #[doc(alias = "ClusterShardingSettings")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ShardingConfig {
-    /// The number of shards, which cannot be changed later. Default: 256, enough to keep each of 12
-    /// nodes within 10% of its fair share.
+    /// The number of shards of each entity type, which cannot be changed later. Default: 256,
+    /// enough to keep each of 12 nodes within 10% of its fair share.
     pub shard_count: u32,
     /// The duration of a node's lease on its shards, and so the time for which the entities of a
     /// crashed node are unavailable. Default: 1.5 s.
@@ -21,6 +21,13 @@ pub struct ShardingConfig {
     pub lease_duration: Duration,
     /// The algorithm that ranks the nodes for each shard. Default: [`Hashing::Rendezvous`].
     pub hashing: Hashing,
+    /// The number of messages that a node buffers for each shard of an entity type while the shard
+    /// has no owner or an entity's mailbox is full. One entity can take half of the buffer. It may
+    /// differ between nodes. Default: 2,048.
+    pub buffer_size: usize,
+    /// How long a moving shard waits for one handler before that entity is killed. It may differ
+    /// between nodes. Default: 20 s.
+    pub handoff_timeout: Duration,
 }
 
 impl Default for ShardingConfig {
@@ -29,6 +36,8 @@ impl Default for ShardingConfig {
             shard_count: 256,
             lease_duration: Duration::from_millis(1_500),
             hashing: Hashing::default(),
+            buffer_size: 2_048,
+            handoff_timeout: Duration::from_secs(20),
         }
     }
 }

@@ -9,23 +9,29 @@
 //! Assignments are fenced by an epoch that the coordinator claims through the log. The Raft term
 //! would not be enough, because a command that the old leader's node proposes is forwarded to the
 //! new leader.
+//!
+//! The target owners of an entity type are computed when its hosts change, and are then kept.
+//! Shards are released in any order, and computing the targets again after each batch could choose
+//! other shards than those that are already stopping.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
+use std::mem;
 use std::time::Duration;
 
 use greenroom_machine::Machine;
 
 use super::config::ShardingConfig;
-use super::message::{Handoff, HandoffPhase, HandoffStep, LeaseGrant, LeaseRenewal};
-use super::shard_map::{ShardMap, ShardMapCommand};
-use super::{WeightedNode, rebalance};
+use super::hashing::hash;
+use super::message::{LeaseGrant, LeaseRenewal};
+use super::rebalance::{Assignment, WeightedNode, rebalance_partial};
+use super::shard_map::{Owner, ShardMap, ShardMapCommand};
 
 /// The sans-I/O state machine that assigns shards to nodes. It runs on the leader of the replicated
 /// log.
 ///
-/// A shard is reassigned only after its owner has drained it or the owner's lease has expired.
+/// A shard is reassigned only after its owner has released it or the owner's lease has expired.
 ///
 /// The coordinator starts from a [`ShardMap`] in which it holds the [latest
 /// epoch](ShardMapCommand::ClaimCoordinator). The driver must deliver its grants only while the
@@ -44,11 +50,18 @@ pub struct ShardCoordinator<N> {
     previous_leases_expiry: Duration,
     /// Whether an [`Output::RecordLease`] has not been committed yet.
     is_recording_lease: bool,
-    handoff: Option<ActiveHandoff<N>>,
-    /// The number of handoffs started.
-    handoff_seq: u64,
-    /// The time of the next rebalance, if one is scheduled.
-    rebalance_at: Option<Duration>,
+    /// Whether `previous_leases_expiry` has passed, so that every live owner has renewed.
+    may_move: bool,
+    /// The target owners of each entity type that some node can take.
+    plans: BTreeMap<String, Plan<N>>,
+    /// The entity types whose hosts may have changed, each with the time of its next rebalance.
+    rebalance_at: BTreeMap<String, Duration>,
+    /// Whether the owners must be compared with the plans again.
+    needs_reconcile: bool,
+    /// The new owners in the [`Output::Assign`] that has not been committed yet, if any.
+    assigning: Option<Batch<N>>,
+    /// The entity types in the shard map that no node can take.
+    unhosted_types: BTreeSet<String>,
     outputs: VecDeque<Output<N>>,
 }
 
@@ -84,12 +97,52 @@ struct NodeState {
     last_renewal: Option<LeaseRenewal>,
     /// The time at which to reply even if nothing has changed, or `None` if no renewal is pending.
     reply_deadline: Option<Duration>,
+    /// Whether the uncommitted assignment takes a shard that the node has not released. The node's
+    /// lease had expired, and a grant before the commit would let it run that shard again.
+    is_losing_shards: bool,
+    /// The shards that the node should release.
+    moves: Moves,
+    /// The [digest](LeaseGrant::digest) of the node's next grant.
+    digest: u64,
 }
 
+impl NodeState {
+    const fn new(lease_expiry: Duration) -> Self {
+        Self {
+            lease_expiry,
+            last_renewal: None,
+            reply_deadline: None,
+            is_losing_shards: false,
+            moves: Moves::new(),
+            digest: 0,
+        }
+    }
+
+    /// Returns the node's weight for `entity_type`, which is zero until the node has renewed.
+    fn weight_for(&self, entity_type: &str) -> u32 {
+        let renewal = self.last_renewal.as_ref();
+        renewal.map_or(0, |renewal| renewal.weight_for(entity_type))
+    }
+
+    fn update_digest(&mut self, unhosted_types: &BTreeSet<String>) {
+        self.digest = match self.moves.is_empty() && unhosted_types.is_empty() {
+            true => 0,
+            false => hash(&(&self.moves, unhosted_types)),
+        };
+    }
+}
+
+/// Shard numbers by entity type.
+type Moves = BTreeMap<String, BTreeSet<u32>>;
+
+/// New owners by entity type and shard number.
+type Batch<N> = BTreeMap<String, BTreeMap<u32, N>>;
+
+/// The target owners of an entity type, and the hosts for which they were computed.
 #[derive(Debug, Clone)]
-struct ActiveHandoff<N> {
-    step: HandoffStep,
-    targets: BTreeMap<u32, N>,
+struct Plan<N> {
+    hosts: Vec<WeightedNode<N>>,
+    targets: Assignment<N>,
 }
 
 impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
@@ -97,38 +150,48 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     #[must_use]
     pub fn new(now: Duration, epoch: u64, shard_map: ShardMap<N>, config: ShardingConfig) -> Self {
         // If no shard was ever assigned, there are no earlier leases to wait for.
-        let is_first = shard_map.owners().is_empty();
+        let is_first = shard_map.entity_types().next().is_none();
         // The owners also need a whole lease of this coordinator's duration to find it.
         let longest_lease = shard_map.longest_lease().max(config.lease_duration);
         let previous_leases_expiry = now + longest_lease * u32::from(!is_first);
-        let owners = shard_map.owners().iter().map(|owner| owner.node.clone());
-        let initial_state = NodeState {
-            lease_expiry: previous_leases_expiry,
-            last_renewal: None,
-            reply_deadline: None,
-        };
+        let nodes = shard_map
+            .entity_types()
+            .flat_map(|entity_type| shard_map.owners(entity_type))
+            .map(|owner| &owner.node);
+        let nodes = nodes.collect::<BTreeSet<_>>().into_iter();
+        let nodes = nodes.map(|node| (node.clone(), NodeState::new(previous_leases_expiry)));
         let mut coordinator = Self {
             epoch,
-            nodes: owners.map(|node| (node, initial_state.clone())).collect(),
+            nodes: nodes.collect(),
             shard_map,
             previous_leases_expiry,
             is_recording_lease: false,
-            handoff: None,
-            handoff_seq: 0,
-            rebalance_at: Some(now + config.rebalance_delay()),
+            may_move: is_first,
+            plans: BTreeMap::new(),
+            rebalance_at: BTreeMap::new(),
+            needs_reconcile: false,
+            assigning: None,
+            unhosted_types: BTreeSet::new(),
             outputs: VecDeque::new(),
             config,
         };
+        coordinator.update_unhosted_types();
         coordinator.record_lease_if_due(now);
         coordinator
     }
 
     /// Returns whether the sender of `renewal` has this coordinator's configuration. Other renewals
     /// are ignored, because a node assumes that a grant has the duration that it asked for.
+    ///
+    /// A renewal is also ignored if it has [too many](LeaseRenewal::MAX_ENTITY_TYPES) entity types
+    /// or [too long](LeaseRenewal::MAX_ENTITY_TYPE_LEN) a name, because the names are replicated.
     #[must_use]
     pub fn accepts(&self, renewal: &LeaseRenewal) -> bool {
+        let is_short = |name: &String| name.len() <= LeaseRenewal::MAX_ENTITY_TYPE_LEN;
         renewal.shard_count == self.config.shard_count
             && renewal.lease_duration == self.config.lease_duration
+            && renewal.entity_types.len() <= LeaseRenewal::MAX_ENTITY_TYPES
+            && renewal.entity_types.iter().all(is_short)
     }
 
     /// Returns the coordinator's copy of the shard map.
@@ -153,34 +216,71 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     }
 
     fn handle_renewal(&mut self, now: Duration, node: N, renewal: LeaseRenewal) {
-        let previous = self
+        let is_losing_shards = self.is_losing_shards(&node, &renewal);
+        let state = self
             .nodes
-            .get(&node)
-            .and_then(|state| state.last_renewal.as_ref());
+            .entry(node)
+            .or_insert_with(|| NodeState::new(now));
+        let previous = state.last_renewal.take();
         // Answer a node's first renewal immediately: it may have waited through a leader change.
-        let reply_deadline = previous.map_or(now, |_| now + self.config.long_poll_timeout());
-        if previous.map(|previous| previous.weight) != Some(renewal.weight) {
+        let is_first = previous.is_none();
+        let delay = self.config.long_poll_timeout() * u32::from(!is_first);
+        // A pending deadline stays, or a steady stream of releases would keep postponing the grant
+        // until the node loses its lease.
+        state.reply_deadline.get_or_insert(now + delay);
+        // The node measures its lease from when it sent the renewal, so it expires earlier.
+        state.lease_expiry = now + self.config.lease_duration;
+        state.is_losing_shards = is_losing_shards;
+
+        let previous = previous.unwrap_or_default();
+        self.needs_reconcile |= previous.released != renewal.released;
+        let has_changed = is_first
+            || previous.weight != renewal.weight
+            || previous.entity_types != renewal.entity_types;
+        if has_changed {
             let rebalance_at = now + self.config.rebalance_delay();
-            self.rebalance_at.get_or_insert(rebalance_at);
+            for name in previous.entity_types.union(&renewal.entity_types) {
+                if previous.weight_for(name) != renewal.weight_for(name) {
+                    self.rebalance_at
+                        .entry(name.clone())
+                        .or_insert(rebalance_at);
+                }
+            }
         }
-        let state = NodeState {
-            // The node measures its lease from when it sent the renewal, so it expires earlier.
-            lease_expiry: now + self.config.lease_duration,
-            last_renewal: Some(renewal),
-            reply_deadline: Some(reply_deadline),
-        };
-        self.nodes.insert(node, state);
+        state.last_renewal = Some(renewal);
+        if has_changed {
+            self.needs_reconcile = true;
+            self.update_unhosted_types();
+        }
     }
 
-    fn handle_assigned(&mut self, now: Duration) {
-        if let Some(ActiveHandoff { targets, .. }) = self.handoff.take() {
-            let assigned = self
-                .shard_map
-                .apply(ShardMapCommand::Assign(self.epoch, targets));
-            debug_assert!(assigned.is_ok(), "a committed assignment must apply");
+    /// Returns whether the uncommitted assignment takes a shard from `node` that `renewal` does not
+    /// report as released.
+    fn is_losing_shards(&self, node: &N, renewal: &LeaseRenewal) -> bool {
+        self.assigning.iter().flatten().any(|(name, shards)| {
+            let owners = self.shard_map.owners(name);
+            shards.keys().any(|shard| {
+                owners.get(*shard as usize).is_some_and(|owner| {
+                    owner.node == *node && !renewal.has_released(name, *shard, owner.epoch)
+                })
+            })
+        })
+    }
+
+    fn handle_assigned(&mut self) {
+        let Some(batch) = self.assigning.take() else {
+            return;
+        };
+        let assigned = self
+            .shard_map
+            .apply(ShardMapCommand::Assign(self.epoch, batch));
+        debug_assert!(assigned.is_ok(), "a committed assignment must apply");
+        for node in self.nodes.values_mut() {
+            node.is_losing_shards = false;
         }
-        // Nodes or weights may have changed during the handoff.
-        self.rebalance_at = Some(now);
+        // The batch may have added a type whose hosts have been lost since.
+        self.update_unhosted_types();
+        self.needs_reconcile = true;
     }
 
     /// Returns when to record this coordinator's lease duration: at once if that raises the record,
@@ -225,146 +325,146 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.record_lease_if_due(now);
         let before = self.nodes.len();
         self.nodes.retain(|_, node| now < node.lease_expiry);
-        if self.nodes.len() < before {
-            self.rebalance_at.get_or_insert(now);
-            // Cancel the handoff so that it does not delay reassigning the expired node's shards.
-            // The remaining moves are planned again afterwards.
-            self.handoff
-                .take_if(|handoff| handoff.step.phase != HandoffPhase::Assign);
+        let has_waited = !self.may_move && now >= self.previous_leases_expiry;
+        if self.nodes.len() < before || has_waited {
+            self.may_move |= has_waited;
+            // Failover does not wait for further changes, and the first moves must not follow a
+            // plan that lacks a node which renewed just now.
+            let types = self.shard_map.entity_types();
+            let types = types.chain(self.plans.keys().map(String::as_str));
+            self.rebalance_at
+                .extend(types.map(|name| (name.to_owned(), now)));
+            self.update_unhosted_types();
         }
-        while self.is_step_done() {
-            self.advance_phase();
-        }
-        if self.handoff.is_none() && self.rebalance_at.is_some_and(|deadline| deadline <= now) {
-            self.rebalance_at = None;
-            self.start_rebalance(now);
+        if self.assigning.is_none() {
+            let due = self.rebalance_at.extract_if(.., |_, at| *at <= now);
+            for (entity_type, _) in due.collect::<Vec<_>>() {
+                self.rebalance(entity_type);
+                self.needs_reconcile = true;
+            }
+            if mem::take(&mut self.needs_reconcile) {
+                self.reconcile();
+            }
         }
         if self.may_grant() {
             self.send_grants(now);
         }
     }
 
-    /// Returns `true` if every involved node with a valid lease has completed the current handoff
-    /// step.
-    fn is_step_done(&self) -> bool {
-        let Some(ActiveHandoff { step, targets }) = &self.handoff else {
-            return false;
-        };
-        let is_involved = |node: &N| match step.phase {
-            HandoffPhase::Buffer => true,
-            HandoffPhase::Drain => targets.keys().any(|shard| self.owner(*shard) == Some(node)),
-            HandoffPhase::Assign => false,
-        };
-        let is_done = |node: &NodeState| {
-            node.last_renewal
-                .as_ref()
-                .is_some_and(|renewal| renewal.completed_step >= Some(*step))
-        };
-        step.phase != HandoffPhase::Assign
-            && self
-                .nodes
-                .iter()
-                .all(|(node, state)| !is_involved(node) || is_done(state))
-    }
-
-    fn advance_phase(&mut self) {
-        let Some(ActiveHandoff { step, targets }) = &mut self.handoff else {
-            return;
-        };
-        step.phase = match step.phase {
-            HandoffPhase::Buffer => HandoffPhase::Drain,
-            HandoffPhase::Drain | HandoffPhase::Assign => HandoffPhase::Assign,
-        };
-        if step.phase == HandoffPhase::Assign {
-            // Shards whose target node has been lost stay with their current owner.
-            targets.retain(|_, node| self.nodes.contains_key(node));
-            let assign = ShardMapCommand::Assign(self.epoch, targets.clone());
-            self.outputs.push_back(Output::Assign(assign));
-        }
-    }
-
-    /// Computes the target assignment and starts a handoff for the shards that must move.
-    fn start_rebalance(&mut self, now: Duration) {
-        let members: Vec<_> = self.nodes().collect();
-        let current = self
+    fn update_unhosted_types(&mut self) {
+        let is_hosted = |name: &str| self.nodes.values().any(|node| node.weight_for(name) > 0);
+        let unhosted = self
             .shard_map
-            .owners()
-            .iter()
-            .map(|owner| owner.node.clone());
-        let current: Vec<_> = current.collect();
-        let assignment = rebalance(
-            &members,
-            self.config.shard_count,
-            &current,
-            self.config.hashing,
-        );
-        let changed = (0..)
-            .zip(assignment)
-            .filter(|(shard, target)| self.owner(*shard) != Some(target));
-        let has_owner = |shard: u32| {
-            self.owner(shard)
-                .is_some_and(|owner| self.nodes.contains_key(owner))
-        };
-        let (moves, unowned): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            changed.partition(|(shard, _)| has_owner(*shard));
-        if !unowned.is_empty() {
-            // Assign unowned shards first. The other moves follow in the next rebalance.
-            self.start_handoff(HandoffPhase::Assign, unowned);
-        } else if !moves.is_empty() && now < self.previous_leases_expiry {
-            self.rebalance_at = Some(self.previous_leases_expiry);
-        } else if !moves.is_empty() {
-            self.start_handoff(HandoffPhase::Buffer, moves);
+            .entity_types()
+            .filter(|name| !is_hosted(name));
+        self.unhosted_types = unhosted.map(str::to_owned).collect();
+        for node in self.nodes.values_mut() {
+            node.update_digest(&self.unhosted_types);
         }
     }
 
-    fn start_handoff(&mut self, phase: HandoffPhase, targets: BTreeMap<u32, N>) {
-        self.handoff_seq += 1;
-        let step = HandoffStep {
-            coordinator_epoch: self.epoch,
-            seq: self.handoff_seq,
-            phase,
-        };
-        if phase == HandoffPhase::Assign {
-            let assign = ShardMapCommand::Assign(self.epoch, targets.clone());
-            self.outputs.push_back(Output::Assign(assign));
+    /// Computes the target owners of `entity_type`, unless its hosts are those of the current plan.
+    fn rebalance(&mut self, entity_type: String) {
+        let hosts = self.nodes.iter().filter_map(|(node, state)| {
+            let weight = state.weight_for(&entity_type);
+            let node = (weight > 0).then(|| node.clone())?;
+            Some(WeightedNode { node, weight })
+        });
+        let hosts: Vec<_> = hosts.collect();
+        let plan = self.plans.get(&entity_type);
+        if hosts.is_empty() {
+            self.plans.remove(&entity_type);
+        } else if plan.is_none_or(|plan| plan.hosts != hosts) {
+            // Released shards count as unowned, so that they move in preference to running ones.
+            let owner_of = |shard: usize| {
+                let owner = self.active_owner(&entity_type, shard as u32)?;
+                Some(&owner.node)
+            };
+            let (shard_count, hashing) = (self.config.shard_count, self.config.hashing);
+            let targets = rebalance_partial(&hosts, shard_count, owner_of, hashing);
+            self.plans.insert(entity_type, Plan { hosts, targets });
         }
-        self.handoff = Some(ActiveHandoff { step, targets });
+    }
+
+    /// Returns the owner of `shard`, unless it has released the shard or its lease has expired.
+    fn active_owner(&self, entity_type: &str, shard: u32) -> Option<&Owner<N>> {
+        let owner = self.shard_map.owners(entity_type).get(shard as usize)?;
+        let renewal = self.nodes.get(&owner.node)?.last_renewal.as_ref();
+        let has_released =
+            renewal.is_some_and(|renewal| renewal.has_released(entity_type, shard, owner.epoch));
+        (!has_released).then_some(owner)
+    }
+
+    /// Assigns the unowned shards to their targets, and asks owners to release the shards whose
+    /// target is another node.
+    fn reconcile(&mut self) {
+        let mut batch = Batch::new();
+        let mut moves: BTreeMap<N, Moves> = BTreeMap::new();
+        for (name, plan) in &self.plans {
+            let mut unowned = BTreeMap::new();
+            for (shard, target) in (0..).zip(&plan.targets) {
+                // A target that has stopped taking shards is replaced by the next rebalance. A new
+                // type has no such target, since it is assigned as soon as it has a plan.
+                let state = self.nodes.get(target);
+                if state.is_none_or(|state| state.weight_for(name) == 0) {
+                    continue;
+                }
+                match self.active_owner(name, shard) {
+                    Some(owner) if owner.node == *target || !self.may_move => {}
+                    Some(owner) => {
+                        let moves = moves.entry(owner.node.clone()).or_default();
+                        moves.entry(name.clone()).or_default().insert(shard);
+                    }
+                    None => {
+                        unowned.insert(shard, target.clone());
+                    }
+                }
+            }
+            if !unowned.is_empty() {
+                batch.insert(name.clone(), unowned);
+            }
+        }
+        for (name, node) in &mut self.nodes {
+            node.moves = moves.remove(name).unwrap_or_default();
+            node.update_digest(&self.unhosted_types);
+        }
+        if !batch.is_empty() {
+            let assign = ShardMapCommand::Assign(self.epoch, batch.clone());
+            self.outputs.push_back(Output::Assign(assign));
+            self.assigning = Some(batch);
+        }
     }
 
     /// Answers each pending renewal for which there are changes or whose long poll has timed out.
     fn send_grants(&mut self, now: Duration) {
-        let (version, step) = (
-            self.shard_map.version(),
-            self.handoff.as_ref().map(|handoff| handoff.step),
-        );
-        let has_eligible_owner = self.nodes().any(|member| member.weight > 0);
+        let version = self.shard_map.version();
+        let mut grants = Vec::new();
         for (name, node) in &mut self.nodes {
             let (Some(reply_deadline), Some(renewal)) = (node.reply_deadline, &node.last_renewal)
             else {
                 continue;
             };
-            let has_changes = renewal.version != version || renewal.seen_step != step;
-            if !has_changes && now < reply_deadline {
+            let has_changes = renewal.version != version || renewal.seen_digest != node.digest;
+            if node.is_losing_shards || (!has_changes && now < reply_deadline) {
                 continue;
             }
             node.reply_deadline = None;
-            let handoff = self.handoff.as_ref().map(|handoff| Handoff {
-                step: handoff.step,
-                shards: handoff.targets.keys().copied().collect(),
-            });
             let grant = LeaseGrant {
                 version,
                 owners: self.shard_map.changes_since(renewal.version),
-                handoff,
-                has_eligible_owner,
+                moves: node.moves.clone(),
+                unhosted_types: self.unhosted_types.clone(),
+                digest: node.digest,
+                live_nodes: Vec::new(),
             };
-            self.outputs.push_back(Output::Grant(name.clone(), grant));
+            grants.push((name.clone(), grant));
         }
-    }
-
-    fn owner(&self, shard: u32) -> Option<&N> {
-        let owner = self.shard_map.owners().get(shard as usize);
-        owner.map(|owner| &owner.node)
+        for (name, mut grant) in grants {
+            if !grant.owners.is_empty() {
+                grant.live_nodes = self.nodes.keys().cloned().collect();
+            }
+            self.outputs.push_back(Output::Grant(name, grant));
+        }
     }
 }
 
@@ -376,7 +476,7 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
         match input {
             Input::RenewLease(_, renewal) if !self.accepts(&renewal) => {}
             Input::RenewLease(node, renewal) => self.handle_renewal(now, node, renewal),
-            Input::Assigned => self.handle_assigned(now),
+            Input::Assigned => self.handle_assigned(),
             Input::LeaseRecorded => self.handle_lease_recorded(),
         }
         self.advance(now);
@@ -392,11 +492,16 @@ impl<N: Clone + Ord + Hash> Machine for ShardCoordinator<N> {
 
     fn poll_timeout(&self) -> Option<Duration> {
         let nodes = self.nodes.values();
-        let reply_deadline = |node: &NodeState| node.reply_deadline.filter(|_| self.may_grant());
+        let reply_deadline = |node: &NodeState| {
+            node.reply_deadline
+                .filter(|_| self.may_grant() && !node.is_losing_shards)
+        };
         let nodes = nodes.flat_map(|node| [Some(node.lease_expiry), reply_deadline(node)]);
-        let rebalance_at = self.rebalance_at.filter(|_| self.handoff.is_none());
+        let rebalance_at = self.rebalance_at.values().copied().min();
+        let rebalance_at = rebalance_at.filter(|_| self.assigning.is_none());
+        let may_move_at = (!self.may_move).then_some(self.previous_leases_expiry);
         nodes
-            .chain([rebalance_at, self.record_lease_at()])
+            .chain([rebalance_at, may_move_at, self.record_lease_at()])
             .flatten()
             .min()
     }

@@ -41,7 +41,7 @@ pub fn stable_hash(text: &str) -> u64 {
     hasher.finish()
 }
 
-fn hash(value: &impl Hash) -> u64 {
+pub(super) fn hash(value: &impl Hash) -> u64 {
     let mut hasher = SipHasher13::new();
     value.hash(&mut hasher);
     hasher.finish()

@@ -1,11 +1,12 @@
 //! Messages between shard regions and the shard coordinator.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 /// A lease renewal request, which a region sends repeatedly to the coordinator. It also reports the
-/// region's handoff progress.
+/// entity types that the node hosts and the shards that it has released.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseRenewal {
     /// The sender's [`shard_count`](super::ShardingConfig::shard_count), which must match on all
@@ -19,53 +20,70 @@ pub struct LeaseRenewal {
     pub weight: u32,
     /// The version of the [`ShardMap`](super::ShardMap) that the sender has.
     pub version: u64,
-    /// The step of a shard handoff that the sending region knows to be in progress, if any.
-    pub seen_step: Option<HandoffStep>,
-    /// The latest handoff step that the sender has completed.
-    pub completed_step: Option<HandoffStep>,
+    /// The entity types that the sender hosts. It gets shards of these types only.
+    pub entity_types: BTreeSet<String>,
+    /// The shards that the sender has given up, by entity type, each with the epoch in which it
+    /// owned the shard. Every renewal repeats an entry until the sender sees a higher epoch, so a
+    /// release survives lost messages and a change of coordinator.
+    pub released: BTreeMap<String, BTreeMap<u32, u64>>,
+    /// The [`digest`](LeaseGrant::digest) of the latest grant that the sender accepted.
+    pub seen_digest: u64,
 }
+
+impl LeaseRenewal {
+    /// The maximum number of entity types that a node can host.
+    pub const MAX_ENTITY_TYPES: usize = 1_024;
+    /// The maximum length of an entity type's name, in bytes.
+    pub const MAX_ENTITY_TYPE_LEN: usize = 256;
+
+    /// Returns the sender's weight for `entity_type`, which is zero if it does not host the type.
+    pub(super) fn weight_for(&self, entity_type: &str) -> u32 {
+        match self.entity_types.contains(entity_type) {
+            true => self.weight,
+            false => 0,
+        }
+    }
+
+    /// Returns whether the sender has given up its ownership of `shard` in `epoch`.
+    pub(super) fn has_released(&self, entity_type: &str, shard: u32, epoch: u64) -> bool {
+        let released = self.released.get(entity_type);
+        released.is_some_and(|shards| shards.get(&shard) == Some(&epoch))
+    }
+}
+
+/// The new owners of each entity type, each with its `(shard, epoch)` pairs.
+pub(super) type OwnerChanges<N> = BTreeMap<String, Vec<(N, Vec<(u32, u64)>)>>;
 
 /// The coordinator's reply to a [`LeaseRenewal`], which extends the region's lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseGrant<N> {
     /// The current version of the shard map.
     pub version: u64,
-    /// The changes since the region's version: each new owner with its `(shard, epoch)` pairs.
-    pub owners: Vec<(N, Vec<(u32, u64)>)>,
-    /// The transfer of shards to new owners that is in progress, if any.
-    pub handoff: Option<Handoff>,
-    /// Whether any node has a positive weight and can own shards.
-    pub has_eligible_owner: bool,
+    /// The changes since the region's version, by entity type: each new owner with its
+    /// `(shard, epoch)` pairs.
+    pub owners: OwnerChanges<N>,
+    /// The shards that the recipient should release, by entity type. A later grant withdraws a move
+    /// by leaving it out.
+    pub moves: BTreeMap<String, BTreeSet<u32>>,
+    /// The entity types in the shard map that no node with a positive weight hosts.
+    pub unhosted_types: BTreeSet<String>,
+    /// A hash of `moves` and `unhosted_types`, or zero if both are empty. The region sends it back,
+    /// so that the coordinator can tell whether the region has seen them.
+    pub digest: u64,
+    /// The nodes known to the coordinator whose leases may still be valid. Empty if `owners` is, to
+    /// keep idle grants small.
+    pub live_nodes: Vec<N>,
 }
 
-/// A transfer of shards to new owners.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Handoff {
-    /// Identifies this shard handoff and the phase that it has reached.
-    pub step: HandoffStep,
-    /// The shards being moved, in ascending order.
-    pub shards: Vec<u32>,
-}
-
-/// One phase of one handoff. Later steps compare greater than earlier ones.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HandoffStep {
-    /// The epoch of the coordinator that started the handoff.
-    pub coordinator_epoch: u64,
-    /// The sequence number of the shard handoff among those started in `coordinator_epoch`.
-    pub seq: u64,
-    /// The phase of the shard handoff that this step stands for.
-    pub phase: HandoffPhase,
-}
-
-/// A phase of a shard handoff.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum HandoffPhase {
-    /// All nodes buffer new messages for the shards, and ensure that messages already sent have
-    /// arrived.
-    Buffer,
-    /// The owner processes the messages that have arrived, then stops the shards' entities.
-    Drain,
-    /// The shards have no active owner while the new assignment is committed.
-    Assign,
+impl<N> Default for LeaseGrant<N> {
+    fn default() -> Self {
+        Self {
+            version: 0,
+            owners: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            unhosted_types: BTreeSet::new(),
+            digest: 0,
+            live_nodes: Vec::new(),
+        }
+    }
 }

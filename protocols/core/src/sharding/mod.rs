@@ -13,7 +13,7 @@ mod shard_map;
 pub use config::ShardingConfig;
 pub use coordinator::{Input, Output, ShardCoordinator};
 pub use hashing::{Hashing, rendezvous_assignment, shard_of, stable_hash};
-pub use message::{Handoff, HandoffPhase, HandoffStep, LeaseGrant, LeaseRenewal};
+pub use message::{LeaseGrant, LeaseRenewal};
 pub use rebalance::{Assignment, WeightedNode, rebalance};
 pub use region::{RegionInput, RegionOutput, ShardRegion};
 pub use shard_map::{Owner, ShardMap, ShardMapCommand, ShardMapError};

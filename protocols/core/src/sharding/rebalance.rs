@@ -65,6 +65,16 @@ pub fn rebalance<N: Hash + Eq + Clone>(
     current: &[N],
     hashing: Hashing,
 ) -> Assignment<N> {
+    rebalance_partial(members, shard_count, |shard| current.get(shard), hashing)
+}
+
+/// Like [`rebalance`], but any shard may lack a current owner.
+pub(super) fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
+    members: &[WeightedNode<N>],
+    shard_count: u32,
+    owner_of: impl Fn(usize) -> Option<&'a N>,
+    hashing: Hashing,
+) -> Assignment<N> {
     let members: Vec<_> = members
         .iter()
         .filter(|member| member.weight > 0)
@@ -86,7 +96,7 @@ pub fn rebalance<N: Hash + Eq + Clone>(
     // Shards stay with their owner up to its capacity. Those that rank it lowest are evicted first.
     let mut assignment: Vec<Option<usize>> = vec![None; shard_count as usize];
     let mut existing: Vec<_> = (0..shard_count as usize)
-        .filter_map(|shard| Some((shard, index_of(current.get(shard)?)?)))
+        .filter_map(|shard| Some((shard, index_of(owner_of(shard)?)?)))
         .collect();
     existing.sort_by_key(|(shard, index)| {
         (

@@ -1,13 +1,16 @@
 //! The shard region: a node's lease and its copy of the shard owners.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use greenroom_machine::Machine;
 
 use super::config::ShardingConfig;
-use super::message::{Handoff, HandoffPhase, HandoffStep, LeaseGrant, LeaseRenewal};
+use super::message::{LeaseGrant, LeaseRenewal, OwnerChanges};
 use super::shard_map::Owner;
+
+/// How long a release waits for others, so that a burst of them is reported in one renewal.
+const RELEASE_DELAY: Duration = Duration::from_millis(1);
 
 /// The sans-I/O state machine on each node that owns shards or routes to them. It keeps renewing
 /// its lease with the coordinator, and trusts its copy of the shard owners only while the lease is
@@ -16,13 +19,17 @@ use super::shard_map::Owner;
 pub struct ShardRegion<N> {
     local_id: N,
     config: ShardingConfig,
-    owners: Vec<Option<Owner<N>>>,
+    /// The owners of each entity type, indexed by shard number.
+    owners: BTreeMap<String, Vec<Option<Owner<N>>>>,
     /// The end of the region's lease, until which its copy of the shard owners can be trusted.
     lease_expiry: Duration,
     /// Whether local entities may exist that must be evicted when the lease expires.
     holds_lease: bool,
-    handoff: Option<Handoff>,
-    has_eligible_owner: bool,
+    /// The shards that the latest grant asks this node to release.
+    moves: BTreeMap<String, BTreeSet<u32>>,
+    /// The entity types whose shards no node can take.
+    unhosted_types: BTreeSet<String>,
+    live_nodes: Vec<N>,
     /// The next lease renewal request to send to the shard coordinator.
     renewal: LeaseRenewal,
     /// The sequence number of the latest renewal.
@@ -44,8 +51,18 @@ pub enum RegionInput<N> {
     Granted(u64, LeaseGrant<N>),
     /// The recipient of the renewal with this sequence number is not the leader.
     NotLeader(u64),
-    /// The node has completed its part of this handoff step.
-    HandoffStepDone(HandoffStep),
+    /// The node now hosts this entity type, and can own its shards.
+    Host(String),
+    /// The node has stopped the entities of a shard and gives it up. Ignored unless the node owns
+    /// the shard in `epoch`.
+    Released {
+        /// The entity type that the shard belongs to.
+        entity_type: String,
+        /// The shard number.
+        shard: u32,
+        /// The epoch in which the node owned the shard.
+        epoch: u64,
+    },
     /// Sets the node's capacity relative to other nodes, which determines its share of the shards.
     SetWeight(u32),
 }
@@ -55,12 +72,11 @@ pub enum RegionInput<N> {
 pub enum RegionOutput {
     /// Send this renewal, with its sequence number, to the coordinator.
     RenewLease(u64, LeaseRenewal),
-    /// Perform this node's part of the handoff step, then report [`RegionInput::HandoffStepDone`].
-    Handoff(Handoff),
     /// Stop the entities of all local shards immediately. The lease has expired, so other nodes may
     /// own them.
     Evict,
-    /// Look up shard owners again, because routing may have changed.
+    /// Look up shard owners and [moves](ShardRegion::is_moving) again. The owners, the moves or the
+    /// unhosted entity types have changed, or the lease has become valid again.
     RefreshRoutes,
 }
 
@@ -76,12 +92,13 @@ impl<N: Clone + Ord> ShardRegion<N> {
         };
         let mut region = Self {
             local_id,
-            owners: vec![None; config.shard_count as usize],
+            owners: BTreeMap::new(),
             config,
             lease_expiry: Duration::ZERO,
             holds_lease: false,
-            handoff: None,
-            has_eligible_owner: true,
+            moves: BTreeMap::new(),
+            unhosted_types: BTreeSet::new(),
+            live_nodes: Vec::new(),
             renewal,
             last_seq: 0,
             unanswered: Vec::new(),
@@ -92,51 +109,53 @@ impl<N: Clone + Ord> ShardRegion<N> {
         region
     }
 
-    /// Returns the owner to route messages for `shard` to, or `None` if the owner is unknown, the
-    /// shard is being handed off or the lease has expired.
+    /// Returns the ownership epoch of `shard` if this node owns it and its lease is valid. The node
+    /// owns a moving shard until it has released it.
     ///
     /// Call this for every use, with the current time: a paused node detects an expired lease only
     /// by reading its clock.
     #[must_use]
-    pub fn owner(&self, now: Duration, shard: u32) -> Option<&Owner<N>> {
-        let is_known = now < self.lease_expiry && self.handoff_of(shard).is_none();
-        self.last_owner(shard).filter(|_| is_known)
+    pub fn owned_epoch(&self, now: Duration, entity_type: &str, shard: u32) -> Option<u64> {
+        self.unreleased_epoch(entity_type, shard)
+            .filter(|_| now < self.lease_expiry)
     }
 
-    /// Returns the ownership epoch of `shard` if this node owns it and its lease is valid. During a
-    /// handoff, the node owns the shard until it has drained it.
+    /// Returns the owner of `shard` according to the latest grant, even if the lease has expired or
+    /// the owner has released the shard.
     #[must_use]
-    pub fn owned_epoch(&self, now: Duration, shard: u32) -> Option<u64> {
-        let owner = self
-            .last_owner(shard)
-            .filter(|owner| owner.node == self.local_id)?;
-        let has_released = self
-            .handoff_of(shard)
-            .is_some_and(|handoff| self.has_released(handoff.step));
-        (now < self.lease_expiry && !has_released).then_some(owner.epoch)
+    pub fn last_owner(&self, entity_type: &str, shard: u32) -> Option<&Owner<N>> {
+        self.owners.get(entity_type)?.get(shard as usize)?.as_ref()
     }
 
-    /// Returns the owner of `shard` according to the latest grant, even if the lease has expired.
+    /// Returns `true` if this node should stop the entities of `shard` and then report
+    /// [`RegionInput::Released`]. A later grant can withdraw the move.
     #[must_use]
-    pub fn last_owner(&self, shard: u32) -> Option<&Owner<N>> {
-        self.owners.get(shard as usize)?.as_ref()
+    pub fn is_moving(&self, entity_type: &str, shard: u32) -> bool {
+        let moves = self.moves.get(entity_type);
+        moves.is_some_and(|shards| shards.contains(&shard))
+            && self.unreleased_epoch(entity_type, shard).is_some()
     }
 
-    /// Returns `true` if the node need not wait for a handoff before leaving: it owns no shards, no
-    /// node can take them, or its lease has expired.
+    /// Returns the [live nodes](LeaseGrant::live_nodes) of the latest grant that changed owners.
+    #[must_use]
+    pub fn live_nodes(&self) -> &[N] {
+        &self.live_nodes
+    }
+
+    /// Returns the entity types whose owners are known.
+    pub fn entity_types(&self) -> impl Iterator<Item = &str> {
+        self.owners.keys().map(String::as_str)
+    }
+
+    /// Returns `true` if the node need not wait for a handoff before leaving: no node can take any
+    /// shard that the map still gives it, released or not, or its lease has expired.
     #[must_use]
     pub fn can_leave(&self, now: Duration) -> bool {
-        let owns_any = self
-            .owners
-            .iter()
-            .flatten()
-            .any(|owner| owner.node == self.local_id);
-        !owns_any || !self.has_eligible_owner || now >= self.lease_expiry
-    }
-
-    fn handoff_of(&self, shard: u32) -> Option<&Handoff> {
-        let handoff = self.handoff.as_ref();
-        handoff.filter(|handoff| handoff.shards.binary_search(&shard).is_ok())
+        let is_local = |owner: &Owner<N>| owner.node == self.local_id;
+        now >= self.lease_expiry
+            || self.owners.iter().all(|(entity_type, owners)| {
+                self.unhosted_types.contains(entity_type) || !owners.iter().flatten().any(is_local)
+            })
     }
 
     /// Returns the time at which the current lease expires.
@@ -145,14 +164,20 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.lease_expiry
     }
 
-    /// Returns `true` if this node has given up the shards that the handoff of `step` moves: it has
-    /// drained them, or they are already being reassigned.
-    fn has_released(&self, step: HandoffStep) -> bool {
-        let drain = HandoffStep {
-            phase: HandoffPhase::Drain,
-            ..step
-        };
-        step.phase == HandoffPhase::Assign || self.renewal.completed_step >= Some(drain)
+    /// Returns the epoch in which this node owns `shard`, unless it has released the shard.
+    fn unreleased_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+        let Owner { node, epoch } = self.last_owner(entity_type, shard)?;
+        let is_owner =
+            *node == self.local_id && !self.renewal.has_released(entity_type, shard, *epoch);
+        is_owner.then_some(*epoch)
+    }
+
+    fn handle_released(&mut self, now: Duration, entity_type: String, shard: u32, epoch: u64) {
+        if self.unreleased_epoch(&entity_type, shard) == Some(epoch) {
+            let released = self.renewal.released.entry(entity_type).or_default();
+            released.insert(shard, epoch);
+            self.next_renewal = self.next_renewal.min(now + RELEASE_DELAY);
+        }
     }
 
     fn renew(&mut self, now: Duration) {
@@ -177,30 +202,46 @@ impl<N: Clone + Ord> ShardRegion<N> {
     }
 
     fn handle_grant(&mut self, now: Duration, sent_at: Duration, grant: LeaseGrant<N>) {
-        let step = grant.handoff.as_ref().map(|handoff| handoff.step);
-        let has_changed = grant.version != self.renewal.version || step != self.renewal.seen_step;
-        let needs_refresh = has_changed
-            || now >= self.lease_expiry
-            || grant.has_eligible_owner != self.has_eligible_owner;
+        let needs_refresh = grant.version != self.renewal.version
+            || grant.moves != self.moves
+            || grant.unhosted_types != self.unhosted_types
+            || !grant.owners.is_empty()
+            || now >= self.lease_expiry;
         self.lease_expiry = sent_at + self.config.local_lease_duration();
         self.holds_lease = true;
-        (self.renewal.version, self.renewal.seen_step) = (grant.version, step);
-        for (node, shards) in grant.owners {
-            for (shard, epoch) in shards {
-                let node = node.clone();
-                if let Some(owner) = self.owners.get_mut(shard as usize) {
-                    *owner = Some(Owner { node, epoch });
-                }
-            }
-        }
-        (self.handoff, self.has_eligible_owner) = (grant.handoff, grant.has_eligible_owner);
-        if has_changed {
-            let handoff = self.handoff.clone();
-            self.outputs.extend(handoff.map(RegionOutput::Handoff));
+        (self.renewal.version, self.renewal.seen_digest) = (grant.version, grant.digest);
+        (self.moves, self.unhosted_types) = (grant.moves, grant.unhosted_types);
+        if !grant.owners.is_empty() {
+            self.live_nodes = grant.live_nodes;
+            self.update_owners(grant.owners);
         }
         if needs_refresh {
             self.outputs.push_back(RegionOutput::RefreshRoutes);
         }
+    }
+
+    /// Records new owners, and forgets the releases that they supersede.
+    fn update_owners(&mut self, changes: OwnerChanges<N>) {
+        for (entity_type, changes) in changes {
+            let released = self.renewal.released.get_mut(&entity_type);
+            let owners = self.owners.entry(entity_type).or_default();
+            owners.resize(self.config.shard_count as usize, None);
+            for (node, shards) in changes {
+                for (shard, epoch) in shards {
+                    let node = node.clone();
+                    if let Some(owner) = owners.get_mut(shard as usize) {
+                        *owner = Some(Owner { node, epoch });
+                    }
+                }
+            }
+            if let Some(released) = released {
+                released.retain(|shard, epoch| {
+                    let owner = owners[*shard as usize].as_ref();
+                    owner.is_some_and(|owner| owner.epoch <= *epoch)
+                });
+            }
+        }
+        self.renewal.released.retain(|_, shards| !shards.is_empty());
     }
 }
 
@@ -228,10 +269,15 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
                     .next_renewal
                     .min(now + self.config.rebalance_delay() / 2);
             }
-            RegionInput::HandoffStepDone(step) => {
-                self.renewal.completed_step = self.renewal.completed_step.max(Some(step));
+            RegionInput::Host(entity_type) => {
+                self.renewal.entity_types.insert(entity_type);
                 self.renew(now);
             }
+            RegionInput::Released {
+                entity_type,
+                shard,
+                epoch,
+            } => self.handle_released(now, entity_type, shard, epoch),
             RegionInput::SetWeight(weight) => {
                 self.renewal.weight = weight;
                 self.renew(now);

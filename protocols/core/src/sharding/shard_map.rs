@@ -6,6 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::message::OwnerChanges;
+
 /// The owner of each shard, the current coordinator's epoch, and the longest lease. This is the
 /// state machine of a replicated log.
 #[doc(alias = "GrainDirectory")]
@@ -14,8 +16,8 @@ pub struct ShardMap<N> {
     /// The epoch of the only coordinator that may assign shards.
     coordinator_epoch: u64,
     version: u64,
-    /// The owner of each shard, indexed by shard number. Empty until shards are first assigned.
-    owners: Vec<Owner<N>>,
+    /// The owners of each entity type that has been assigned, indexed by shard number.
+    owners: BTreeMap<String, Vec<Owner<N>>>,
     #[serde(default)]
     longest_lease: Duration,
 }
@@ -35,9 +37,9 @@ pub struct Owner<N> {
 pub enum ShardMapCommand<N> {
     /// Starts a new coordinator epoch. Commands from earlier epochs are rejected from then on.
     ClaimCoordinator,
-    /// Assigns shards to nodes as the coordinator of this epoch. The first assignment must cover
-    /// all shards.
-    Assign(u64, BTreeMap<u32, N>),
+    /// Assigns shards to nodes, by entity type, as the coordinator of this epoch. The first
+    /// assignment of a type must cover all its shards, and all types have equally many.
+    Assign(u64, BTreeMap<String, BTreeMap<u32, N>>),
     /// Sets the [longest lease](ShardMap::longest_lease) as the coordinator of this epoch.
     RecordLease(u64, Duration),
 }
@@ -49,7 +51,7 @@ pub enum ShardMapError {
     /// A newer coordinator has claimed the shard map.
     #[error("shard map command rejected: a newer coordinator has claimed the shard map")]
     StaleCoordinator,
-    /// A shard does not exist, or the first assignment leaves a shard without an owner.
+    /// A shard does not exist, or the first assignment of a type leaves a shard without an owner.
     #[error("shard assignment rejected: its shards do not match those of the shard map")]
     ShardMismatch,
 }
@@ -61,10 +63,15 @@ impl<N: Clone + Ord> ShardMap<N> {
         self.version
     }
 
-    /// Returns the owners, indexed by shard.
+    /// Returns the owners of `entity_type`, indexed by shard. Empty until the type is assigned.
     #[must_use]
-    pub fn owners(&self) -> &[Owner<N>] {
-        &self.owners
+    pub fn owners(&self, entity_type: &str) -> &[Owner<N>] {
+        self.owners.get(entity_type).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the entity types whose shards have been assigned.
+    pub fn entity_types(&self) -> impl Iterator<Item = &str> {
+        self.owners.keys().map(String::as_str)
     }
 
     /// Returns the longest duration of any lease that may still be valid.
@@ -78,7 +85,7 @@ impl<N: Clone + Ord> ShardMap<N> {
     /// # Errors
     ///
     /// Returns a [`ShardMapError`] if `command` comes from a stale coordinator or names invalid
-    /// shards.
+    /// shards. A rejected command changes nothing.
     pub fn apply(&mut self, command: ShardMapCommand<N>) -> Result<u64, ShardMapError> {
         match command {
             ShardMapCommand::ClaimCoordinator => self.coordinator_epoch += 1,
@@ -99,44 +106,58 @@ impl<N: Clone + Ord> ShardMap<N> {
     pub fn raise_epochs(&mut self, floor: u64) {
         self.coordinator_epoch = self.coordinator_epoch.max(floor);
         self.version = self.version.max(floor);
-        for owner in &mut self.owners {
+        for owner in self.owners.values_mut().flatten() {
             owner.epoch = owner.epoch.max(floor);
         }
     }
 
-    fn assign(&mut self, owners: BTreeMap<u32, N>) -> Result<(), ShardMapError> {
-        let is_first = self.owners.is_empty();
-        let shard_count = match is_first {
-            true => owners.len(),
-            false => self.owners.len(),
-        };
-        if owners.keys().any(|shard| *shard as usize >= shard_count) {
-            return Err(ShardMapError::ShardMismatch);
+    fn assign(&mut self, types: BTreeMap<String, BTreeMap<u32, N>>) -> Result<(), ShardMapError> {
+        let mut shard_count = self.owners.values().next().map(Vec::len);
+        for (entity_type, shards) in &types {
+            let shard_count = *shard_count.get_or_insert(shards.len());
+            let is_complete = shard_count > 0 && shards.len() == shard_count;
+            if shards.keys().any(|shard| *shard as usize >= shard_count)
+                || !(is_complete || self.owners.contains_key(entity_type))
+            {
+                return Err(ShardMapError::ShardMismatch);
+            }
         }
         self.version += 1;
         let epoch = self.version;
-        for (shard, node) in owners {
-            let owner = Owner { node, epoch };
-            match is_first {
-                true => self.owners.push(owner),
-                false => self.owners[shard as usize] = owner,
+        for (entity_type, shards) in types {
+            let owners = self.owners.entry(entity_type).or_default();
+            for (shard, node) in shards {
+                match owners.get_mut(shard as usize) {
+                    Some(owner) => *owner = Owner { node, epoch },
+                    None => owners.push(Owner { node, epoch }),
+                }
             }
         }
         Ok(())
     }
 
-    /// Returns the nodes that were assigned shards after `version`, each with its `(shard, epoch)`
-    /// pairs.
+    /// Returns the nodes that were assigned shards after `version`, by entity type, each with its
+    /// `(shard, epoch)` pairs. Types without changes are left out.
     #[must_use]
-    pub fn changes_since(&self, version: u64) -> Vec<(N, Vec<(u32, u64)>)> {
-        let mut changes: BTreeMap<N, Vec<_>> = BTreeMap::new();
-        for (shard, owner) in (0..).zip(&self.owners) {
-            if owner.epoch > version {
-                let shards = changes.entry(owner.node.clone()).or_default();
-                shards.push((shard, owner.epoch));
+    pub fn changes_since(&self, version: u64) -> OwnerChanges<N> {
+        let mut types = BTreeMap::new();
+        // Most grants have no changes, and need not scan every shard.
+        if version >= self.version {
+            return types;
+        }
+        for (entity_type, owners) in &self.owners {
+            let mut changes: BTreeMap<N, Vec<_>> = BTreeMap::new();
+            for (shard, owner) in (0..).zip(owners) {
+                if owner.epoch > version {
+                    let shards = changes.entry(owner.node.clone()).or_default();
+                    shards.push((shard, owner.epoch));
+                }
+            }
+            if !changes.is_empty() {
+                types.insert(entity_type.clone(), changes.into_iter().collect());
             }
         }
-        changes.into_iter().collect()
+        types
     }
 }
 
@@ -145,7 +166,7 @@ impl<N> Default for ShardMap<N> {
         Self {
             coordinator_epoch: 0,
             version: 0,
-            owners: Vec::new(),
+            owners: BTreeMap::new(),
             longest_lease: Duration::ZERO,
         }
     }

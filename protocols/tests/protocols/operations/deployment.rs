@@ -98,7 +98,8 @@ impl Deployment {
         )
         .await?;
         let shards = Sharding::builder(&node, "shards").coordinator_log(&table);
-        Ok((membership, counter, shards.start(system).await?))
+        let shards = crate::sharding::bank::host_idle(shards.start(system).await?).await?;
+        Ok((membership, counter, shards))
     }
 
     fn configure_log<A: StateMachine>(&self, node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
@@ -151,7 +152,7 @@ impl Deployment {
         hosts
             .iter()
             .all(|host| members.iter().any(|member| member.address == *host))
-            && shards.owners().iter().all(Option::is_some)
+            && shards.owners("idle").iter().all(Option::is_some)
             && log.read(|_| ()).await.is_ok()
             && raft.status().await.is_ok_and(|status| {
                 status
@@ -179,6 +180,12 @@ impl Deployment {
     fn has_one_owner_per_key(&self, hosts: &[&'static str]) -> bool {
         let services = hosts.iter().filter_map(|host| self.host(host).services);
         let shards: Vec<_> = services.map(|(.., shards)| shards).collect();
-        (0..100).all(|key| shards.iter().filter(|shards| shards.is_local(&key)).count() == 1)
+        (0..100).all(|key| {
+            shards
+                .iter()
+                .filter(|shards| shards.is_local("idle", &key))
+                .count()
+                == 1
+        })
     }
 }

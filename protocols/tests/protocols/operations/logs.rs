@@ -35,7 +35,7 @@ fn killed_leader_logs_the_election_the_failure_and_one_handoff() {
         let member = format!("member={leader}");
         assert!(lines.count(&["member suspected", &member]) >= 1);
         lines.assert_count(&["member down", &member], 2);
-        lines.assert_count(&["shards assigned", "group=shards", first, second], 1);
+        lines.assert_count(&["shards assigned", "entity_type=idle", first, second], 1);
     });
 }
 

@@ -220,7 +220,10 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
         .membership(&Membership::builder(node).start(&system).await?)
         .log("shards", &log)
         .log("prices", &prices)
-        .sharding("shop", &sharding.start(&system).await?)
+        .sharding(
+            "shop",
+            &crate::sharding::bank::host_idle(sharding.start(&system).await?).await?,
+        )
         .sagas("trips", &open_sagas(&system, &store).await)
         .coordinator("teller", &coordinator)
         .participant("north", &participant);

@@ -210,3 +210,17 @@ impl Nodes {
         }
     }
 }
+
+struct Idle;
+
+#[actor(remote = "test/idle@1")]
+impl Idle {
+    #[message]
+    fn ping(&mut self) {}
+}
+
+/// Makes the node a host of the entity type `idle`, for tests that need only shards.
+pub(crate) async fn host_idle(sharding: Sharding) -> Result<Sharding, SpawnError> {
+    sharding.entities("idle", |_: &u32, _| Idle).await?;
+    Ok(sharding)
+}

@@ -43,7 +43,7 @@ fn entity_that_fails_to_start_does_not_block_others() {
                 let result = entities.get(&id).expect("the key is valid").greet().await;
                 match id % 2 {
                     0 => assert_eq!(result.expect("an even ID starts"), id),
-                    _ => assert!(matches!(result, Err(AskError::NoReply)), "{result:?}"),
+                    _ => assert!(matches!(result, Err(AskError::Stopped)), "{result:?}"),
                 }
             }
         }
@@ -74,19 +74,22 @@ fn oversized_message_does_not_block_later_messages() {
         let nodes = Nodes::start(cluster).await;
         let per_node = nodes.shard_entities("scales", |_| ByteCounter).await;
         // Some of these entities are on remote nodes.
-        for id in 0..10 {
+        let mut refused = 0;
+        for id in 0..20 {
             let entity = per_node[0].get(&id).expect("the key is valid");
-            entity
-                .put(vec![0; (4 << 20) + 1])
-                .await
-                .expect("the send succeeds");
+            // A message that was buffered becomes a dead letter instead.
+            let result = entity.put(vec![0; (4 << 20) + 1]).await;
+            refused += u64::from(matches!(result, Err(SendError::Unprocessable(_))));
             assert_eq!(
                 entity.measure(vec![0; 7]).await.expect("the actor replies"),
                 7
             );
         }
         let dead_letters = nodes.node(NODES[0]).system.dead_letter_counts();
-        assert!((1..10).contains(&dead_letters.failed), "{dead_letters:?}");
+        assert!(
+            (1..20).contains(&(refused + dead_letters.total())),
+            "{dead_letters:?}"
+        );
     });
 }
 

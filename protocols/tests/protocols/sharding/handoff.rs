@@ -61,7 +61,7 @@ fn messages_arrive_once_and_in_order_during_handoff() {
                 nodes.add(cluster, "dan").await;
                 sleep(Duration::from_secs(3)).await;
                 nodes.node("cal").sharding.leave().await;
-                let owners = nodes.node("cal").sharding.owners();
+                let owners = nodes.node("cal").sharding.owners("accounts");
                 let names: BTreeSet<_> = owners.iter().flatten().map(MemberId::name).collect();
                 assert_eq!(names, BTreeSet::from(["ann", "bea", "dan"]));
             };
@@ -110,7 +110,7 @@ fn graceful_leave_takes_less_than_a_second() {
             nodes.deposit(name, 7).await;
             let start_time = Instant::now();
             nodes.node(name).sharding.leave().await;
-            let owners = nodes.node(name).sharding.owners();
+            let owners = nodes.node(name).sharding.owners("accounts");
             assert!(owners.iter().flatten().all(|owner| owner.name() != name));
             let elapsed = start_time.elapsed();
             assert!(elapsed < Duration::from_secs(1), "{name}: {elapsed:?}");
@@ -133,7 +133,7 @@ fn node_can_leave_while_another_joins() {
                 assert_eq!(nodes.deposit("cal", id).await, 0, "{id}");
             }
             sleep(Duration::from_secs(1)).await;
-            let owners = nodes.node("cal").sharding.owners();
+            let owners = nodes.node("cal").sharding.owners("accounts");
             let names: BTreeSet<_> = owners.iter().flatten().map(MemberId::name).collect();
             assert_eq!(names, BTreeSet::from(["ann", "bea", "dan"]));
         });
@@ -151,7 +151,7 @@ fn surviving_nodes_keep_their_shards_when_any_node_is_killed() {
             for id in 0..30 {
                 nodes.deposit(survivor, id).await;
             }
-            let owners = nodes.node(survivor).sharding.owners();
+            let owners = nodes.node(survivor).sharding.owners("accounts");
             let owner_of = |id: &u32| owners[shard_of(&id.to_string(), 256) as usize].clone();
             let is_on_victim = |id: &u32| owner_of(id).is_some_and(|owner| owner.name() == victim);
             let victim_accounts = (0..30).filter(is_on_victim).count() as u32;
@@ -183,10 +183,10 @@ fn node_with_mismatched_shard_count_gets_no_shards() {
             let sharding = Sharding::builder(&node, "shards").config(config);
             let sharding = sharding.start(&system).await.expect("sharding starts");
             sleep(Duration::from_secs(10)).await;
-            assert!(sharding.owners().iter().all(Option::is_none));
+            assert!(sharding.owners("accounts").iter().all(Option::is_none));
         };
         cluster.start("dan", start).await;
-        let owners = nodes.node("ann").sharding.owners();
+        let owners = nodes.node("ann").sharding.owners("accounts");
         assert!(owners.iter().flatten().all(|owner| owner.name() != "dan"));
     });
 }

@@ -1,6 +1,6 @@
 //! Cluster sharding: entity placement, shard handoff and recovery from node failures.
 
-mod bank;
+pub(crate) mod bank;
 mod errors;
 mod gossip_placement;
 mod handoff;

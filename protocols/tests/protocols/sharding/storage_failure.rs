@@ -13,7 +13,7 @@ use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use greenroom_protocols::sharding::Sharding;
 use tokio::time::sleep;
 
-use super::bank::NODES;
+use super::bank::{NODES, host_idle};
 
 #[test]
 fn node_with_failed_disk_gives_up_shards_and_leadership() {
@@ -44,7 +44,7 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
                     .coordinator_log(&log)
                     .start(&system)
                     .await?;
-                Ok::<_, Failure>((log, sharding, system, disk, store))
+                Ok::<_, Failure>((log, host_idle(sharding).await?, system, disk, store))
             };
             let mut nodes = try_join_all(NODES.map(&start)).await?;
             sleep(Duration::from_secs(30)).await;
@@ -52,7 +52,7 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
                 .iter()
                 .position(|node| node.0.leadership().is_some() == is_leader);
             let (log, sharding, system, disk, store) = nodes.remove(victim.unwrap());
-            assert!((0..100).any(|key| sharding.is_local(&key)));
+            assert!((0..100).any(|key| sharding.is_local("idle", &key)));
 
             // The shard log is idle, and does not notice the failure by itself.
             disk.fail_next_write(false);
@@ -62,7 +62,7 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
             sleep(Duration::from_secs(20)).await;
 
             assert!(log.leadership().is_none());
-            assert!((0..100).all(|key| nodes.iter().any(|node| node.1.is_local(&key))));
+            assert!((0..100).all(|key| nodes.iter().any(|node| node.1.is_local("idle", &key))));
             assert_eq!(system.terminated().now_or_never().is_some(), shuts_down);
             let error = system.shutdown().await.unwrap_err();
             assert!(

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use greenroom_sim::{Fault, Link, NodeId, World};
 
-use super::peer::{Event, LEADER_CANDIDATES, MemberId, Peer, PeerInput};
+use super::peer::{Event, LEADER_CANDIDATES, MemberId, OwnedShard, Peer, PeerInput, hosts};
 use super::*;
 
 pub(super) const SHARDS: u32 = 12;
@@ -19,9 +19,8 @@ pub(super) fn test_config() -> ShardingConfig {
     }
 }
 
-/// The `(shard, epoch)` pairs that a node believes it owns, and the latest time its lease can
-/// expire.
-type Claim = (BTreeSet<(u32, u64)>, Duration);
+/// The shards that a node believes it owns, and the latest time its lease can expire.
+type Claim = (BTreeSet<OwnedShard>, Duration);
 
 pub(super) struct Cluster {
     pub(super) world: World<Peer>,
@@ -66,6 +65,11 @@ impl Cluster {
         }
     }
 
+    /// Makes the next assignment commit in 50 ms, however many there have been.
+    pub(super) const fn commit_next_assignment_quickly(&mut self) {
+        self.proposal_counts[1] = 1;
+    }
+
     /// Restarts `node` with another lease duration.
     pub(super) fn restart_with_lease(&mut self, node: NodeId, duration: Duration) {
         self.lease_durations.borrow_mut().insert(node, duration);
@@ -88,7 +92,7 @@ impl Cluster {
                 let remaining = peer.region.lease_expiry().saturating_sub(peer.now);
                 // Allow for the slowest clock.
                 let expiry = world.now() + remaining.mul_f64(1.001);
-                claims.insert(node, (peer.owned_shards(SHARDS), expiry));
+                claims.insert(node, (peer.owned_shards(), expiry));
             });
             self.commit();
             self.check_leases_are_recorded();
@@ -127,6 +131,11 @@ impl Cluster {
                 ShardMapCommand::Assign(epoch, shards) => {
                     self.assignment_count += 1;
                     self.check_no_double_owner(&shards);
+                    let mut targets = shards.iter();
+                    assert!(
+                        targets.all(|(name, it)| it.values().all(|(to, _)| hosts(*to, name))),
+                        "expected only hosts of each type in {shards:?}"
+                    );
                     PeerInput::Assigned(epoch)
                 }
                 ShardMapCommand::RecordLease(epoch, _) => PeerInput::LeaseRecorded(epoch),
@@ -137,14 +146,14 @@ impl Cluster {
     }
 
     /// Checks that no node still believes it owns a shard that was just reassigned.
-    fn check_no_double_owner(&self, assigned: &BTreeMap<u32, MemberId>) {
+    fn check_no_double_owner(&self, assigned: &BTreeMap<String, BTreeMap<u32, MemberId>>) {
         let now = self.world.now();
         for (node, (owned, expiry)) in &self.claims {
             let is_up = self.world.is_up(*node);
-            for (shard, epoch) in owned.iter().filter(|_| is_up && now < *expiry) {
+            for (name, shard, epoch) in owned.iter().filter(|_| is_up && now < *expiry) {
                 assert!(
-                    !assigned.contains_key(shard),
-                    "{node} still owns reassigned shard {shard} in epoch {epoch} at {now:?}"
+                    !assigned.get(*name).is_some_and(|it| it.contains_key(shard)),
+                    "{node} still owns reassigned shard {name}/{shard} in epoch {epoch} at {now:?}"
                 );
             }
         }
@@ -155,7 +164,13 @@ impl Cluster {
     fn check_leases_are_recorded(&self) {
         let (now, recorded) = (self.world.now(), self.shard_map.longest_lease());
         for (node, (_, expiry)) in &self.claims {
-            let knows_owners = self.world.node(*node).region.last_owner(0).is_some();
+            let knows_owners = self
+                .world
+                .node(*node)
+                .region
+                .entity_types()
+                .next()
+                .is_some();
             assert!(
                 !knows_owners || *expiry <= now + recorded,
                 "{node} has a lease until {expiry:?} at {now:?}, but the record is {recorded:?}"
@@ -176,23 +191,28 @@ impl Cluster {
         }
     }
 
-    /// Checks that every shard has an owner and that each node owns about its fair share.
+    /// Checks that every shard has an owner and that each node owns about its fair share of each
+    /// type that it hosts.
     pub(super) fn expect_balanced(&self) {
-        let mut owned_shards = BTreeSet::new();
-        for (node, peer) in self.world.nodes() {
-            let owned = peer.owned_shards(SHARDS);
-            let fair_share = f64::from(SHARDS) / self.world.nodes().count() as f64;
-            let owned_count = owned.len() as f64;
-            assert!(
-                (owned_count - fair_share).abs() <= fair_share * 0.1 + 1.0,
-                "expected {node} to own its fair share, got {owned_count} shards"
+        for name in [CART, USER] {
+            let peers = || self.world.nodes().filter(|(node, _)| hosts(*node, name));
+            let fair_share = f64::from(SHARDS) / peers().count() as f64;
+            let mut owned_shards = BTreeSet::new();
+            for (node, peer) in peers() {
+                let mut owned = peer.owned_shards();
+                owned.retain(|(entity_type, ..)| *entity_type == name);
+                let owned_count = owned.len() as f64;
+                assert!(
+                    (owned_count - fair_share).abs() <= fair_share * 0.1 + 1.0,
+                    "expected {node} to own its fair share of {name}, got {owned_count} shards"
+                );
+                owned_shards.extend(owned.into_iter().map(|(_, shard, _)| shard));
+            }
+            assert_eq!(
+                owned_shards.len(),
+                SHARDS as usize,
+                "expected every shard of {name} to have an owner"
             );
-            owned_shards.extend(owned.into_iter().map(|(shard, _)| shard));
         }
-        assert_eq!(
-            owned_shards.len(),
-            SHARDS as usize,
-            "expected every shard to have an owner"
-        );
     }
 }

@@ -86,72 +86,49 @@ fn shards_are_balanced_and_zero_weight_node_is_drained() {
         cluster.expect_balanced();
         cluster.world.input(NodeId(3), PeerInput::SetWeight(0));
         cluster.run(ms(2_000), ms(60_000));
-        assert!(
-            cluster
-                .world
-                .node(NodeId(3))
-                .owned_shards(SHARDS)
-                .is_empty()
-        );
+        assert!(cluster.world.node(NodeId(3)).owned_shards().is_empty());
     });
 }
 
 #[test]
 fn region_with_expired_lease_evicts_before_accepting_a_grant() {
     let mut region = ShardRegion::new(ms(0), 1, 1, cluster::test_config());
-    let grant = LeaseGrant {
-        version: 1,
-        owners: vec![(1, vec![(0, 1)])],
-        handoff: None,
-        has_eligible_owner: true,
-    };
     // The lease lasts 90% of 3 s, measured from when the renewal was sent.
-    region.handle(ms(200), RegionInput::Granted(1, grant.clone()));
-    assert_eq!(region.owned_epoch(ms(2_699), 0), Some(1));
-    assert_eq!(region.owned_epoch(ms(2_700), 0), None);
+    region.handle(ms(200), RegionInput::Granted(1, grant(1)));
+    assert_eq!(region.owned_epoch(ms(2_699), CART, 0), Some(1));
+    assert_eq!(region.owned_epoch(ms(2_700), CART, 0), None);
     while region.poll_output().is_some() {}
 
     // The node was paused past its lease while the grant waited to be processed.
-    region.handle(ms(5_000), RegionInput::Granted(2, grant.clone()));
-    assert_eq!(region.owned_epoch(ms(5_000), 0), None);
+    region.handle(ms(5_000), RegionInput::Granted(2, grant(1)));
+    assert_eq!(region.owned_epoch(ms(5_000), CART, 0), None);
     assert_eq!(region.poll_output(), Some(RegionOutput::Evict));
+    let mut expected = renewal(1);
+    expected.entity_types.clear();
     assert_eq!(
         region.poll_output(),
-        Some(RegionOutput::RenewLease(3, renewal(1)))
+        Some(RegionOutput::RenewLease(3, expected))
     );
-    region.handle(ms(5_001), RegionInput::Granted(3, grant));
-    assert_eq!(region.owned_epoch(ms(5_001), 0), Some(1));
+    region.handle(ms(5_001), RegionInput::Granted(3, grant(1)));
+    assert_eq!(region.owned_epoch(ms(5_001), CART, 0), Some(1));
 }
 
 #[test]
 fn late_grant_is_accepted_unless_it_may_predate_an_accepted_one() {
     let mut region = ShardRegion::new(ms(0), 1, 1, cluster::test_config());
-    let grant = |version| LeaseGrant {
-        version,
-        owners: vec![(1, vec![(0, version)])],
-        handoff: None,
-        has_eligible_owner: true,
-    };
     // The second renewal is sent before the first is answered, and may reach the coordinator first.
     region.handle_timeout(ms(1_000));
     region.handle(ms(1_100), RegionInput::Granted(1, grant(2)));
     region.handle(ms(1_200), RegionInput::Granted(2, grant(1)));
-    assert_eq!(region.owned_epoch(ms(2_699), 0), Some(2));
-    assert_eq!(region.owned_epoch(ms(2_700), 0), None);
+    assert_eq!(region.owned_epoch(ms(2_699), CART, 0), Some(2));
+    assert_eq!(region.owned_epoch(ms(2_700), CART, 0), None);
 }
 
 #[test]
 fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
-    let mut shard_map = ShardMap::default();
-    shard_map
-        .apply(ShardMapCommand::ClaimCoordinator)
-        .expect("claims always succeed");
-    let owners = (0..SHARDS).map(|shard| (shard, shard % 2)).collect();
-    shard_map
-        .apply(ShardMapCommand::Assign(1, owners))
-        .expect("epoch is current");
+    let shard_map = assigned_map(|shard| shard % 2);
     let mut coordinator = ShardCoordinator::new(ms(0), 1, shard_map, cluster::test_config());
-    // Node 2 joins and triggers a handoff that no node completes. Then node 1 stops renewing.
+    // Node 2 joins and triggers moves that no node completes. Then node 1 stops renewing.
     for tick in 0..70 {
         let nodes = 0..3;
         for node in nodes.filter(|node| *node != 1 || tick < 35) {
@@ -164,7 +141,7 @@ fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
         _ => None,
     });
     let assigned = assigned.expect("the lost node's shards are reassigned");
-    assert_eq!(assigned.len(), SHARDS as usize / 2);
+    assert_eq!(assigned[CART].len(), SHARDS as usize / 2);
 }
 
 #[test]
@@ -172,6 +149,7 @@ fn shards_of_crashed_node_move_shortly_after_lease_expiry() {
     for_seeds(0..10, |seed| {
         let mut cluster = Cluster::new(seed, 4, 0.0);
         cluster.run(ms(10_000), ms(60_000));
+        cluster.commit_next_assignment_quickly();
         cluster.world.inject(Fault::Crash(NodeId(3)));
         cluster.run(ms(3_500), ms(60_000));
         cluster.expect_balanced();

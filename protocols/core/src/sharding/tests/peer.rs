@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use greenroom_sim::{Boot, Effect, Node, NodeId, Received};
 
+use super::cluster::SHARDS;
 use super::*;
 
 /// A node and its boot count.
@@ -11,6 +12,14 @@ pub(super) type MemberId = (NodeId, u32);
 
 /// The number of nodes that can become leader, starting from node 0.
 pub(super) const LEADER_CANDIDATES: u32 = 3;
+
+/// An entity type, a shard number and an epoch.
+pub(super) type OwnedShard = (&'static str, u32, u64);
+
+/// Returns whether `node` hosts `entity_type`. Only nodes with odd IDs host [`USER`].
+pub(super) fn hosts(node: NodeId, entity_type: &str) -> bool {
+    entity_type == CART || node.0 % 2 == 1
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum PeerMessage {
@@ -47,8 +56,8 @@ pub(super) struct Peer {
     /// The node that this peer believes to be the leader.
     leader: NodeId,
     pub(super) now: Duration,
-    /// Handoff steps in progress, each with its completion time.
-    pending_steps: VecDeque<(Duration, HandoffStep)>,
+    /// The shards whose entities are stopping, each with the time at which they have stopped.
+    stopping: BTreeMap<OwnedShard, Duration>,
     effects: VecDeque<Effect<PeerMessage, Event>>,
 }
 
@@ -63,17 +72,37 @@ impl Peer {
             pending_renewals: BTreeMap::new(),
             leader: NodeId(0),
             now: boot.now,
-            pending_steps: VecDeque::new(),
+            stopping: BTreeMap::new(),
             effects: VecDeque::new(),
         };
+        for name in [CART, USER] {
+            if hosts(boot.node, name) {
+                peer.region
+                    .handle(boot.now, RegionInput::Host(name.to_owned()));
+            }
+        }
         peer.drain_outputs();
         peer
     }
 
-    /// Returns the `(shard, epoch)` pairs that this node believes it owns.
-    pub(super) fn owned_shards(&self, shard_count: u32) -> BTreeSet<(u32, u64)> {
-        let epoch = |shard| Some((shard, self.region.owned_epoch(self.now, shard)?));
-        (0..shard_count).filter_map(epoch).collect()
+    /// Returns the shards that this node believes it owns.
+    pub(super) fn owned_shards(&self) -> BTreeSet<OwnedShard> {
+        let shards = (0..SHARDS).flat_map(|shard| [(CART, shard), (USER, shard)]);
+        let owned =
+            |(name, shard)| Some((name, shard, self.region.owned_epoch(self.now, name, shard)?));
+        shards.filter_map(owned).collect()
+    }
+
+    fn stop_moving_shards(&mut self) {
+        for (name, shard, epoch) in self.owned_shards() {
+            if self.region.is_moving(name, shard) {
+                // Shards stop at different times, so that they are assigned in several batches.
+                let delay = ms(u64::from(self.id.0.0 * 40 + shard % 3 * 30));
+                self.stopping
+                    .entry((name, shard, epoch))
+                    .or_insert(self.now + delay);
+            }
+        }
     }
 
     fn send(&mut self, to: NodeId, message: PeerMessage) {
@@ -89,13 +118,8 @@ impl Peer {
                     // Try the next candidate if this one does not respond.
                     self.leader = NodeId((self.leader.0 + 1) % LEADER_CANDIDATES);
                 }
-                RegionOutput::Handoff(handoff) => {
-                    // Nodes with higher IDs take longer to complete a step.
-                    let delay = ms(u64::from(self.id.0.0) * 40);
-                    self.pending_steps
-                        .push_back((self.now + delay, handoff.step));
-                }
-                RegionOutput::Evict | RegionOutput::RefreshRoutes => {}
+                RegionOutput::RefreshRoutes => self.stop_moving_shards(),
+                RegionOutput::Evict => {}
             }
         }
         let Some((term_end, _, coordinator)) = &mut self.leadership else {
@@ -181,11 +205,14 @@ impl Machine for Peer {
 
     fn handle_timeout(&mut self, now: Duration) {
         self.now = now;
-        while let Some((_, step)) = self
-            .pending_steps
-            .pop_front_if(|(deadline, _)| *deadline <= now)
-        {
-            self.region.handle(now, RegionInput::HandoffStepDone(step));
+        // A shard is released even if its move has been withdrawn or its epoch has ended.
+        for ((name, shard, epoch), _) in self.stopping.extract_if(.., |_, at| *at <= now) {
+            let released = RegionInput::Released {
+                entity_type: name.to_owned(),
+                shard,
+                epoch,
+            };
+            self.region.handle(now, released);
         }
         self.region.handle_timeout(now);
         if let Some((_, _, coordinator)) = &mut self.leadership {
@@ -202,11 +229,11 @@ impl Machine for Peer {
         let leadership = self.leadership.as_ref();
         let coordinator_deadline =
             leadership.and_then(|(_, _, coordinator)| coordinator.poll_timeout());
-        let step_deadline = self.pending_steps.front().map(|(deadline, _)| *deadline);
+        let stop_deadline = self.stopping.values().copied().min();
         [
             self.region.poll_timeout(),
             coordinator_deadline,
-            step_deadline,
+            stop_deadline,
         ]
         .into_iter()
         .flatten()

@@ -66,17 +66,22 @@ fn shard_is_not_granted_before_assignment_commits() {
 
     coordinator.0.handle(coordinator.1, Input::Assigned);
     let outputs = coordinator.renew_for(ms(100), &renewals);
-    let grants_shards = |output: &Output<u32>| match output {
-        Output::Grant(_, grant) => !grant.owners.is_empty(),
-        Output::Assign(_) | Output::RecordLease(_) => false,
+    let grants_shards = |node| {
+        outputs.iter().any(|output| match output {
+            Output::Grant(to, grant) => *to == node && !grant.owners.is_empty(),
+            Output::Assign(_) | Output::RecordLease(_) => false,
+        })
     };
-    assert_eq!(
-        outputs
-            .iter()
-            .filter(|output| grants_shards(output))
-            .count(),
-        2
-    );
+    assert!(grants_shards(0) && grants_shards(1));
+}
+
+#[test]
+fn frequent_renewals_do_not_postpone_the_grant() {
+    let mut coordinator = TestCoordinator::new(assigned_map(|_| 0));
+    let renewals = [(0, renewal(1))];
+    coordinator.renew_for(ms(100), &renewals);
+    let outputs = coordinator.renew_for(ms(400), &renewals);
+    assert!(matches!(outputs[..], [Output::Grant(0, _)]));
 }
 
 #[test]
@@ -95,35 +100,60 @@ fn lease_is_not_granted_before_its_duration_commits() {
 /// akkadotnet/akka.net#6973: a shard took longer to stop than the coordinator waited, and was
 /// started on a second node while it was still running.
 #[test]
-fn shard_is_not_reassigned_until_its_owner_has_drained() {
-    let mut shard_map = ShardMap::default();
-    shard_map
-        .apply(ShardMapCommand::ClaimCoordinator)
-        .expect("claims always succeed");
-    let owners = (0..SHARDS).map(|shard| (shard, 0)).collect();
-    shard_map
-        .apply(ShardMapCommand::Assign(1, owners))
-        .expect("epoch is current");
-    let mut coordinator = TestCoordinator::new(shard_map);
-    // Node 1 has joined, and both nodes buffer messages for the shards that it will receive.
-    let step = |phase| HandoffStep {
-        coordinator_epoch: 1,
-        seq: 1,
-        phase,
-    };
-    let completed = |phase| LeaseRenewal {
-        completed_step: Some(step(phase)),
+fn shard_is_not_reassigned_until_its_owner_has_released_it() {
+    let mut coordinator = TestCoordinator::new(assigned_map(|_| 0));
+    // Node 1 has joined. Neither its own report nor one for another epoch releases a shard.
+    let released = |epoch| LeaseRenewal {
+        released: [(CART.to_owned(), [(0, epoch)].into())].into(),
         ..renewal(1)
     };
-    let (buffered, drained) = (
-        completed(HandoffPhase::Buffer),
-        completed(HandoffPhase::Drain),
-    );
-    let outputs =
-        coordinator.renew_for(ms(600_000), &[(0, buffered.clone()), (1, buffered.clone())]);
+    let outputs = coordinator.renew_for(ms(600_000), &[(0, released(0)), (1, released(1))]);
     assert!(!outputs.iter().any(is_assignment));
-    let outputs = coordinator.renew_for(ms(100), &[(0, drained), (1, buffered)]);
+    let outputs = coordinator.renew_for(ms(100), &[(0, released(1)), (1, renewal(1))]);
     assert!(outputs.iter().any(is_assignment));
+}
+
+#[test]
+fn expired_owner_gets_no_lease_while_its_shards_are_being_reassigned() {
+    let mut coordinator = TestCoordinator::new(assigned_map(|_| 0));
+    let outputs = coordinator.renew_for(ms(3_000), &[(1, renewal(1))]);
+    assert!(outputs.iter().any(is_assignment));
+    let is_grant = |output: &Output<u32>| matches!(output, Output::Grant(0, _));
+    let outputs = coordinator.renew_for(ms(1_000), &[(0, renewal(1)), (1, renewal(1))]);
+    assert!(!outputs.iter().any(is_grant));
+
+    coordinator.0.handle(coordinator.1, Input::Assigned);
+    assert!(coordinator.renew_for(ms(0), &[]).iter().any(is_grant));
+}
+
+#[test]
+fn renewal_with_too_many_types_or_too_long_a_name_is_not_accepted() {
+    let coordinator = TestCoordinator::new(assigned_map(|_| 0)).0;
+    let accepts = |count: usize, len: usize| {
+        coordinator.accepts(&LeaseRenewal {
+            entity_types: (0..count).map(|index| format!("{index:0len$}")).collect(),
+            ..renewal(0)
+        })
+    };
+    assert!(accepts(1_024, 256));
+    assert!(!accepts(1_025, 4));
+    assert!(!accepts(1, 257));
+}
+
+#[test]
+fn rejected_assignment_changes_nothing() {
+    let before = assigned_map(|_| 0);
+    for (name, shard) in [(USER, 0), (CART, SHARDS)] {
+        let complete = (0..SHARDS).map(|shard| (shard, 1)).collect();
+        let types = [
+            ("a".to_owned(), complete),
+            (name.to_owned(), [(shard, 1)].into()),
+        ];
+        let mut shard_map = before.clone();
+        let result = shard_map.apply(ShardMapCommand::Assign(1, types.into()));
+        assert_eq!(result, Err(ShardMapError::ShardMismatch));
+        assert_eq!(shard_map, before);
+    }
 }
 
 /// akka/akka-core#29185: after a network partition, the same entity ran on both sides.
@@ -135,10 +165,10 @@ fn partitioned_nodes_lose_their_shards_to_the_majority() {
     let isolated = [NodeId(3), NodeId(4)];
     cluster.world.inject(Fault::Partition(isolated.into()));
     cluster.run(ms(10_000), ms(60_000));
-    let owned_count = |node| cluster.world.node(node).owned_shards(SHARDS).len();
+    let owned_count = |node| cluster.world.node(node).owned_shards().len();
     assert_eq!(isolated.map(owned_count), [0, 0]);
     let others = [0, 1, 2].map(|node| owned_count(NodeId(node)));
-    assert_eq!(others.iter().sum::<usize>(), SHARDS as usize);
+    assert_eq!(others.iter().sum::<usize>(), 2 * SHARDS as usize);
     cluster.heal();
     cluster.run(ms(10_000), ms(60_000));
     cluster.expect_balanced();

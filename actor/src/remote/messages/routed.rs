@@ -1,0 +1,54 @@
+//! [`Routed`]: what one node sends to a shard of entities on another.
+
+use serde::{Deserialize, Serialize};
+
+use super::remote_message::RemoteMessage;
+use super::versions::Versions;
+use crate::refs::Reply;
+use crate::remote::association::codec_scope::Message;
+use crate::remote::wire::StopMode;
+
+/// A request to a shard whose entities handle `M`.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "M: Message")]
+pub(in crate::remote) enum Routed<M> {
+    /// A message for the entity with this key.
+    #[serde(rename = "m")]
+    Message(String, M),
+    /// Stops the entity with this key.
+    Stop(String, StopMode),
+    /// Follows the sender's earlier messages to the shard's owner, which replies with its node name
+    /// and epoch.
+    Flush(Reply<(String, u64)>),
+    /// The sender's last request on this reference. It continues as a `Flush`.
+    Close(Reply<(String, u64)>),
+    /// Answered by the receiving node, which has then taken over the sender's earlier messages.
+    Ping(Reply<()>),
+}
+
+impl<M> Routed<M> {
+    pub(super) fn try_map<N, E>(
+        self,
+        convert: impl FnOnce(M) -> Result<N, E>,
+    ) -> Result<Routed<N>, E> {
+        Ok(match self {
+            Self::Message(key, message) => Routed::Message(key, convert(message)?),
+            Self::Stop(key, mode) => Routed::Stop(key, mode),
+            Self::Flush(reply) => Routed::Flush(reply),
+            Self::Close(reply) => Routed::Close(reply),
+            Self::Ping(reply) => Routed::Ping(reply),
+        })
+    }
+}
+
+/// A shard has the name and the versions of its entities' messages.
+impl<M: RemoteMessage> RemoteMessage for Routed<M> {
+    const NAME: &'static str = M::NAME;
+    const IS_LOSS_TOLERANT: bool = M::IS_LOSS_TOLERANT;
+
+    fn versions(versions: &mut Versions<Self>) {
+        let declared = Versions::<M>::declared();
+        versions.accepted = declared.routed_accepted;
+        versions.downgrades = declared.routed_downgrades;
+    }
+}

@@ -1,0 +1,272 @@
+//! [`Handoff`]: finds a moment at which all entities of a moving shard can stop.
+//!
+//! # Design
+//!
+//! A store fences a whole shard, so the next owner cannot start any entity while one still runs
+//! here. The shard is therefore paused: its messages are held, and the running handlers finish.
+//! That does not end if a handler is slow, or asks an entity whose shard is paused too. So the
+//! pause is short. After it, only the entities that were busy stay blocked, the others work on, and
+//! the shard is paused again once the busy ones have stopped.
+//!
+//! This polls, because a notification at the end of each handler would slow down all actors.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::host::Host;
+use super::router::Router;
+use crate::entities::unescape_key;
+use crate::remote::messages::remote_message::RemoteMessage;
+use crate::tree::{ActorState, AnyCell, flag};
+
+/// The longest first pause of a shard. Each further one can be twice as long as the previous one,
+/// so that a shard in which slow handlers overlap still moves.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The state of the attempt to release a shard.
+#[derive(Default)]
+pub(super) struct Handoff {
+    listing: Listing,
+    /// The entities of the shard that have not terminated.
+    residents: BTreeMap<String, Resident>,
+    /// The keys that were busy at the end of the last pause, and get no messages.
+    blocked: BTreeSet<String>,
+    /// The blocked keys that then took longer than a first pause to stop.
+    slow: BTreeSet<String>,
+    /// The end of the current pause.
+    paused_until: Option<Instant>,
+    pauses: u32,
+}
+
+/// The progress of the search for the entities that existed before the handoff began.
+#[derive(Default, PartialEq, Eq)]
+enum Listing {
+    #[default]
+    Due,
+    Started,
+    Done,
+}
+
+struct Resident {
+    cell: Arc<dyn AnyCell>,
+    /// When the entity was first asked to stop.
+    stopping_since: Option<Instant>,
+    /// When it was last seen in a handler.
+    active_at: Instant,
+}
+
+impl Resident {
+    /// Takes the next step to stop an entity that gets no messages.
+    fn stop(&mut self, handoff_timeout: Duration, now: Instant) {
+        let (cell, header) = (&self.cell, self.cell.header());
+        let since = *self.stopping_since.get_or_insert(now);
+        let is_passivated = header.stats.state() == ActorState::Passivated;
+        // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
+        let limit = match header.stats.is_active() || cell.len_and_capacity().0 > 0 {
+            true => handoff_timeout,
+            false => header.spec.stop_grace + (self.active_at.max(since) - since),
+        };
+        if header.stats.is_active() {
+            self.active_at = now;
+        }
+        if now - since >= limit && !header.has_flag(flag::KILL) {
+            tracing::warn!(
+                entity = %cell.path(), ?limit,
+                "killing an entity that did not stop in time while its shard is moving"
+            );
+            Arc::clone(cell).kill();
+        } else if is_passivated && cell.len_and_capacity().0 == 0 {
+            Arc::clone(cell).stop();
+        } else if header.set_flags(flag::PASSIVATE) == 0 {
+            // A new instance does not inherit the request.
+            cell.wake();
+        }
+    }
+}
+
+impl Handoff {
+    /// Returns whether the entity `key` may get a message.
+    pub(super) fn admits(&self, key: &str) -> bool {
+        self.paused_until.is_none() && !self.blocked.contains(key)
+    }
+
+    pub(super) fn add(&mut self, key: &str, cell: Arc<dyn AnyCell>) {
+        if self
+            .residents
+            .get(key)
+            .is_none_or(|it| it.cell.id() != cell.id())
+        {
+            let (stopping_since, active_at) = (None, Instant::now());
+            self.residents.insert(
+                key.to_owned(),
+                Resident {
+                    cell,
+                    stopping_since,
+                    active_at,
+                },
+            );
+        }
+    }
+
+    /// Waits for the blocked entities. Returns `true` once the shard should be paused.
+    fn wait_for_blocked(&mut self, handoff_timeout: Duration, now: Instant) -> bool {
+        if !self
+            .blocked
+            .iter()
+            .any(|key| self.residents.contains_key(key))
+        {
+            return true;
+        }
+        let mut is_asking = false;
+        for key in &self.blocked {
+            if let Some(resident) = self.residents.get_mut(key) {
+                resident.stop(handoff_timeout, now);
+                is_asking |= !resident.cell.wait_targets().is_empty();
+                if resident
+                    .stopping_since
+                    .is_some_and(|it| now - it > FIRST_PAUSE)
+                {
+                    self.slow.insert(key.clone());
+                }
+            }
+        }
+        // An entity that has stopped resumes, so that it does not wait for the others. A slow one
+        // would spoil the next pause, and resumes only if one of them may be waiting for it.
+        self.blocked.retain(|key| {
+            self.residents.contains_key(key) || (self.slow.contains(key) && !is_asking)
+        });
+        self.slow.retain(|key| self.blocked.contains(key));
+        false
+    }
+
+    /// Stops the entities of the paused shard, or ends the pause.
+    fn stop_residents(&mut self, handoff_timeout: Duration, now: Instant) {
+        let is_busy = |resident: &Resident| resident.cell.load() > 0;
+        // The idle entities keep their state unless this pause is likely to succeed.
+        let is_quiet = !self.residents.values().any(is_busy);
+        if self.paused_until.is_some_and(|until| until <= now) {
+            let busy = self.residents.iter();
+            let busy = busy.filter(|(_, it)| is_busy(it) || it.stopping_since.is_some());
+            self.blocked = busy
+                .map(|(key, _)| key)
+                .chain(&self.slow)
+                .cloned()
+                .collect();
+            self.paused_until = None;
+        } else if is_quiet {
+            for resident in self.residents.values_mut() {
+                resident.stop(handoff_timeout, now);
+            }
+        }
+    }
+}
+
+impl<M: RemoteMessage> Host<M> {
+    /// Advances the handoff. Returns `true` once the shard has no entities and can be released.
+    fn advance_handoff(&mut self, router: &Router<M>) -> bool {
+        let Some(mut handoff) = self.handoff.take_if(|it| it.listing == Listing::Done) else {
+            return false;
+        };
+        let (timeout, now) = (router.config.handoff_timeout, Instant::now());
+        let residents = &mut handoff.residents;
+        residents.retain(|_, it| it.cell.header().stop_reason().is_none());
+        if handoff.paused_until.is_none() && handoff.wait_for_blocked(timeout, now) {
+            let longest = FIRST_PAUSE.saturating_mul(1 << handoff.pauses.min(16));
+            // Of two shards that wait for each other, one must resume first.
+            let jitter = 0.5 + router.environment().jitter() / 2.0;
+            handoff.paused_until = Some(now + longest.min(timeout).mul_f64(jitter));
+            handoff.pauses += 1;
+            for (key, resident) in &handoff.residents {
+                self.recall(key, &resident.cell);
+            }
+        }
+        let is_done = handoff.paused_until.is_some() && handoff.residents.is_empty();
+        if handoff.paused_until.is_some() {
+            handoff.stop_residents(timeout, now);
+        }
+        self.handoff = Some(handoff);
+        is_done
+    }
+}
+
+impl<M: RemoteMessage> Router<M> {
+    pub(super) async fn run_handoffs(self: Arc<Self>) -> Option<Vec<(u32, u64)>> {
+        while !self.is_closed() {
+            let moving: Vec<u32> = self.moving.lock().iter().copied().collect();
+            if moving.is_empty() {
+                self.moving_changed.notified().await;
+                continue;
+            }
+            self.list_residents(&moving);
+            let released = moving.into_iter();
+            let released: Vec<_> = released.filter_map(|shard| self.advance(shard)).collect();
+            if !released.is_empty() {
+                return Some(released);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        None
+    }
+
+    /// Finds the entities of the handoffs that have just begun, in one pass for all of them.
+    fn list_residents(&self, moving: &[u32]) {
+        let with_handoff = |shard: u32, change: &mut dyn FnMut(&mut Handoff)| {
+            let mut shard = self.shards[shard as usize].lock();
+            let handoff = shard.host.as_mut().and_then(|it| it.handoff.as_deref_mut());
+            handoff.into_iter().for_each(change);
+        };
+        let mut found = BTreeMap::<u32, Vec<_>>::new();
+        for &shard in moving {
+            with_handoff(shard, &mut |handoff| {
+                if handoff.listing == Listing::Due {
+                    handoff.listing = Listing::Started;
+                    found.insert(shard, Vec::new());
+                }
+            });
+        }
+        if found.is_empty() {
+            return;
+        }
+        for cell in self.cells() {
+            let key = unescape_key(&cell.header().name).into_owned();
+            if let Some(cells) = found.get_mut(&self.shard_of(&key)) {
+                cells.push((key, cell));
+            }
+        }
+        for (shard, mut cells) in found {
+            with_handoff(shard, &mut |handoff| {
+                if handoff.listing == Listing::Started {
+                    // An entity that a message has added since is the newer one.
+                    cells.retain(|(key, _)| !handoff.residents.contains_key(key));
+                    cells
+                        .drain(..)
+                        .for_each(|(key, cell)| handoff.add(&key, cell));
+                    handoff.listing = Listing::Done;
+                }
+            });
+        }
+    }
+
+    /// Advances the handoff of a shard. Returns the shard and its epoch if that has released it.
+    fn advance(self: &Arc<Self>, number: u32) -> Option<(u32, u64)> {
+        let mut shard = self.shards[number as usize].lock();
+        let host = shard.host.as_mut().filter(|host| host.handoff.is_some());
+        let Some(host) = host else {
+            self.moving.lock().remove(&number);
+            return None;
+        };
+        let (is_done, epoch) = (host.advance_handoff(self), host.epoch);
+        // This node's marker must not find the shard released, and queue up behind itself.
+        let is_done = is_done && shard.link.is_none();
+        if is_done {
+            shard.release();
+        }
+        shard.wake_pump(self);
+        is_done.then_some((number, epoch))
+    }
+}

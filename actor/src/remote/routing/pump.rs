@@ -1,0 +1,322 @@
+//! [`Pump`]: the task that empties the buffers of a shard. It runs only while they are in use.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+
+use super::host::Outlet;
+use super::router::{Router, ShardOwner};
+use super::shard::{Link, Shard};
+use crate::failure::Failure;
+use crate::mailbox::{RefusalReason, Refused};
+use crate::refs::{ActorRef, Reply};
+use crate::remote::link::peer_state::PeerState;
+use crate::remote::messages::lookup::RemoteLookupError;
+use crate::remote::messages::remote_message::RemoteMessage;
+use crate::remote::messages::routed::Routed;
+use crate::remote::node::Peer;
+
+/// The interval at which expired messages are removed from the buffers.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The first and the longest delay before the next attempt to reach an owner or an entity.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
+
+/// The time after which a lookup is repeated, because it may have been lost with a connection.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time without a way to the owner after which a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+
+/// The new link of a shard, which is `None` if its owner is on this node.
+type Connected<M> = Result<Option<Box<Link<M>>>, RemoteLookupError>;
+
+struct Pump<M: Send + 'static> {
+    router: Arc<Router<M>>,
+    shard: u32,
+    /// The change of the link that is in progress, and the epoch of the owner that it leads to.
+    connecting: Option<(u64, BoxFuture<'static, Connected<M>>)>,
+    expiry: Pin<Box<Sleep>>,
+    retry: Option<Pin<Box<Sleep>>>,
+    /// The last time at which the queue was empty or got shorter.
+    progress_at: Instant,
+}
+
+impl<M: RemoteMessage> Shard<M> {
+    /// Makes the pump check the shard, and starts it if there is work.
+    pub(super) fn wake_pump(&mut self, router: &Arc<Router<M>>) {
+        if let Some(pump) = &self.pump {
+            pump.wake_by_ref();
+        } else if self.has_work()
+            && let Some(runtime) = router.environment().runtime()
+        {
+            self.pump = Some(Waker::noop().clone());
+            let task = Box::pin(Pump::run(Arc::clone(router), self.number));
+            router.environment().spawner.spawn(runtime, task);
+        }
+    }
+}
+
+impl<M: RemoteMessage> Pump<M> {
+    async fn run(router: Arc<Router<M>>, shard: u32) {
+        let mut pump = Self {
+            router,
+            shard,
+            connecting: None,
+            expiry: Box::pin(sleep(EXPIRY_INTERVAL)),
+            retry: None,
+            progress_at: Instant::now(),
+        };
+        poll_fn(|cx| pump.poll(cx)).await;
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let router = Arc::clone(&self.router);
+        let connected = match &mut self.connecting {
+            Some((_, connecting)) => connecting.poll_unpin(cx),
+            None => Poll::Pending,
+        };
+        let (mut refused, mut shard) = (Vec::new(), router.shards[self.shard as usize].lock());
+        if router.is_closed() {
+            return Poll::Ready(());
+        }
+        let before = (shard.queue.len(), shard.buffered());
+        if let Poll::Ready(connected) = connected
+            && let Err(error) = self.finish_connecting(&mut shard, connected)
+        {
+            let queue = std::mem::take(&mut shard.queue);
+            drop(shard);
+            let failure = Failure::from(error);
+            queue
+                .into_iter()
+                .for_each(|it| router.fail(it.envelope, &failure));
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        refused.extend(shard.discarded.drain(..).map(|queued| Refused {
+            envelope: queued.envelope,
+            reason: RefusalReason::Stopped,
+        }));
+        // Held messages first, because that makes room for those in the queue.
+        let pump_host = |shard: &mut Shard<M>, refused: &mut _, cx: &mut Context<'_>| {
+            shard
+                .host
+                .as_mut()
+                .is_some_and(|host| host.pump(&router, refused, cx))
+        };
+        let mut must_retry = pump_host(&mut shard, &mut refused, cx);
+        if !shard.queue.is_empty() {
+            shard.pump_queue(&router, &mut refused, cx);
+            must_retry |= pump_host(&mut shard, &mut refused, cx);
+        }
+        if shard.queue.is_empty() || shard.queue.len() < before.0 {
+            self.progress_at = Instant::now();
+        }
+        self.poll_timers(&mut shard, must_retry, &mut refused, cx);
+        let has_moved = shard.queue.len() < before.0 || shard.buffered() < before.1;
+        if self.start_connecting(&shard) || (has_moved && !shard.queue.is_empty()) {
+            cx.waker().wake_by_ref();
+        }
+        let mut waiters = Vec::new();
+        if shard.queue.len() < router.config.buffer_size {
+            waiters = shard.waiters.take_all_wakers();
+        }
+        let is_done = !shard.has_work() && self.connecting.is_none();
+        shard.pump = (!is_done).then(|| cx.waker().clone());
+        // A waker or a dead letter can send to this shard.
+        drop(shard);
+        waiters.into_iter().for_each(Waker::wake);
+        for Refused { envelope, reason } in refused {
+            router.refuse(envelope, reason);
+        }
+        match is_done {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }
+
+    fn poll_timers(
+        &mut self,
+        shard: &mut Shard<M>,
+        must_retry: bool,
+        refused: &mut Vec<Refused<Routed<M>>>,
+        cx: &mut Context<'_>,
+    ) {
+        self.retry
+            .take_if(|retry| !must_retry || retry.poll_unpin(cx).is_ready());
+        if must_retry && self.retry.is_none() {
+            _ = self
+                .retry
+                .insert(Box::pin(sleep(RETRY_DELAYS[0])))
+                .poll_unpin(cx);
+        }
+        while self.expiry.poll_unpin(cx).is_ready() {
+            self.expiry.as_mut().reset(Instant::now() + EXPIRY_INTERVAL);
+            if self.progress_at.elapsed() >= WARN_AFTER
+                && let Some(suppressed) = self.router.warnings.lock().admit()
+            {
+                let owner = shard.route.owner.as_ref().map(|owner| &owner.node);
+                tracing::warn!(
+                    entity_type = self.router.name(),
+                    shard = self.shard,
+                    ?owner,
+                    suppressed,
+                    messages = shard.queue.len(),
+                    has_lease = self.router.has_lease(),
+                    "messages are waiting for their shard; check that a reachable node hosts this \
+                     entity type, and that the cluster has a quorum"
+                );
+            }
+            shard.remove_expired(refused);
+        }
+    }
+
+    /// Replaces the link. Fails if the owner cannot handle the queued messages.
+    fn finish_connecting(
+        &mut self,
+        shard: &mut Shard<M>,
+        connected: Connected<M>,
+    ) -> Result<(), RemoteLookupError> {
+        let epoch = self.connecting.take().map(|(epoch, _)| epoch);
+        if connected.is_ok() || epoch == Some(shard.epoch()) {
+            shard.link = None;
+            shard.link = connected?;
+        }
+        Ok(())
+    }
+
+    /// Starts to replace the link if it cannot be used. Returns whether it did.
+    fn start_connecting(&mut self, shard: &Shard<M>) -> bool {
+        self.connecting
+            .take_if(|(epoch, _)| *epoch != shard.epoch());
+        let Some(owner) = shard.route.owner.clone() else {
+            return false;
+        };
+        let is_connected = shard.link.as_ref().is_some_and(|link| link.is_connected());
+        let needs_link = !shard.queue.is_empty() && !owner.is_local && !is_connected;
+        if self.connecting.is_some() || !(needs_link || shard.has_stale_link()) {
+            return false;
+        }
+        let previous = shard.link.as_ref();
+        let previous = previous.map(|it| (it.peer.clone(), it.epoch, it.outlet.actor.clone()));
+        let (epoch, router) = (owner.epoch, Arc::clone(&self.router));
+        let connect = router.connect(self.shard, previous, owner);
+        self.connecting = Some((epoch, Box::pin(connect)));
+        true
+    }
+}
+
+impl<M: RemoteMessage> Router<M> {
+    /// Returns the link on which messages arrive after those that were sent on `previous`.
+    async fn connect(
+        self: Arc<Self>,
+        shard: u32,
+        previous: Option<(Peer, u64, ActorRef<Routed<M>>)>,
+        owner: ShardOwner,
+    ) -> Connected<M> {
+        let (mut delay, mut is_needed) = (RETRY_DELAYS[0], true);
+        if let Some((peer, epoch, endpoint)) = &previous
+            && *epoch < owner.epoch
+        {
+            is_needed = false;
+            // The earlier messages may wait at this node and move again, so keep a way to it.
+            if self.config.has_shared_epochs
+                && self.live_nodes.lock().iter().any(|it| it == peer.name())
+                && let Some((node, epoch)) = self.flush(peer.clone(), endpoint, Routed::Close).await
+                && node != self.node.name()
+            {
+                is_needed = true;
+                if epoch != owner.epoch
+                    && let Some(link) = self.lookup(shard, &node, epoch).await?
+                {
+                    return Ok(Some(link));
+                }
+            }
+        }
+        if !is_needed || owner.is_local {
+            return Ok(None);
+        }
+        loop {
+            if let Some((peer, epoch, endpoint)) = previous.clone()
+                && epoch >= owner.epoch
+            {
+                // Another reference to the same shard would not keep the order.
+                let outlet = Outlet::new(endpoint);
+                let link = Link {
+                    peer,
+                    epoch,
+                    outlet,
+                };
+                if link.is_connected() {
+                    return Ok(Some(Box::new(link)));
+                }
+            }
+            if let Some(link) = self.lookup(shard, &owner.node, owner.epoch).await? {
+                return Ok(Some(link));
+            }
+            sleep(delay).await;
+            delay = RETRY_DELAYS[1].min(delay * 2);
+        }
+    }
+
+    /// Sends `marker` after the earlier messages to `endpoint`, and returns its reply. Returns
+    /// `None` if they may have been lost.
+    pub(super) async fn flush<R: Send + 'static>(
+        &self,
+        mut peer: Peer,
+        endpoint: &ActorRef<Routed<M>>,
+        marker: fn(Reply<R>) -> Routed<M>,
+    ) -> Option<R> {
+        let deadline = Instant::now() + self.config.handoff_timeout;
+        loop {
+            // A node that is only reconnecting still has messages to forward.
+            let reconnected = wait_while(&mut peer, |state| *state == PeerState::Disconnected);
+            timeout(LOOKUP_TIMEOUT, reconnected).await.ok()?;
+            if peer.state() != PeerState::Connected || Instant::now() >= deadline {
+                return None;
+            }
+            let flush = endpoint.ask(marker).timeout(deadline - Instant::now());
+            let disconnected = wait_while(&mut peer, |state| *state == PeerState::Connected);
+            if let Either::Right((holder, _)) = select(pin!(disconnected), flush).await {
+                return holder.ok();
+            }
+        }
+    }
+
+    /// Looks up `shard` on `node` once. Fails only if the node has another type of messages.
+    async fn lookup(&self, shard: u32, node: &str, epoch: u64) -> Connected<M> {
+        let peer = self.node.peer(node);
+        let Some(peer) = peer.filter(|peer| peer.state() == PeerState::Connected) else {
+            return Ok(None);
+        };
+        let name = match self.config.has_shared_epochs {
+            true => format!("{}/{shard}/{epoch}", self.name()),
+            false => format!("{}/{shard}/", self.name()),
+        };
+        match timeout(LOOKUP_TIMEOUT, peer.lookup(&name)).await {
+            Ok(Ok(endpoint)) => {
+                let outlet = Outlet::new(endpoint);
+                Ok(Some(Box::new(Link {
+                    peer,
+                    epoch,
+                    outlet,
+                })))
+            }
+            Ok(Err(error @ RemoteLookupError::TypeMismatch { .. })) => Err(error),
+            Ok(Err(_)) | Err(_) => Ok(None),
+        }
+    }
+}
+
+async fn wait_while(peer: &mut Peer, condition: fn(&PeerState) -> bool) {
+    let mut state = peer.state();
+    while condition(&state) {
+        state = peer.changed().await;
+    }
+}

@@ -1,0 +1,447 @@
+//! [`Router`]: the shards of one entity type on one node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::{self, Display};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::mem::take;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::entity_ref::RoutedRef;
+use super::shard::Shard;
+use crate::behavior::Actor;
+use crate::codec::{decode_key, encode_key};
+use crate::dead_letters::DeadLetterReason;
+use crate::entities::{Entities, EntityError, SpawnEntities, check_key, escape, unescape_key};
+use crate::environment::Environment;
+use crate::failure::{Failure, catch_panic};
+use crate::id::{ActorId, ActorPath};
+use crate::mailbox::{Envelope, HandlerStatus, RefusalReason, StartDecision};
+use crate::refs::{ActorRef, Watcher, WatcherId};
+use crate::remote::messages::remote_message::RemoteMessage;
+use crate::remote::messages::routed::Routed;
+use crate::remote::node::Node;
+use crate::remote::warning_limiter::WarningLimiter;
+use crate::runtime::SpawnError;
+use crate::signal::{StopReason, Terminated};
+use crate::sync::Mutex;
+use crate::tree::{AnyCell, flag};
+
+/// The interval at which a node that is leaving checks whether it has forwarded everything.
+const SETTLE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The settings of the routing for one entity type.
+#[derive(Debug, Clone)]
+pub struct RouterConfig {
+    /// The number of shards.
+    pub shard_count: u32,
+    /// Returns the shard of a key's text, given the number of shards.
+    pub shard_of: fn(&str, u32) -> u32,
+    /// The most messages that are buffered for a shard.
+    pub buffer_size: usize,
+    /// How long a moving shard waits for one handler.
+    pub handoff_timeout: Duration,
+    /// Whether all nodes agree on the epochs. If not, the order of messages is lost in a move.
+    pub has_shared_epochs: bool,
+}
+
+/// The owner of a shard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShardOwner {
+    /// The name of the owner's node.
+    pub node: String,
+    /// A number that is higher than that of each previous owner.
+    pub epoch: u64,
+    /// Whether the owner is this process.
+    pub is_local: bool,
+}
+
+/// What a node knows about a shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShardRoute {
+    /// The last known owner.
+    pub owner: Option<ShardOwner>,
+    /// Whether this node owns the shard and should release it.
+    pub is_moving: bool,
+}
+
+/// The counters of the routing for one entity type on one node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RouterStats {
+    /// The messages that wait for an owner, a connection or a full mailbox.
+    pub buffered: usize,
+    /// The sends that found the buffer of their shard full.
+    pub buffer_full: u64,
+    /// The shards that this node is trying to release.
+    pub moving: usize,
+}
+
+/// The routing for one entity type, as its placement controls it.
+pub trait ShardRouter: Send + Sync {
+    /// Replaces the route of each shard. `live_nodes` may still forward messages.
+    fn set_routes(self: Arc<Self>, routes: Vec<ShardRoute>, live_nodes: Vec<String>);
+
+    /// Sets the time until which the routes may be used. Call it after `set_routes`.
+    fn set_lease(self: Arc<Self>, expiry: Instant);
+
+    /// Kills all local entities, because the lease has expired. The messages in their mailboxes are
+    /// handled if this node keeps the shard, and otherwise fail.
+    fn evict(self: Arc<Self>);
+
+    /// Stops the entities of the moving shards until some are released. Returns those with their
+    /// epochs, or `None` once the entities' supervisor has terminated.
+    fn release_moving(self: Arc<Self>) -> BoxFuture<'static, Option<Vec<(u32, u64)>>>;
+
+    /// Waits until this node has forwarded the messages of other nodes, and their replies. For up
+    /// to `grace`, it also waits for its own messages, and for senders that still use an old route.
+    fn settle(self: Arc<Self>, grace: Duration) -> BoxFuture<'static, ()>;
+
+    /// Returns the counters.
+    fn stats(&self) -> RouterStats;
+}
+
+type GetFn<M> = dyn Fn(&str) -> Result<ActorRef<M>, RefusalReason> + Send + Sync;
+type WatchFn = Box<dyn FnOnce(Terminated) + Send>;
+
+pub(super) struct Router<M: Send + 'static> {
+    pub(super) node: Node,
+    pub(super) config: RouterConfig,
+    pub(super) supervisor: Arc<dyn AnyCell>,
+    /// Returns the entity on this node for the text of a key, and creates it if necessary.
+    pub(super) get_local: Box<GetFn<M>>,
+    pub(super) shards: Box<[Mutex<Shard<M>>]>,
+    /// The number of open remote references to each shard. Not in the shard, because they are
+    /// dropped under locks that a send takes after that of the shard.
+    pub(super) endpoints: Box<[AtomicUsize]>,
+    /// The end of the lease, in microseconds of the system's uptime.
+    lease_expiry: AtomicU64,
+    pub(super) live_nodes: Mutex<Vec<String>>,
+    pub(super) moving: Mutex<BTreeSet<u32>>,
+    pub(super) moving_changed: Notify,
+    pub(super) buffer_full: AtomicU64,
+    pub(super) warnings: Mutex<WarningLimiter>,
+    /// The watchers of references, which stay valid until the router is closed.
+    watchers: Mutex<BTreeMap<(ActorId, WatcherId), WatchFn>>,
+    is_closed: AtomicBool,
+    /// Keeps the sender of a key from choosing the ID of its references.
+    id_secret: u64,
+}
+
+/// Spawns `entities`, and returns a handle whose references reach them on any node.
+///
+/// # Errors
+///
+/// Fails if the entities cannot be spawned.
+///
+/// # Cancel safety
+///
+/// If cancelled, nothing is left running.
+pub async fn route_entities<K, A>(
+    node: &Node,
+    entities: SpawnEntities<'_, K, A>,
+    config: RouterConfig,
+) -> Result<(Entities<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
+where
+    K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
+    A: Actor<Msg: RemoteMessage>,
+{
+    let mut entities = match node.propagates_traces() {
+        true => entities.trace_messages().sharded().await?,
+        false => entities.sharded().await?,
+    };
+    let local = entities.clone();
+    let get_local = move |text: &str| {
+        if let Some(entity) = local.find(&escape(text)) {
+            return Ok(entity);
+        }
+        // The key's traits are user code, and its text may come from another release.
+        match catch_panic(|| decode_key::<K>(text).map(|key| local.get_local(&key))) {
+            Ok(Ok(Ok(entity))) => Ok(entity),
+            Ok(Ok(Err(EntityError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped)))) => {
+                Err(RefusalReason::Stopped)
+            }
+            result => {
+                let (entity_type, error) = (local.name(), result.map(|it| it.map(Result::err)));
+                tracing::error!(entity_type, ?error, "cannot create a sharded entity");
+                Err(RefusalReason::ClosurePanicked)
+            }
+        }
+    };
+    let router = Router::start(node, entities.supervisor(), Box::new(get_local), config);
+    let shared = Arc::clone(&router);
+    entities.routing = Some(Arc::new(move |key: &K| {
+        let text = encode_key(key).map_err(|error| EntityError::KeyRejected(error.to_string()))?;
+        check_key(&text)?;
+        match shared.is_closed() {
+            true => Err(SpawnError::ShuttingDown.into()),
+            false => Ok(RoutedRef::entity(&shared, text)),
+        }
+    }));
+    Ok((entities, router))
+}
+
+impl<M: RemoteMessage> Router<M> {
+    fn start(
+        node: &Node,
+        supervisor: Arc<dyn AnyCell>,
+        get_local: Box<GetFn<M>>,
+        config: RouterConfig,
+    ) -> Arc<Self> {
+        let shards = 0..config.shard_count;
+        let router = Arc::new(Self {
+            node: node.clone(),
+            get_local,
+            shards: shards.clone().map(Shard::new).map(Mutex::new).collect(),
+            endpoints: shards.map(|_| AtomicUsize::new(0)).collect(),
+            lease_expiry: AtomicU64::new(0),
+            live_nodes: Mutex::default(),
+            moving: Mutex::default(),
+            moving_changed: Notify::new(),
+            buffer_full: AtomicU64::new(0),
+            warnings: Mutex::default(),
+            watchers: Mutex::default(),
+            is_closed: AtomicBool::new(false),
+            id_secret: supervisor.environment().random(),
+            supervisor,
+            config,
+        });
+        let published = Arc::downgrade(&router);
+        node.publish_prefix(router.name(), move |name| {
+            published.upgrade()?.resolve(name)
+        });
+        let (owner, environment) = (Arc::clone(&router), router.environment());
+        router.supervisor.watch(Watcher {
+            id: WatcherId::new(environment, environment.next_id()),
+            callback: Box::new(move |_| owner.close()),
+        });
+        router
+    }
+
+    /// Answers a lookup of `shard/epoch`, or of `shard/` if epochs are not shared.
+    fn resolve(self: Arc<Self>, name: &str) -> Option<ActorRef<Routed<M>>> {
+        let (shard, epoch) = name.split_once('/')?;
+        let (shard, epoch) = (shard.parse::<u32>().ok()?, epoch.parse::<u64>().ok());
+        let owner = self
+            .shards
+            .get(shard as usize)?
+            .lock()
+            .route
+            .owner
+            .clone()?;
+        // A node that knew less than the sender would forward messages back to an earlier owner.
+        let is_known = epoch.map_or(owner.is_local, |epoch| epoch <= owner.epoch);
+        (is_known && !self.is_closed()).then(|| RoutedRef::endpoint(&self, shard, epoch))
+    }
+
+    fn close(self: Arc<Self>) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.moving_changed.notify_one();
+        for shard in &self.shards {
+            let (queued, wakers) = shard.lock().close();
+            for queued in queued {
+                self.refuse(queued.envelope, RefusalReason::Stopped);
+            }
+            wakers.for_each(std::task::Waker::wake);
+        }
+        let watchers = take(&mut *self.watchers.lock());
+        for ((id, _), callback) in watchers {
+            callback(self.terminated(id));
+        }
+    }
+
+    /// Fails a message that was accepted, and records it as a dead letter.
+    pub(super) fn refuse(&self, envelope: Envelope<Routed<M>>, refusal: RefusalReason) {
+        if let Some(attachment) = &envelope.attachment {
+            attachment.on_refused(refusal);
+        }
+        self.dead_letter(envelope.message, refusal.dead_letter_reason());
+    }
+
+    /// Like `refuse`, but an ask fails as if its handler had, so that its caller gets the cause.
+    pub(super) fn fail(&self, envelope: Envelope<Routed<M>>, failure: &Failure) {
+        let attachment = envelope.attachment;
+        let attachment = attachment.filter(|it| it.on_start(0) == StartDecision::Proceed);
+        self.dead_letter(envelope.message, DeadLetterReason::Failed(failure.clone()));
+        attachment.inspect(|it| it.on_poll_end(&HandlerStatus::Failed(failure.clone())));
+    }
+
+    fn dead_letter(&self, routed: Routed<M>, reason: DeadLetterReason) {
+        if let Routed::Message(key, message) = routed {
+            let (sink, variant) = (&self.environment().dead_letters, std::any::type_name::<M>());
+            sink.record(|| self.path(&key), variant, reason, Some(message));
+        }
+    }
+}
+
+impl<M: Send + 'static> Router<M> {
+    pub(super) fn name(&self) -> &str {
+        &self.supervisor.header().name
+    }
+
+    pub(super) fn environment(&self) -> &Arc<Environment> {
+        self.supervisor.environment()
+    }
+
+    pub(super) fn path(&self, key: &str) -> ActorPath {
+        self.supervisor.path().child(&escape(key))
+    }
+
+    pub(super) fn shard_of(&self, key: &str) -> u32 {
+        (self.config.shard_of)(key, self.config.shard_count)
+    }
+
+    /// Returns the ID that all references to `key` share. Its highest bit sets it apart from the
+    /// IDs that the system counts up.
+    pub(super) fn id_of(&self, key: &str) -> ActorId {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        ActorId::new(hasher.hash_one((self.id_secret, key)) | 1 << 63)
+    }
+
+    /// Reads the clock, because that is how a process that was paused notices an expired lease.
+    pub(super) fn has_lease(&self) -> bool {
+        (self.environment().uptime().as_micros() as u64) < self.lease_expiry.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether an entity that has stopped will not be created again.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.supervisor.header().has_flag(flag::STOP | flag::KILL)
+    }
+
+    /// Returns the entities on this node, in no particular order.
+    pub(super) fn cells(&self) -> Vec<Arc<dyn AnyCell>> {
+        let children = self.supervisor.header().children.lock();
+        children
+            .as_ref()
+            .map(|it| it.unordered())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn cell(&self, key: &str) -> Option<Arc<dyn AnyCell>> {
+        let children = self.supervisor.header().children.lock();
+        children.as_ref()?.find(&escape(key))
+    }
+
+    pub(super) fn watch(&self, id: ActorId, watcher: Watcher) {
+        let mut watchers = self.watchers.lock();
+        if self.is_closed() {
+            drop(watchers);
+            return (watcher.callback)(self.terminated(id));
+        }
+        let replaced = watchers.insert((id, watcher.id), watcher.callback);
+        drop((watchers, replaced));
+    }
+
+    pub(super) fn unwatch(&self, id: ActorId, watcher: WatcherId) {
+        let removed = self.watchers.lock().remove(&(id, watcher));
+        drop(removed);
+    }
+
+    fn terminated(&self, id: ActorId) -> Terminated {
+        Terminated {
+            id,
+            path: self.supervisor.path(),
+            reason: StopReason::Stopped,
+        }
+    }
+}
+
+impl<M: RemoteMessage> ShardRouter for Router<M> {
+    fn set_routes(self: Arc<Self>, routes: Vec<ShardRoute>, live_nodes: Vec<String>) {
+        *self.live_nodes.lock() = live_nodes;
+        for ((number, shard), route) in (0..).zip(&self.shards).zip(routes) {
+            let is_moving = route.is_moving;
+            shard.lock().set_route(&self, route);
+            if is_moving && self.moving.lock().insert(number) {
+                self.moving_changed.notify_one();
+            }
+        }
+    }
+
+    fn set_lease(self: Arc<Self>, expiry: Instant) {
+        let had_lease = self.has_lease();
+        let expiry = expiry.saturating_duration_since(self.environment().origin);
+        self.lease_expiry
+            .store(expiry.as_micros() as u64, Ordering::Release);
+        if !had_lease && self.has_lease() {
+            self.shards.iter().for_each(|it| it.lock().wake_pump(&self));
+        }
+    }
+
+    fn evict(self: Arc<Self>) {
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            shard.expire_lease();
+            shard.wake_pump(&self);
+        }
+        let mut cells = self.cells();
+        // A seeded run must be reproducible.
+        cells.sort_unstable_by_key(|cell| cell.id());
+        for cell in cells {
+            let key = unescape_key(&cell.header().name).into_owned();
+            let mut shard = self.shards[self.shard_of(&key) as usize].lock();
+            if let Some(host) = &mut shard.host {
+                host.recall(&key, &cell);
+            }
+            shard.wake_pump(&self);
+            drop(shard);
+            cell.kill();
+        }
+    }
+
+    fn release_moving(self: Arc<Self>) -> BoxFuture<'static, Option<Vec<(u32, u64)>>> {
+        Box::pin(self.run_handoffs())
+    }
+
+    fn settle(self: Arc<Self>, grace: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let started_at = Instant::now();
+            let is_busy = |(shard, endpoints): (&Mutex<Shard<M>>, &AtomicUsize)| {
+                let mut shard = shard.lock();
+                if started_at.elapsed() >= grace && !shard.queue.is_empty() {
+                    shard.discard_if_unowned(&self);
+                }
+                let has_senders = shard.host.is_none() && endpoints.load(Ordering::Acquire) > 0;
+                shard.is_relaying()
+                    || (started_at.elapsed() < grace && (has_senders || shard.buffered() > 0))
+            };
+            while self.has_lease() && self.shards.iter().zip(&self.endpoints).any(is_busy) {
+                sleep(SETTLE_INTERVAL).await;
+            }
+            // What a peer has received but not yet delivered is dropped when this node leaves.
+            let links = self.shards.iter().filter_map(|shard| {
+                let shard = shard.lock();
+                let link = shard.link.as_ref().filter(|it| it.is_connected())?;
+                Some((link.peer.clone(), link.outlet.actor.clone()))
+            });
+            let links: Vec<_> = links.filter(|_| self.has_lease()).collect();
+            let flushes = links.iter();
+            join_all(flushes.map(|(peer, link)| self.flush(peer.clone(), link, Routed::Ping)))
+                .await;
+        })
+    }
+
+    fn stats(&self) -> RouterStats {
+        let buffered = self.shards.iter().map(|it| it.lock().buffered()).sum();
+        RouterStats {
+            buffered,
+            buffer_full: self.buffer_full.load(Ordering::Relaxed),
+            moving: self.moving.lock().len(),
+        }
+    }
+}
+
+impl fmt::Debug for dyn ShardRouter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ShardRouter").finish_non_exhaustive()
+    }
+}

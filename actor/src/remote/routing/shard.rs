@@ -1,0 +1,402 @@
+//! [`Shard`]: decides where each message for a shard goes, and buffers it if it has to wait.
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
+
+use super::host::{Admission, FULL, Host, Outlet, Queued, is_ask, is_over, take_expired, with_key};
+use super::router::{Router, ShardRoute};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Waiters};
+use crate::refs::Undelivered;
+use crate::remote::link::peer_state::PeerState;
+use crate::remote::messages::remote_message::RemoteMessage;
+use crate::remote::messages::routed::Routed;
+use crate::remote::node::Peer;
+use crate::remote::wire::StopMode;
+
+/// The way to a shard on another node.
+pub(super) struct Link<M: Send + 'static> {
+    pub(super) peer: Peer,
+    pub(super) epoch: u64,
+    pub(super) outlet: Outlet<Routed<M>>,
+}
+
+impl<M: Send + 'static> Link<M> {
+    /// While this is false, messages wait in the shard, from where they can still go to the next
+    /// owner, and not in the buffer of the connection.
+    pub(super) fn is_connected(&self) -> bool {
+        self.peer.state() == PeerState::Connected && !self.outlet.actor.is_stopped()
+    }
+}
+
+/// One shard of one entity type, as one node sees it.
+pub(super) struct Shard<M: Send + 'static> {
+    pub(super) number: u32,
+    pub(super) route: ShardRoute,
+    /// Set while this node owns the shard and has not released it.
+    pub(super) host: Option<Host<M>>,
+    /// Where this node's earlier messages went. It must be flushed before the route changes.
+    pub(super) link: Option<Box<Link<M>>>,
+    /// The messages that wait for an owner or for the link.
+    pub(super) queue: VecDeque<Queued<Routed<M>>>,
+    /// The highest epoch for which nothing is forwarded. Senders do not wait for a node whose
+    /// lease has expired, so its messages would arrive after their newer ones.
+    lost_epoch: u64,
+    /// The messages that were not forwarded for that reason, until the pump has failed them.
+    pub(super) discarded: Vec<Queued<Routed<M>>>,
+    /// The forwarded asks, whose replies pass through this node.
+    relayed_asks: Vec<Arc<dyn Attachment>>,
+    /// The senders that wait for room in `queue` or in the host.
+    pub(super) waiters: Waiters,
+    /// Set while the task that empties the buffers is running.
+    pub(super) pump: Option<Waker>,
+}
+
+impl<M: RemoteMessage> Shard<M> {
+    pub(super) fn new(number: u32) -> Self {
+        Self {
+            number,
+            route: ShardRoute::default(),
+            host: None,
+            link: None,
+            queue: VecDeque::new(),
+            lost_epoch: 0,
+            discarded: Vec::new(),
+            relayed_asks: Vec::new(),
+            waiters: Waiters::default(),
+            pump: None,
+        }
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.route.owner.as_ref().map_or(0, |owner| owner.epoch)
+    }
+
+    pub(super) fn buffered(&self) -> usize {
+        self.queue.len() + self.host.as_ref().map_or(0, |host| host.len)
+    }
+
+    /// Returns whether a message or a reply of another node would be lost with this one.
+    pub(super) fn is_relaying(&self) -> bool {
+        self.queue.iter().any(|queued| queued.is_relayed)
+            || self.relayed_asks.iter().any(|ask| !is_over(&**ask))
+    }
+
+    pub(super) fn has_stale_link(&self) -> bool {
+        self.link.as_ref().is_some_and(|it| it.epoch < self.epoch())
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.buffered() > 0
+            || self.has_stale_link()
+            || !self.discarded.is_empty()
+            || !self.relayed_asks.is_empty()
+            || self.waiters.has_waiting()
+    }
+
+    pub(super) fn set_route(&mut self, router: &Arc<Router<M>>, route: ShardRoute) {
+        if route == self.route || router.is_closed() {
+            return;
+        }
+        // A shard that was released gets no new host in the same epoch.
+        if route.owner != self.route.owner {
+            if let Some(host) = self.host.take_if(|_| router.config.has_shared_epochs) {
+                self.lost_epoch = host.epoch;
+                self.discarded.extend(host.into_messages());
+            }
+            self.release();
+            let local = route.owner.as_ref().filter(|owner| owner.is_local);
+            self.host = local.map(|owner| Host::new(owner.epoch));
+        }
+        if let Some(host) = &mut self.host {
+            host.handoff = route
+                .is_moving
+                .then(|| host.handoff.take().unwrap_or_default());
+        }
+        self.route = route;
+        self.wake_pump(router);
+    }
+
+    /// Stops forwarding for earlier ownerships. The current one continues if the lease is renewed.
+    pub(super) fn expire_lease(&mut self) {
+        let has_host = u64::from(self.host.is_some());
+        self.lost_epoch = self.epoch().saturating_sub(has_host);
+        let queue = take(&mut self.queue).into_iter();
+        let (relayed, own): (VecDeque<_>, _) = queue.partition(|it| it.is_relayed);
+        self.discarded.extend(relayed);
+        self.queue = own;
+    }
+
+    /// Fails the queued messages of a node that is leaving, if no other node can take them.
+    pub(super) fn discard_if_unowned(&mut self, router: &Arc<Router<M>>) {
+        let owner = self.route.owner.as_ref().filter(|owner| !owner.is_local);
+        let peer = owner.and_then(|owner| router.node.peer(&owner.node));
+        if self.host.is_none() && peer.is_none_or(|peer| peer.state().is_terminal()) {
+            self.discarded.extend(take(&mut self.queue));
+            self.wake_pump(router);
+        }
+    }
+
+    /// Stops hosting the shard. The held messages are older than those in the queue.
+    pub(super) fn release(&mut self) {
+        if let Some(host) = self.host.take() {
+            let newer = take(&mut self.queue);
+            self.queue = host.into_messages().chain(newer).collect();
+        }
+    }
+
+    /// Returns all buffered messages, and the tasks that must learn that the router is closed.
+    pub(super) fn close(
+        &mut self,
+    ) -> (
+        VecDeque<Queued<Routed<M>>>,
+        impl Iterator<Item = Waker> + use<M>,
+    ) {
+        self.release();
+        self.queue.extend(take(&mut self.discarded));
+        (self.link, self.relayed_asks) = (None, Vec::new());
+        let wakers = self.waiters.take_all_wakers().into_iter();
+        (take(&mut self.queue), wakers.chain(self.pump.clone()))
+    }
+
+    /// Returns the host, if this node's own messages go straight to it. Without a lease they wait
+    /// in the queue, from where they can go to the next owner.
+    fn direct_host(&mut self, router: &Router<M>) -> Option<&mut Host<M>> {
+        let is_direct = self.queue.is_empty() && self.link.is_none();
+        self.host
+            .as_mut()
+            .filter(|_| is_direct && router.has_lease())
+    }
+
+    /// Returns the host, unless the sender has addressed an earlier ownership by this node. Its
+    /// messages must then follow those that were forwarded.
+    fn host_in(&mut self, epoch: Option<u64>) -> Option<&mut Host<M>> {
+        let host = self.host.as_mut();
+        host.filter(|host| epoch.is_none_or(|epoch| epoch == host.epoch))
+    }
+
+    fn usable_link(&mut self, router: &Router<M>) -> Option<&mut Link<M>> {
+        let epoch = self.epoch();
+        let link = self.link.as_deref_mut();
+        link.filter(|link| link.epoch >= epoch && link.is_connected() && router.has_lease())
+    }
+
+    pub(super) fn can_send(&mut self, router: &Router<M>, key: &str) -> bool {
+        match self.direct_host(router) {
+            Some(host) => host.has_room(router, key),
+            None => self.queue.len() < router.config.buffer_size,
+        }
+    }
+
+    pub(super) fn can_receive(&mut self, router: &Router<M>, epoch: Option<u64>) -> bool {
+        match self.host_in(epoch) {
+            Some(host) => host.len < router.config.buffer_size,
+            None => self.queue.len() < router.config.buffer_size,
+        }
+    }
+
+    /// Sends a message from this node to the entity `key`.
+    pub(super) fn send(
+        &mut self,
+        router: &Arc<Router<M>>,
+        key: &str,
+        envelope: Envelope<M>,
+        admission: Admission,
+    ) -> Result<(), Undelivered<M>> {
+        if let Some(host) = self.direct_host(router) {
+            let result = host.deliver(router, key, envelope, admission, true);
+            self.start_pump(router);
+            return result;
+        }
+        let mut refused = Refused {
+            envelope: with_key(key, envelope),
+            reason: FULL,
+        };
+        if router.is_closed() {
+            refused.reason = RefusalReason::Stopped;
+        } else if self.queue.is_empty()
+            && let Some(link) = self.usable_link(router)
+        {
+            refused = match link.outlet.actor.inner().push(refused.envelope) {
+                Ok(()) => return Ok(()),
+                Err(Undelivered::Lost(reason)) => return Err(Undelivered::Lost(reason)),
+                Err(Undelivered::Refused(refused)) => refused,
+            };
+            if refused.reason != RefusalReason::ClosurePanicked {
+                refused.reason = FULL;
+            }
+        }
+        if refused.reason == FULL {
+            if admission == Admission::Accepted || self.queue.len() < router.config.buffer_size {
+                self.enqueue(router, Queued::new(refused.envelope));
+                return Ok(());
+            }
+            router.buffer_full.fetch_add(1, Ordering::Relaxed);
+        }
+        let Routed::Message(_, message) = refused.envelope.message else {
+            return Err(Undelivered::Lost(refused.reason));
+        };
+        let (attachment, reason) = (refused.envelope.attachment, refused.reason);
+        let envelope = Envelope {
+            message,
+            attachment,
+        };
+        Err(Refused { envelope, reason }.into())
+    }
+
+    /// Sends a request to stop an entity. It cannot wait, so it may fill the buffer twice over.
+    pub(super) fn send_control(&mut self, router: &Arc<Router<M>>, stop: Envelope<Routed<M>>) {
+        if let Some(host) = self.direct_host(router) {
+            drop(host.handle(router, stop, Admission::Accepted));
+        } else if self.queue.len() / 2 >= router.config.buffer_size {
+            router.buffer_full.fetch_add(1, Ordering::Relaxed);
+        } else if !router.is_closed() {
+            self.enqueue(router, Queued::new(stop));
+        }
+    }
+
+    /// Handles a request from another node, which takes this one to be the owner in `epoch`.
+    pub(super) fn receive(
+        &mut self,
+        router: &Arc<Router<M>>,
+        epoch: Option<u64>,
+        envelope: Envelope<Routed<M>>,
+    ) -> Result<(), Refused<Routed<M>>> {
+        if router.is_closed() || epoch.is_some_and(|epoch| epoch <= self.lost_epoch) {
+            let reason = RefusalReason::Stopped;
+            return Err(Refused { envelope, reason });
+        }
+        if let Routed::Ping(reply) = envelope.message {
+            reply.send(());
+            return Ok(());
+        }
+        let Some(host) = self.host_in(epoch) else {
+            let mut queued = Queued::new(envelope);
+            queued.is_relayed = true;
+            self.enqueue(router, queued);
+            return Ok(());
+        };
+        // Holding an ask for a flooded entity would block the connection to the whole shard.
+        let admission = match is_ask(&envelope) {
+            true => Admission::Refusable,
+            false => Admission::Accepted,
+        };
+        let result = host.handle(router, envelope, admission);
+        self.start_pump(router);
+        result
+    }
+
+    fn enqueue(&mut self, router: &Arc<Router<M>>, queued: Queued<Routed<M>>) {
+        self.queue.push_back(queued);
+        if self.queue.len() == 1 {
+            self.wake_pump(router);
+        }
+    }
+
+    /// Wakes the pump if the host has begun to hold the messages of another entity.
+    fn start_pump(&mut self, router: &Arc<Router<M>>) {
+        if self
+            .host
+            .as_mut()
+            .is_some_and(|host| take(&mut host.has_new_key))
+        {
+            self.wake_pump(router);
+        }
+    }
+
+    /// Passes on the queued messages until the link or the host takes no more.
+    pub(super) fn pump_queue(
+        &mut self,
+        router: &Router<M>,
+        refused: &mut Vec<Refused<Routed<M>>>,
+        cx: &mut Context<'_>,
+    ) {
+        if let (Some(host), None) = (&mut self.host, &self.link) {
+            while host.len < router.config.buffer_size
+                && router.has_lease()
+                && let Some(queued) = self.queue.pop_front()
+            {
+                let _entered = queued.span.enter();
+                refused.extend(
+                    host.handle(router, queued.envelope, Admission::Accepted)
+                        .err(),
+                );
+            }
+            return;
+        }
+        while !self.queue.is_empty()
+            && let Some(link) = self.usable_link(router)
+        {
+            match link.outlet.poll_ready(cx) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(_)) | Poll::Pending => return,
+            }
+            let (Some(queued), Some(link)) = (self.queue.pop_front(), &mut self.link) else {
+                return;
+            };
+            if queued.is_expired() {
+                let (envelope, reason) = (queued.envelope, RefusalReason::Expired);
+                refused.push(Refused { envelope, reason });
+                link.outlet.stop_waiting();
+                continue;
+            }
+            if queued.is_relayed && is_ask(&queued.envelope) {
+                self.relayed_asks.extend(queued.envelope.attachment.clone());
+            }
+            refused.extend(link.outlet.send(queued));
+        }
+        if let Some(link) = &mut self.link {
+            link.outlet.stop_waiting();
+        }
+    }
+
+    /// Moves the expired messages to `refused`, so that they do not fill the buffer.
+    pub(super) fn remove_expired(&mut self, refused: &mut Vec<Refused<Routed<M>>>) {
+        self.relayed_asks.retain(|ask| !is_over(&**ask));
+        let expired = take_expired(&mut self.queue).into_iter();
+        refused.extend(expired.map(|queued| Refused {
+            envelope: queued.envelope,
+            reason: RefusalReason::Expired,
+        }));
+        if let Some(host) = &mut self.host {
+            host.remove_expired(refused);
+        }
+    }
+}
+
+impl<M: RemoteMessage> Host<M> {
+    fn handle(
+        &mut self,
+        router: &Router<M>,
+        envelope: Envelope<Routed<M>>,
+        admission: Admission,
+    ) -> Result<(), Refused<Routed<M>>> {
+        let attachment = envelope.attachment;
+        match envelope.message {
+            Routed::Message(key, message) => {
+                let envelope = Envelope {
+                    message,
+                    attachment,
+                };
+                if let Err(Undelivered::Refused(Refused { envelope, reason })) =
+                    self.deliver(router, &key, envelope, admission, router.has_lease())
+                {
+                    let envelope = with_key(&key, envelope);
+                    return Err(Refused { envelope, reason });
+                }
+            }
+            Routed::Stop(key, mode) => match (router.cell(&key), mode) {
+                (Some(entity), StopMode::Graceful) => entity.stop(),
+                (Some(entity), StopMode::Kill) => entity.kill(),
+                (None, _) => {}
+            },
+            Routed::Ping(reply) => reply.send(()),
+            Routed::Flush(reply) | Routed::Close(reply) => {
+                reply.send((router.node.name().to_owned(), self.epoch));
+            }
+        }
+        Ok(())
+    }
+}
