@@ -32,7 +32,7 @@ pub use greenroom_protocols::rate_limit;
 #[cfg(feature = "protocols")]
 #[doc(inline)]
 pub use greenroom_protocols::{
-    Epoch, FenceError, FenceGuard, Fenced, backup, event_sourcing, inspect, journal, lock,
+    Epoch, FenceError, FenceGuard, Fenced, backup, durable, event_sourcing, inspect, journal, lock,
     membership, replicated_log, saga, sharding, two_phase,
 };
 #[doc(inline)]
@@ -84,6 +84,9 @@ pub mod prelude {
     #[cfg(feature = "cluster")]
     #[doc(no_inline)]
     pub use crate::cluster::Cluster;
+    #[cfg(feature = "protocols")]
+    #[doc(no_inline)]
+    pub use crate::durable::{DurableEntities, EntityContext, entity};
     #[cfg(feature = "protocols")]
     #[doc(no_inline)]
     pub use crate::event_sourcing::{EventSourced, Journaled};

@@ -7,6 +7,7 @@
 //! - [`replicated_log`]: linearizable state machine replication and leader election by Raft, with
 //!   cluster singletons and a [key-value store](replicated_log::KvActor) for clients on any node.
 //! - [`sharding`]: virtual actors that are addressed by key, each active on one node at a time.
+//! - [`durable`]: entities whose state, messages and timers change in one commit per command.
 //! - [`event_sourcing`]: entity state that is persisted as events, with a transactional outbox.
 //! - [`saga`]: multi-step operations that either complete or are compensated, despite crashes.
 //! - [`two_phase`]: atomic transactions across several participants by two-phase commit (2PC).
@@ -45,6 +46,7 @@ pub mod consistency;
 #[cfg(feature = "crdt")]
 pub mod crdt;
 mod disk_map;
+pub mod durable;
 mod event_publisher;
 pub mod event_sourcing;
 #[doc(hidden)]

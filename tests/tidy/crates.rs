@@ -25,6 +25,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "greenroom-actor",
             "greenroom-machine",
+            "greenroom-macros",
             "greenroom-protocols-core",
             "greenroom-resilience",
             "greenroom",

@@ -1,4 +1,4 @@
-//! The `#[actor]` attribute of `greenroom`, which re-exports it.
+//! The `#[actor]` and `#[entity]` attributes of `greenroom`, which re-exports them.
 //!
 //! [`actor`] parses an `impl` block (`parse`) into a model of the actor (`model`). From the model
 //! it generates the message enum, the `impl Actor` and the trait of call methods (`expand`).
@@ -9,6 +9,7 @@
 
 use proc_macro::TokenStream;
 
+mod entity;
 mod error;
 mod expand;
 mod model;
@@ -20,6 +21,28 @@ mod parse;
 #[proc_macro_attribute]
 pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::actor(arguments.into(), item.into()).into()
+}
+
+/// Makes a type a durable entity, whose `#[message]` methods are its handlers.
+///
+/// | Argument | Meaning |
+/// | --- | --- |
+/// | `name = "carts"` | The name under which the entities are stored. Required. |
+/// | `state = Type` | The stored state. Required. |
+/// | `event = Type` | The events, for which the block defines `apply`. Default: none. |
+/// | `key = Type` | The type of the keys. Default: `String`. |
+/// | `pub`, `derive(Trait, ..)` | The visibility and the derived traits of the generated items. |
+///
+/// For `impl Cart`, it implements `DurableEntity`, and generates the enum `CartCommand` and the
+/// trait `CartCalls`, which has a method for each handler.
+///
+/// A handler takes `&self` or `&mut self`, owned arguments and optionally the `EntityContext`, and
+/// can be async. It returns its reply. If the return type is spelled `ActorResult` or
+/// `Result<T, Failure>`, an error fails the command instead of being the reply. The guide of the
+/// `durable` module has examples.
+#[proc_macro_attribute]
+pub fn entity(arguments: TokenStream, item: TokenStream) -> TokenStream {
+    entity::expand(arguments.into(), &item.into()).into()
 }
 
 /// Marks a method in an `#[actor]` block as a message handler.

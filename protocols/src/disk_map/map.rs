@@ -123,14 +123,14 @@ impl DiskMap {
         self.change(key, None);
     }
 
-    /// Removes the entries from `first` to `last`, inclusive.
-    pub(crate) fn remove_range(&mut self, first: &[u8], last: &[u8]) {
+    /// Removes the entries from `first` to `last`.
+    pub(crate) fn remove_range(&mut self, first: &[u8], last: Bound<&[u8]>) {
         /// The number of keys that are held in memory at a time.
         const PAGE_LEN: usize = 1_000;
         let mut next = Some(first.to_vec());
         while let Some(first) = next.take() {
             let mut keys = Vec::new();
-            self.scan(&first, Bound::Included(last), |key, _| {
+            self.scan(&first, last, |key, _| {
                 if keys.len() == PAGE_LEN {
                     next = Some(key.to_vec());
                     return ControlFlow::Break(());
@@ -226,7 +226,7 @@ mod tests {
             let (key, last) = (number.to_be_bytes(), (number + 5).to_be_bytes());
             match rng.next_u32() % 16 {
                 0 => {
-                    map.remove_range(&key, &last);
+                    map.remove_range(&key, Bound::Included(&last));
                     model.retain(|it, _| it[..] < key[..] || it[..] > last[..]);
                 }
                 1..4 => {
@@ -262,8 +262,11 @@ mod tests {
     fn large_range_is_removed_and_reversed_range_is_empty() {
         let mut map = DiskMap::default();
         (0..2_500_u32).for_each(|key| map.insert(&key.to_be_bytes(), &[]));
-        map.remove_range(&[1], &[0]);
-        map.remove_range(&1_u32.to_be_bytes(), &2_498_u32.to_be_bytes());
+        map.remove_range(&[1], Bound::Included(&[0]));
+        map.remove_range(
+            &1_u32.to_be_bytes(),
+            Bound::Excluded(&2_499_u32.to_be_bytes()),
+        );
         let keys = entries(&map, &[], Bound::Unbounded, usize::MAX).into_keys();
         assert!(keys.eq([0_u32, 2_499].map(u32::to_be_bytes)));
     }

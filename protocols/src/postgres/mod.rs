@@ -1,4 +1,4 @@
-//! Connections to PostgreSQL for journals, events and two-phase commit (feature `postgres`).
+//! Connections to PostgreSQL for journals, entities and two-phase commit (feature `postgres`).
 //!
 #![doc = include_str!("../../docs/postgres.md")]
 
@@ -18,7 +18,7 @@ pub(crate) use pool::retry;
 pub use pool::{Pool, Transaction};
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
-/// participant, and the number of writes of each event store.
+/// participant, and the number of writes of each event or entity store.
 const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
@@ -51,7 +51,7 @@ pub enum PostgresError {
     /// Connecting to the database or executing an SQL statement failed.
     #[error("PostgreSQL request failed: {}", StorageError::format_chain(.0))]
     Request(#[from] tokio_postgres::Error),
-    /// The server did not respond in time.
+    /// The server did not respond in time, or is a standby that may be behind.
     #[error("PostgreSQL is unavailable: {0}")]
     Unavailable(String),
     /// The given acknowledged writes are missing. This is a [fatal error](greenroom::System::fail).

@@ -145,7 +145,7 @@ impl SagaStoreState {
                 Op::Put(position, record) => self.records.insert(&key(&position), &record),
                 Op::DeleteRange(range) => {
                     let (first, last) = (key(range.start()), key(range.end()));
-                    self.records.remove_range(&first, &last);
+                    self.records.remove_range(&first, Bound::Included(&last));
                 }
             }
         }

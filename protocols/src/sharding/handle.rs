@@ -89,6 +89,31 @@ impl Sharding {
         self.routing.changed.notified()
     }
 
+    pub(crate) fn shard_count(&self) -> u32 {
+        self.routing.config.shard_count
+    }
+
+    pub(crate) fn shard_of(&self, key: &str) -> u32 {
+        self.routing.shard_of(key)
+    }
+
+    /// Returns the epoch of `shard` if this node owns it and the lease is valid.
+    pub(crate) fn owned_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+        self.routing.owned_epoch(entity_type, shard)
+    }
+
+    /// Returns the epoch of each shard whose last known owner is this node, even without a lease.
+    pub(crate) fn assigned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
+        self.routing.assigned_epochs(entity_type)
+    }
+
+    /// Returns whether this node has ever learned of an owner for `key`.
+    pub(crate) fn has_owner(&self, entity_type: &str, key: &str) -> bool {
+        self.routing
+            .last_epoch(entity_type, self.shard_of(key))
+            .is_some()
+    }
+
     pub(crate) fn local_shard_count(&self, entity_type: &str) -> usize {
         let shards = 0..self.routing.config.shard_count;
         let owned = shards.filter_map(|shard| self.routing.owned_epoch(entity_type, shard));

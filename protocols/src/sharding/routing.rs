@@ -137,6 +137,18 @@ impl RoutingTable {
         (0..self.config.shard_count).map(owner).collect()
     }
 
+    pub(super) fn assigned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
+        let region = self.region.lock();
+        let owners = (0..self.config.shard_count).map(|it| region.last_owner(entity_type, it));
+        owners
+            .map(|owner| {
+                owner
+                    .filter(|it| it.node == self.local_id)
+                    .map(|it| it.epoch)
+            })
+            .collect()
+    }
+
     /// Waits until this node's shards have been handed off, and their messages forwarded.
     pub(super) async fn wait_until_drained(&self) {
         loop {
@@ -158,7 +170,7 @@ impl RoutingTable {
     }
 
     /// Returns the epoch of the last known owner of `shard`.
-    fn last_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+    pub(super) fn last_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
         Some(self.region.lock().last_owner(entity_type, shard)?.epoch)
     }
 

@@ -74,14 +74,14 @@ impl Arguments {
     }
 }
 
-fn parse_path_list(paths: &mut Vec<Path>, input: ParseStream<'_>) -> syn::Result<()> {
+pub(crate) fn parse_path_list(paths: &mut Vec<Path>, input: ParseStream<'_>) -> syn::Result<()> {
     let content;
     parenthesized!(content in input);
     paths.extend(content.parse_terminated(Path::parse_mod_style, Token![,])?);
     Ok(())
 }
 
-fn parse_value_once<T: Parse>(
+pub(crate) fn parse_value_once<T: Parse>(
     slot: &mut Option<T>,
     argument: &Ident,
     input: ParseStream<'_>,

@@ -5,7 +5,7 @@ mod attributes;
 mod hook;
 mod message;
 mod signature;
-mod types;
+pub(crate) mod types;
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::ToTokens;
@@ -14,7 +14,7 @@ use syn::spanned::Spanned;
 use syn::visit_mut::VisitMut;
 use syn::{Attribute, Generics, ImplItem, ImplItemFn, Item, ItemImpl, LitStr};
 
-pub(crate) use arguments::Arguments;
+pub(crate) use arguments::{Arguments, parse_path_list, parse_value_once};
 
 use crate::error::Errors;
 use crate::model::{Actor, ActorConfig, Hook, HookKind, Message};

@@ -19,19 +19,18 @@ pub(super) fn ungroup(ty: &Type) -> &Type {
 }
 
 /// Returns the last segment of `ty` if it is a path.
-pub(super) fn last_segment(ty: &Type) -> Option<&PathSegment> {
+pub(crate) fn last_segment(ty: &Type) -> Option<&PathSegment> {
     match ungroup(ty) {
         Type::Path(path) => path.path.segments.last(),
         _ => None,
     }
 }
 
-/// Returns whether `ty` is `&mut Context<..>` or `&Context<..>`.
+/// Returns whether `ty` is a reference to a `Context` or an `EntityContext`.
 pub(super) fn is_context(ty: &Type) -> bool {
     match ungroup(ty) {
-        Type::Reference(reference) => {
-            last_segment(&reference.elem).is_some_and(|segment| segment.ident == "Context")
-        }
+        Type::Reference(reference) => last_segment(&reference.elem)
+            .is_some_and(|it| it.ident == "Context" || it.ident == "EntityContext"),
         _ => false,
     }
 }

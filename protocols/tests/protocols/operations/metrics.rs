@@ -299,6 +299,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "cache",
             "consistency",
             "crdt",
+            "entity_",
             "global_rate_limit",
             "paxos",
             "pbft",

@@ -1,0 +1,300 @@
+//! Parses and expands `#[entity]`. Its handlers are parsed like those of an actor.
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{format_ident, quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::parse::Parser;
+use syn::spanned::Spanned;
+use syn::{GenericArgument, ImplItem, ItemImpl, LitStr, Path, PathArguments, Type, Visibility};
+
+use crate::error::Errors;
+use crate::model::{Actor, Input, Message, Output};
+use crate::parse::{self, Arguments, types};
+
+/// The items of the block that belong to `DurableEntity`.
+const TRAIT_ITEMS: [&str; 7] = [
+    "apply",
+    "migrate_state",
+    "migrate_event",
+    "migrate_command",
+    "STATE_VERSION",
+    "EVENT_VERSION",
+    "COMMAND_VERSION",
+];
+
+const USAGE: &str = "expected `name = \"carts\"` and `state = Type`, and optionally a visibility, \
+                     `key = Type`, `event = Type` and `derive(Trait, ..)`";
+
+#[derive(Default)]
+struct EntityArguments {
+    name: Option<LitStr>,
+    key: Option<Type>,
+    state: Option<Type>,
+    event: Option<Type>,
+    visibility: Option<Visibility>,
+    derive: Vec<Path>,
+}
+
+fn parse_arguments(input: syn::parse::ParseStream<'_>) -> syn::Result<EntityArguments> {
+    let mut arguments = EntityArguments::default();
+    while !input.is_empty() {
+        if input.peek(syn::Token![pub]) {
+            arguments.visibility = Some(input.parse()?);
+        } else {
+            let name = input.call(Ident::parse_any)?;
+            match name.to_string().as_str() {
+                "name" => parse::parse_value_once(&mut arguments.name, &name, input)?,
+                "key" => parse::parse_value_once(&mut arguments.key, &name, input)?,
+                "state" => parse::parse_value_once(&mut arguments.state, &name, input)?,
+                "event" => parse::parse_value_once(&mut arguments.event, &name, input)?,
+                "derive" => parse::parse_path_list(&mut arguments.derive, input)?,
+                other => {
+                    let text = format!("unknown argument `{other}`: {USAGE}");
+                    return Err(syn::Error::new_spanned(name, text));
+                }
+            }
+        }
+        if !input.is_empty() {
+            input.parse::<syn::Token![,]>()?;
+        }
+    }
+    let (Some(name), Some(_)) = (&arguments.name, &arguments.state) else {
+        return Err(syn::Error::new(Span::call_site(), USAGE));
+    };
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+    if !(1..=30).contains(&name.value().len()) || !name.value().chars().all(is_allowed) {
+        let text = "the name must have 1 to 30 ASCII letters, digits, hyphens, dots or underscores";
+        return Err(syn::Error::new_spanned(name, text));
+    }
+    Ok(arguments)
+}
+
+/// Expands `#[entity(arguments)]` on `item`.
+pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream {
+    let Ok(mut block) = parse::block(item.clone()) else {
+        let text = "`#[entity]` can only be used on an inherent `impl` block: `impl Cart { .. }`";
+        let error = syn::Error::new(Span::call_site(), text).to_compile_error();
+        return quote!(#item #error);
+    };
+    let mut errors = Errors::default();
+    let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
+    let actor = parse::actor(Arguments::default(), &mut block, &mut errors);
+    let generated = arguments.zip(actor).map(|(arguments, mut actor)| {
+        check(&mut actor, &mut errors);
+        generate(&arguments, &actor, &take_trait_items(&mut block, &actor))
+    });
+    let errors = errors.to_tokens();
+    quote!(#block #generated #errors)
+}
+
+/// Reports what an actor can have but an entity cannot, and omits the affected handlers.
+fn check(actor: &mut Actor, errors: &mut Errors) {
+    if !actor.generics.params.is_empty() {
+        let text = "an entity cannot be generic: different types would share one name";
+        errors.push_spanned(&actor.generics.params, text);
+    }
+    for hook in &actor.hooks {
+        let text = "an entity has no hooks: its state is loaded before the first command";
+        errors.push_spanned(&hook.method, text);
+    }
+    actor.messages.retain(|message| {
+        let text = if message
+            .inputs
+            .iter()
+            .any(|it| matches!(it, Input::Reply(_)))
+        {
+            "the handler of an entity takes no `Reply`: return the reply instead"
+        } else if message.method == "subscribe" || message.method == "call_command" {
+            "this name conflicts with a method of entity references: rename the method"
+        } else {
+            return true;
+        };
+        errors.push_spanned(&message.method, text);
+        false
+    });
+}
+
+fn take_trait_items(block: &mut ItemImpl, actor: &Actor) -> Vec<ImplItem> {
+    let is_trait_item = |item: &mut ImplItem| {
+        let name = match item {
+            ImplItem::Fn(function) => &function.sig.ident,
+            ImplItem::Const(constant) => &constant.ident,
+            _ => return false,
+        };
+        TRAIT_ITEMS.iter().any(|it| name == it)
+            && actor.messages.iter().all(|it| it.method != *name)
+    };
+    block.items.extract_if(.., is_trait_item).collect()
+}
+
+/// Returns the type of the reply, and whether the handler wraps it in a `Result` that fails it.
+fn reply_type(message: &Message) -> (TokenStream, bool) {
+    let ty = match &message.output {
+        Output::Unit => return (quote!(()), false),
+        Output::Result | Output::ConvertedResult(_) => return (quote!(()), true),
+        Output::Value(ty) => ty,
+    };
+    let result = types::last_segment(ty).filter(|segment| segment.ident == "Result");
+    if let Some(PathArguments::AngleBracketed(list)) = result.map(|it| &it.arguments)
+        && let [reply, GenericArgument::Type(error)] = list.args.iter().collect::<Vec<_>>()[..]
+        && types::last_segment(error).is_some_and(|segment| segment.ident == "Failure")
+    {
+        return (quote!(#reply), true);
+    }
+    (quote!(#ty), false)
+}
+
+fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]) -> TokenStream {
+    let EntityArguments {
+        name,
+        state,
+        visibility,
+        derive,
+        ..
+    } = arguments;
+    let (self_type, calls) = (&actor.self_type, &actor.config.trait_name);
+    let type_name = calls.to_string();
+    let type_name = type_name.strip_suffix("Calls").unwrap_or_default();
+    let command = format_ident!("{type_name}Command", span = calls.span());
+    let key = arguments
+        .key
+        .as_ref()
+        .map_or_else(|| quote!(::std::string::String), |it| quote!(#it));
+    let event = arguments.event.as_ref().map_or_else(
+        || {
+            quote! {
+                type Event = ::greenroom::durable::NoEvents;
+                fn apply(_: &mut Self::State, event: &Self::Event) { match *event {} }
+            }
+        },
+        |event| quote!(type Event = #event;),
+    );
+    let context = Ident::new("_context", actor.span());
+    let variants = actor.messages.iter().map(variant);
+    let arms = actor
+        .messages
+        .iter()
+        .map(|it| arm(actor, it, &command, &context));
+    let methods = actor
+        .messages
+        .iter()
+        .map(|it| call_method(actor, it, &command));
+    let command_doc = format!("The commands of `{type_name}`.");
+    let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
+    quote_spanned! {actor.span()=>
+        #[doc = #command_doc]
+        #[derive(::greenroom::remote::serde::Serialize, ::greenroom::remote::serde::Deserialize)]
+        #[derive(#(#derive),*)]
+        #[serde(crate = "::greenroom::remote::serde")]
+        #[allow(missing_docs, reason = "the fields are the arguments of the handler")]
+        #visibility enum #command { #(#variants,)* }
+
+        #[automatically_derived]
+        #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]
+        impl ::greenroom::durable::DurableEntity for #self_type {
+            const NAME: &'static str = #name;
+            type Key = #key;
+            type State = #state;
+            type Command = #command;
+            #event
+            #(#trait_items)*
+
+            async fn dispatch(
+                &mut self,
+                command: #command,
+                #context: &mut ::greenroom::durable::EntityContext<Self>,
+            ) -> ::core::result::Result<::greenroom::durable::Output, ::greenroom::Failure> {
+                match command { #(#arms)* }
+            }
+        }
+
+        #[doc = #calls_doc]
+        #[allow(dead_code, reason = "a handler may be unused")]
+        #[allow(clippy::wrong_self_convention, reason = "the names are those of the handlers")]
+        #visibility trait #calls: ::greenroom::durable::CommandTarget<#self_type> { #(#methods)* }
+
+        #[automatically_derived]
+        impl<T: ::greenroom::durable::CommandTarget<#self_type>> #calls for T {}
+    }
+}
+
+fn variant(message: &Message) -> TokenStream {
+    let Message {
+        docs,
+        cfgs,
+        variant,
+        ..
+    } = message;
+    let names: Vec<_> = message
+        .arguments()
+        .map(|it| it.name.unraw().to_string())
+        .collect();
+    let fields = message.arguments().zip(&names).map(|(argument, stored)| {
+        // Marking an argument as unused must not change the stored format.
+        let bare = stored
+            .strip_prefix('_')
+            .filter(|it| !names.iter().any(|other| other == it));
+        let (stored, name, ty) = (bare.unwrap_or(stored), &argument.name, &argument.ty);
+        quote!(#[serde(rename = #stored)] #name: #ty)
+    });
+    quote!(#(#docs)* #(#cfgs)* #variant { #(#fields),* })
+}
+
+fn arm(actor: &Actor, message: &Message, command: &Ident, context: &Ident) -> TokenStream {
+    let Message {
+        cfgs,
+        method,
+        variant,
+        ..
+    } = message;
+    let names = message.arguments().map(|argument| &argument.name);
+    let inputs = message.inputs.iter().map(|input| match input {
+        Input::Argument(argument) => &argument.name,
+        Input::Context | Input::Reply(_) => context,
+    });
+    let maybe_await = message.is_async.then(|| quote!(.await));
+    let (reply_type, is_fallible) = reply_type(message);
+    let maybe_try = is_fallible.then(|| quote!(?));
+    let span = reply_type.span().resolved_at(actor.span());
+    let (this, reply) = (
+        Ident::new("self", actor.span()),
+        Ident::new("reply", actor.span()),
+    );
+    quote_spanned! {span=>
+        #(#cfgs)*
+        #command::#variant { #(#names),* } => {
+            use ::greenroom::durable::DetectRejection as _;
+            let #reply: #reply_type = Self::#method(#this, #(#inputs),*) #maybe_await #maybe_try;
+            let rejection = (&&&::greenroom::durable::Probe(&#reply)).rejection();
+            ::greenroom::durable::Output::new(&#reply, rejection)
+        }
+    }
+}
+
+fn call_method(actor: &Actor, message: &Message, command: &Ident) -> TokenStream {
+    let Message {
+        docs,
+        cfgs,
+        deprecated,
+        method,
+        variant,
+        ..
+    } = message;
+    let names: Vec<_> = message.arguments().map(|argument| &argument.name).collect();
+    let types = message.arguments().map(|argument| &argument.ty);
+    let (reply_type, _) = reply_type(message);
+    let default_doc = format!("Sends the command `{variant}`.");
+    let default_doc = docs.is_empty().then(|| quote!(#[doc = #default_doc]));
+    quote_spanned! {actor.span()=>
+        #(#docs)*
+        #default_doc
+        #(#cfgs)*
+        #deprecated
+        fn #method(self #(, #names: #types)*) -> Self::Call<#reply_type> {
+            ::greenroom::durable::CommandTarget::call_command::<#reply_type>(
+                self,
+                #command::#variant { #(#names),* },
+            )
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! [`DurableEntities`], [`EntityRef`] and [`Call`]: the way from a caller to an entity.
+
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
+use std::ops::RangeInclusive;
+use std::pin::Pin;
+use std::str::FromStr;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use greenroom::Outcome;
+use greenroom::codec::{self, CodecError};
+use greenroom_resilience::deadline::Deadline;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+use tokio::time::{Instant, sleep};
+
+use super::activation::digest;
+use super::entity::{CommandTarget, DurableEntity, REPLY_VERSION};
+use super::runtime::{EntityRuntime, Unanswered};
+use super::schedule::millis;
+use super::wire::{Command, Refusal, Request, Response};
+use crate::host::Retry;
+use crate::saga::StepError;
+
+/// The same as for an ask.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const RESEND_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(2)..=Duration::from_millis(200);
+
+/// Together, these fit into a key of the store.
+const MAX_KEY_LEN: usize = 1_024;
+const MAX_REQUEST_ID_LEN: usize = 256;
+
+/// A handle to all durable entities of type `E`, on whichever node they run. Cheap to clone.
+pub struct DurableEntities<E> {
+    pub(super) runtime: EntityRuntime,
+    entity: PhantomData<fn(E)>,
+}
+
+/// A reference to one durable entity. It has a method for each handler, which returns a [`Call`].
+pub struct EntityRef<E> {
+    pub(super) target: Target,
+    entity: PhantomData<fn(E)>,
+}
+
+/// An entity of any type.
+#[derive(Clone)]
+pub(super) struct Target {
+    /// `None` in a unit test.
+    pub(super) runtime: Option<EntityRuntime>,
+    pub(super) key: Result<String, CodecError>,
+}
+
+/// The future of a command to a durable entity, which resolves to the handler's reply once its
+/// commit is durable.
+///
+/// The command has a generated request ID. Until the timeout, it is sent again whenever the entity
+/// moves, its node fails or the store is unavailable. It takes effect at most once.
+///
+/// # Cancel safety
+///
+/// If the future is dropped, the command may or may not take effect.
+#[must_use = "a command is not sent unless its call is awaited"]
+pub struct Call<R> {
+    unsent: Option<Unsent>,
+    running: Option<BoxFuture<'static, Result<Bytes, CommandError>>>,
+    reply: PhantomData<fn() -> R>,
+}
+
+struct Unsent {
+    entity_type: &'static str,
+    target: Target,
+    payload: Result<Vec<u8>, CodecError>,
+    /// Returns bytes for a payload that do not depend on the order of its hash maps.
+    canonical: fn(&[u8]) -> Result<Vec<u8>, CodecError>,
+    request_id: Option<String>,
+    timeout: Duration,
+}
+
+/// An error from a command to a durable entity.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CommandError {
+    /// The key or the request ID is invalid, or the command cannot be encoded. It was not sent.
+    #[error("invalid command: {0}")]
+    Invalid(#[source] CodecError),
+    /// The entity has handled another command with the same request ID. This one had no effect.
+    #[error("the request ID was already used for a command with other arguments")]
+    Conflict,
+    /// The entity has too many requests or undelivered messages. The command had no effect.
+    #[error("the entity is overloaded: {0}")]
+    Overloaded(String),
+    /// The handler failed or panicked, a change was invalid, or the entity cannot be loaded.
+    /// Nothing was stored, but the handler may have had other effects.
+    #[error("the command failed: {0}")]
+    Failed(String),
+    /// The command reached no handler before the timeout, and has no effect.
+    #[error("the entity is unavailable: {0}")]
+    Unavailable(String),
+    /// No reply arrived before the timeout. The command may take effect, now or later. To be able
+    /// to repeat it, give it a [request ID](Call::request_id).
+    #[error("the outcome of the command is unknown: {0}")]
+    Unknown(String),
+    /// The command was handled, but this release cannot decode the response.
+    #[error("the entity's response is unusable: {0}")]
+    Response(#[source] CodecError),
+}
+
+impl CommandError {
+    /// Returns whether the handler may have had an effect.
+    #[must_use]
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Invalid(_) | Self::Conflict | Self::Overloaded(_) | Self::Unavailable(_) => {
+                Outcome::Refused
+            }
+            Self::Failed(_) | Self::Unknown(_) | Self::Response(_) => Outcome::Unknown,
+        }
+    }
+}
+
+impl From<Refusal> for CommandError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Unavailable(text) => Self::Unavailable(text),
+            Refusal::Overloaded(text) => Self::Overloaded(text),
+            Refusal::Failed(text) => Self::Failed(text),
+            Refusal::Conflict => Self::Conflict,
+        }
+    }
+}
+
+impl From<CommandError> for StepError {
+    fn from(error: CommandError) -> Self {
+        Self::Unknown(error.to_string())
+    }
+}
+
+pub(super) fn key_text<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, CodecError> {
+    let text = codec::encode_key(key)?;
+    check_len("key of an entity", &text, MAX_KEY_LEN).map(|()| text)
+}
+
+fn check_len(what: &str, text: &str, limit: usize) -> Result<(), CodecError> {
+    match text.len() {
+        len if (1..=limit).contains(&len) => Ok(()),
+        len => Err(CodecError::new(format!(
+            "the {what} must have 1 to {limit} bytes, but has {len}"
+        ))),
+    }
+}
+
+impl<E: DurableEntity> DurableEntities<E> {
+    pub(super) fn new(runtime: &EntityRuntime) -> Self {
+        let (runtime, entity) = (runtime.clone(), PhantomData);
+        Self { runtime, entity }
+    }
+
+    /// Returns a reference to the entity `key`. If the key is [invalid](DurableEntity::Key), each
+    /// call fails with [`CommandError::Invalid`].
+    pub fn get(&self, key: &(impl ToOwned<Owned = E::Key> + ?Sized)) -> EntityRef<E> {
+        EntityRef::new(Some(self.runtime.clone()), &key.to_owned())
+    }
+}
+
+impl<E: DurableEntity> EntityRef<E> {
+    pub(super) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
+        let (key, entity) = (key_text(key), PhantomData);
+        Self {
+            target: Target { runtime, key },
+            entity,
+        }
+    }
+}
+
+impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
+    type Call<R> = Call<R>;
+
+    fn call_command<R>(self, command: E::Command) -> Call<R> {
+        let unsent = Unsent {
+            entity_type: E::NAME,
+            target: self.target.clone(),
+            payload: codec::encode_unverified(E::COMMAND_VERSION, &command),
+            canonical: |payload| {
+                codec::canonical(&codec::Stored::parse(payload)?.decode::<E::Command>()?)
+            },
+            request_id: None,
+            timeout: DEFAULT_TIMEOUT,
+        };
+        Call {
+            unsent: Some(unsent),
+            running: None,
+            reply: PhantomData,
+        }
+    }
+}
+
+impl<R> Call<R> {
+    /// Sets how long the command is resent and its reply awaited. The [`Deadline`] of the current
+    /// task also applies. Default: 5 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        if let Some(unsent) = &mut self.unsent {
+            unsent.timeout = timeout;
+        }
+        self
+    }
+
+    /// Sets the caller's own request ID, such as an HTTP `Idempotency-Key`, of 1 to 256 bytes.
+    ///
+    /// If the command changes something, a repeat to the same entity within the
+    /// [retention](super::DurableConfig::request_retention) gets the same reply and has no effect.
+    /// Another command with that ID fails with [`CommandError::Conflict`].
+    #[doc(alias = "idempotency_key")]
+    pub fn request_id(mut self, id: impl Into<String>) -> Self {
+        if let Some(unsent) = &mut self.unsent {
+            unsent.request_id = Some(id.into());
+        }
+        self
+    }
+}
+
+impl Unsent {
+    async fn send(self) -> Result<Bytes, CommandError> {
+        let payload = self.payload.map_err(CommandError::Invalid)?;
+        let identify = |id: String| {
+            check_len("request ID", &id, MAX_REQUEST_ID_LEN)?;
+            Ok((id, digest(&(self.canonical)(&payload)?)))
+        };
+        let request = self
+            .request_id
+            .map(identify)
+            .transpose()
+            .map_err(CommandError::Invalid)?;
+        let (payload, mut id, mut attempt) = (Bytes::from(payload), None, 0);
+        let command = |runtime: &EntityRuntime, remaining, reply| {
+            attempt += 1;
+            let command = Command {
+                id: *id.get_or_insert_with(|| runtime.next_call(remaining)),
+                attempt,
+                remaining: millis(remaining).saturating_add(2),
+                request: request.clone(),
+                payload: payload.clone(),
+            };
+            Request::Command(Box::new(command), reply)
+        };
+        self.target
+            .call(self.entity_type, self.timeout, command)
+            .await
+    }
+}
+
+impl Target {
+    /// Sends requests until one is answered or the time is up. `request` gets the remaining time.
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        entity_type: &str,
+        timeout: Duration,
+        mut request: impl FnMut(&EntityRuntime, Duration, Response<T>) -> Request,
+    ) -> Result<T, CommandError> {
+        let key = self
+            .key
+            .as_ref()
+            .map_err(|it| CommandError::Invalid(it.clone()))?;
+        let no_runtime =
+            || CommandError::Unavailable("a unit test has no other entities".to_owned());
+        let runtime = self.runtime.as_ref().ok_or_else(no_runtime)?;
+        let timeout = Deadline::current().map_or(timeout, |it| it.remaining().min(timeout));
+        let (started_at, mut retry) = (Instant::now(), Retry::new(RESEND_DELAYS));
+        let (mut remaining, mut was_unknown, mut cause) = (timeout, false, None);
+        while !remaining.is_zero() {
+            let attempt = runtime.ask(entity_type, key, remaining, |it| {
+                request(runtime, remaining, it)
+            });
+            let Unanswered {
+                refusal,
+                is_unknown,
+            } = match attempt.await {
+                Ok(reply) => return Ok(reply),
+                Err(unanswered) => unanswered,
+            };
+            was_unknown |= is_unknown;
+            remaining = timeout.saturating_sub(started_at.elapsed());
+            match refusal {
+                Refusal::Unavailable(_) => {}
+                // The caller must not be told that the command had no effect.
+                Refusal::Overloaded(_) if was_unknown => {}
+                Refusal::Failed(text) if is_unknown => return Err(CommandError::Unknown(text)),
+                refusal => return Err(refusal.into()),
+            }
+            // An attempt that merely ran out of time says less than the one before it.
+            if cause.is_none() || !remaining.is_zero() {
+                cause = Some(refusal.text().to_owned());
+            }
+            sleep(retry.next_delay().min(remaining)).await;
+            remaining = timeout.saturating_sub(started_at.elapsed());
+        }
+        let cause =
+            cause.unwrap_or_else(|| "the timeout is zero or the deadline has passed".to_owned());
+        Err(match was_unknown {
+            true => CommandError::Unknown(cause),
+            false => CommandError::Unavailable(cause),
+        })
+    }
+}
+
+impl<R: Serialize + DeserializeOwned> Future for Call<R> {
+    type Output = Result<R, CommandError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Some(unsent) = self.unsent.take() {
+            self.running = Some(Box::pin(unsent.send()));
+        }
+        let running = self.running.as_mut().expect("a call is unsent or running");
+        let reply = ready!(running.as_mut().poll(cx))?;
+        let reply = codec::decode(&reply, REPLY_VERSION, |other| other.unsupported());
+        Poll::Ready(reply.map_err(CommandError::Response))
+    }
+}
+
+impl<E> Clone for DurableEntities<E> {
+    fn clone(&self) -> Self {
+        let (runtime, entity) = (self.runtime.clone(), PhantomData);
+        Self { runtime, entity }
+    }
+}
+
+impl<E> Clone for EntityRef<E> {
+    fn clone(&self) -> Self {
+        let (target, entity) = (self.target.clone(), PhantomData);
+        Self { target, entity }
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for DurableEntities<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DurableEntities").field(&E::NAME).finish()
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for EntityRef<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = self.target.key.as_deref().unwrap_or("<invalid>");
+        write!(f, "EntityRef({}/{key})", E::NAME)
+    }
+}
+
+impl<R> fmt::Debug for Call<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,88 @@
+//! [`DurableConfig`]: the settings of one entity type on one node.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// The settings of one durable entity type on one node. Nodes can differ.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use greenroom::durable::DurableConfig;
+/// let config = DurableConfig {
+///     request_retention: Duration::from_secs(3_600),
+///     ..DurableConfig::default()
+/// };
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DurableConfig {
+    /// The idle time after which an entity is removed from memory. Default: 2 min.
+    pub passivate_after: Duration,
+    /// The most entities in memory. Default: 100,000.
+    pub max_active: usize,
+    /// The most requests in the mailbox of an entity. Further ones wait in the buffer of its shard.
+    /// Default: 1,024.
+    pub mailbox_capacity: usize,
+    /// The number of events between two snapshots. Default: 100.
+    pub snapshot_interval: u64,
+    /// For how long the reply to a caller's own [request ID](super::Call::request_id) is kept, by
+    /// the wall clock. Default: 24 h.
+    pub request_retention: Duration,
+    /// The most timers of one entity. Default: 100.
+    pub max_timers: usize,
+    /// The most undelivered messages, of which one sender can have a tenth. Beyond that, a command
+    /// that sends a message is refused as overloaded. The handler of a message is refused only at
+    /// twice the limit, so that entities that send to each other can drain. Default: 500,000.
+    pub max_backlog: usize,
+    /// The most messages that are on their way to one recipient. Default: 32.
+    pub max_in_flight: usize,
+    /// The most recipients of one type to which messages are on their way. Default: 1,024.
+    pub max_concurrent_recipients: usize,
+    /// How long a recipient can take before its messages are sent again. It is also the deadline
+    /// of their handlers. Default: 30 s.
+    pub delivery_timeout: Duration,
+    /// The number of failures of a message after which it is parked. A recipient that is
+    /// unavailable or overloaded causes none. Default: 15, which take about 5 min.
+    pub max_attempts: u32,
+    /// The first and the longest delay after a failure of a message. Each delay doubles the
+    /// previous one. Default: 100 ms to 1 min.
+    pub retry_delays: RangeInclusive<Duration>,
+}
+
+impl Default for DurableConfig {
+    fn default() -> Self {
+        Self {
+            passivate_after: Duration::from_secs(120),
+            max_active: 100_000,
+            mailbox_capacity: 1_024,
+            snapshot_interval: 100,
+            request_retention: Duration::from_secs(24 * 60 * 60),
+            max_timers: 100,
+            max_backlog: 500_000,
+            max_in_flight: 32,
+            max_concurrent_recipients: 1_024,
+            delivery_timeout: Duration::from_secs(30),
+            max_attempts: 15,
+            retry_delays: Duration::from_millis(100)..=Duration::from_secs(60),
+        }
+    }
+}
+
+impl DurableConfig {
+    /// Returns the name of a setting that is zero but must not be.
+    pub(super) fn zero_setting(&self) -> Option<&'static str> {
+        let settings = [
+            ("max_active", self.max_active == 0),
+            ("mailbox_capacity", self.mailbox_capacity == 0),
+            ("snapshot_interval", self.snapshot_interval == 0),
+            ("max_backlog", self.max_backlog == 0),
+            ("max_in_flight", self.max_in_flight == 0),
+            (
+                "max_concurrent_recipients",
+                self.max_concurrent_recipients == 0,
+            ),
+            ("delivery_timeout", self.delivery_timeout.is_zero()),
+            ("max_attempts", self.max_attempts == 0),
+        ];
+        settings.into_iter().find(|it| it.1).map(|it| it.0)
+    }
+}

@@ -1,0 +1,288 @@
+//! [`EntityContext`]: the state of an entity, and the changes that one command makes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use greenroom::Failure;
+use greenroom::codec::{self, CodecError};
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::client::{CommandError, EntityRef, key_text};
+use super::entity::{CommandTarget, DurableEntity, NoEvents};
+use super::host::Host;
+use super::records::{Address, Body, Destination, Position, Timer};
+use super::schedule::{Schedule, Tick, system_time, unix_millis};
+use super::shard::Ownership;
+
+/// The longest name of a timer, which has room for a UUID and a prefix.
+const MAX_TIMER_NAME_LEN: usize = 128;
+
+/// The version of a saga's input while it waits to be delivered.
+pub(super) const SAGA_INPUT_VERSION: u32 = 1;
+
+/// The state of a durable entity, and the changes that the current command makes.
+///
+/// The methods only record changes. When the handler returns, all of them are stored in one atomic
+/// commit, or none if it returns an `Err` or panics. If a change is invalid, for example because
+/// an event cannot be encoded, the command fails in the same way, and its caller gets the reason.
+pub struct EntityContext<E: DurableEntity> {
+    pub(super) key: E::Key,
+    pub(super) state: E::State,
+    pub(super) scope: Scope,
+}
+
+/// The part of a context that does not depend on the entity's type.
+#[derive(Default)]
+pub(super) struct Scope {
+    /// The host, and the sequence number of the write with the entity's last commit.
+    pub(super) host: Option<(Arc<Host>, Ownership, u64)>,
+    /// In milliseconds since the Unix epoch.
+    pub(super) now: u64,
+    pub(super) tick: Option<Box<Tick>>,
+    /// The committed timers.
+    pub(super) timers: BTreeMap<String, Position>,
+    /// Shared, so that the arguments of a message can borrow from the state.
+    pub(super) changes: Mutex<Changes>,
+}
+
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) events: Vec<Vec<u8>>,
+    /// Whether the state in memory may differ from the committed one.
+    pub(super) is_dirty: bool,
+    pub(super) messages: Vec<(Address, Body)>,
+    /// The timers that are set or cancelled, in order and each once.
+    pub(super) timers: Vec<(String, Option<Body>)>,
+    pub(super) error: Option<Failure>,
+}
+
+impl Changes {
+    pub(super) fn set_timer(&mut self, name: &str, body: Option<Body>) {
+        self.timers.retain(|(other, _)| other != name);
+        self.timers.push((name.to_owned(), body));
+    }
+
+    fn fail(&mut self, error: impl Into<Failure>) {
+        self.error.get_or_insert_with(|| error.into());
+    }
+}
+
+impl<E: DurableEntity> EntityContext<E> {
+    /// Returns the key of the entity.
+    pub const fn key(&self) -> &E::Key {
+        &self.key
+    }
+
+    /// Returns the state, including the changes of this command.
+    ///
+    /// Earlier commands may not be durable yet. The reply waits for them, but call
+    /// [`flush`](Self::flush) before revealing the state in any other way.
+    pub const fn state(&self) -> &E::State {
+        &self.state
+    }
+
+    /// Returns the time at which the command started, by the wall clock of the system.
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        system_time(self.scope.now)
+    }
+
+    /// Adds `event` to the commit, applies it, and returns the new state.
+    ///
+    /// The event is applied in its decoded form, so the state is the same after a restart. For
+    /// example, a field with `#[serde(skip)]` has its default.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "an event is built for this call"
+    )]
+    pub fn persist(&mut self, event: E::Event) -> &E::State {
+        let changes = self.scope.changes.get_mut();
+        match codec::round_trip(E::EVENT_VERSION, &event) {
+            Ok((record, event)) => {
+                changes.is_dirty = true;
+                changes.events.push(record);
+                E::apply(&mut self.state, &event);
+            }
+            Err(error) => changes.fail(error.in_record("an event")),
+        }
+        &self.state
+    }
+
+    /// Adds a [message](super#messages) for the entity `key` of type `T` to the commit. Call the
+    /// method of the recipient's handler on the result: `ctx.send::<Account>(&to).deposit(5)`.
+    pub fn send<T: DurableEntity>(
+        &self,
+        key: &(impl ToOwned<Owned = T::Key> + ?Sized),
+    ) -> Outgoing<'_, T> {
+        let address = |key| Address(Destination::Entities(T::NAME.into()), Arc::from(key));
+        let key = key_text(&key.to_owned()).map_err(|it| it.in_record("the key of a recipient"));
+        self.outgoing(
+            key.map(|key| Target::Entity(address(key)))
+                .map_err(Failure::from),
+        )
+    }
+
+    /// Sets the [timer](super#timers) `name`, which has 1 to 128 bytes, and replaces an earlier
+    /// one. Call the method of the handler on the result: `ctx.set_timer("idle", when).expire()`.
+    pub fn set_timer(&self, name: &str, schedule: Schedule) -> Outgoing<'_, E> {
+        let target = || {
+            if !(1..=MAX_TIMER_NAME_LEN).contains(&name.len()) {
+                return Err(Failure::message(format!(
+                    "the name of a timer must have 1 to {MAX_TIMER_NAME_LEN} bytes, but has {}",
+                    name.len()
+                )));
+            }
+            Ok(Target::Timer(Box::new(Timer {
+                name: name.to_owned(),
+                scheduled: unix_millis(schedule.first_tick(self.now())?),
+                repeat: schedule.repeat,
+            })))
+        };
+        self.outgoing(target())
+    }
+
+    fn outgoing<T>(&self, target: Result<Target, Failure>) -> Outgoing<'_, T> {
+        Outgoing {
+            changes: &self.scope.changes,
+            target,
+            entity: PhantomData,
+        }
+    }
+
+    /// Cancels the timer `name`, and returns whether it was set. It does not fire afterward.
+    pub fn cancel_timer(&mut self, name: &str) -> bool {
+        let was_set = self.has_timer(name);
+        if was_set {
+            self.scope.changes.get_mut().set_timer(name, None);
+        }
+        was_set
+    }
+
+    /// Returns whether the timer `name` is set.
+    pub fn has_timer(&self, name: &str) -> bool {
+        match self
+            .scope
+            .changes
+            .lock()
+            .timers
+            .iter()
+            .find(|it| it.0 == name)
+        {
+            Some((_, body)) => body.is_some(),
+            None => self.scope.timers.contains_key(name),
+        }
+    }
+
+    /// Returns the tick, if a timer has caused this command.
+    pub fn tick(&self) -> Option<&Tick> {
+        self.scope.tick.as_deref()
+    }
+
+    /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
+    /// [sagas](crate::saga::Sagas) `name` that this node has started. `input` must have their type.
+    pub fn start_saga<I: Serialize + DeserializeOwned>(&self, name: &str, id: &str, input: &I) {
+        let input = codec::encode(SAGA_INPUT_VERSION, input);
+        let mut changes = self.scope.changes.lock();
+        match input {
+            Ok(input) => {
+                let to = Address(Destination::Sagas(name.into()), id.into());
+                changes.messages.push((to, Body(input.into(), None)));
+            }
+            Err(error) => changes.fail(error.in_record("the input of a saga")),
+        }
+    }
+
+    /// Returns a reference to the entity `key` of type `T`, to read from it.
+    ///
+    /// A call is not part of this command's commit, so use [`send`](Self::send) for changes. Calls
+    /// that form a cycle wait until one of them times out.
+    pub fn entity<T: DurableEntity>(
+        &self,
+        key: &(impl ToOwned<Owned = T::Key> + ?Sized),
+    ) -> EntityRef<T> {
+        let runtime = self.scope.host.as_ref().map(|it| it.0.runtime.clone());
+        EntityRef::new(runtime, &key.to_owned())
+    }
+
+    /// Waits until the commits of all earlier commands are durable. Call it before an effect
+    /// outside the commit that depends on the state, such as a request to another service.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unavailable, or another node has taken over the entity.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the writes continue.
+    pub async fn flush(&self) -> Result<(), CommandError> {
+        let Some((host, ownership, sequence)) = &self.scope.host else {
+            return Ok(());
+        };
+        Ok(host.flush(*ownership, *sequence).await?)
+    }
+}
+
+impl<E: DurableEntity<Event = NoEvents>> EntityContext<E> {
+    /// Returns the state of an entity without events, to change it. The commit stores all of it,
+    /// unless it is unchanged.
+    pub fn state_mut(&mut self) -> &mut E::State {
+        self.scope.changes.get_mut().is_dirty = true;
+        &mut self.state
+    }
+}
+
+/// A message or a timer for an entity of type `E` that lacks only its command. Call the method of
+/// one of the entity's handlers on it. The handler's reply is not returned.
+#[must_use = "nothing is sent until the method of a handler is called"]
+pub struct Outgoing<'a, E> {
+    changes: &'a Mutex<Changes>,
+    target: Result<Target, Failure>,
+    entity: PhantomData<fn(E)>,
+}
+
+enum Target {
+    Entity(Address),
+    Timer(Box<Timer>),
+}
+
+impl<E> Outgoing<'_, E> {
+    fn record(self, command: Result<Vec<u8>, CodecError>) {
+        let mut changes = self.changes.lock();
+        match (self.target, command) {
+            (Ok(Target::Entity(to)), Ok(command)) => {
+                changes.messages.push((to, Body(command.into(), None)));
+            }
+            (Ok(Target::Timer(timer)), Ok(command)) => {
+                let name = timer.name.clone();
+                changes.set_timer(&name, Some(Body(command.into(), Some(timer))));
+            }
+            (Err(error), _) => changes.fail(error),
+            (_, Err(error)) => changes.fail(error.in_record("a message or a timer")),
+        }
+    }
+}
+
+impl<E: DurableEntity> CommandTarget<E> for Outgoing<'_, E> {
+    type Call<R> = ();
+
+    fn call_command<R>(self, command: E::Command) {
+        self.record(codec::encode(E::COMMAND_VERSION, &command));
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for EntityContext<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "EntityContext({}/{})", E::NAME, self.key)
+    }
+}
+
+impl<E> fmt::Debug for Outgoing<'_, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outgoing").finish_non_exhaustive()
+    }
+}

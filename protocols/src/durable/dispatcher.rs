@@ -1,0 +1,421 @@
+//! [`Dispatcher`]: decides which messages and due timers to send next. It does no I/O.
+//!
+//! # Design
+//!
+//! A *channel* holds the messages from one sender to one recipient, or a single timer. Only its
+//! first messages are sent, which keeps their order. A channel takes *turns*: each has one at any
+//! time, unless it is parked. A turn waits in the *lane* of the destination type, so one type that
+//! is down delays no other. Lanes are ordered by start-time fair queuing (Goyal et al., 1996) over
+//! the senders. The turn then waits at the *link* to its recipient, which has at most one batch in
+//! flight, so a slow recipient is never sent what it already has.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::config::DurableConfig;
+use super::records::{Address, Body, Destination, Position};
+use super::wire::{Receipt, Refusal};
+
+/// The size of the bodies that are kept in memory. Others are read again when they are sent.
+const CACHE_SIZE: usize = 32 << 20;
+
+/// The size at which a batch ends, which is well below the limit of a remote message.
+const BATCH_SIZE: usize = 256 << 10;
+
+/// The first and the longest delay before a recipient that was unavailable is tried again.
+const UNAVAILABLE_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(2)];
+
+/// The delay of a channel whose recipient is at its own backlog limit.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
+
+/// The identity of a channel.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Route {
+    pub(super) shard: u32,
+    pub(super) sender: Arc<str>,
+    pub(super) to: Address,
+    pub(super) timer: Option<Position>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Pending {
+    pub(super) position: Position,
+    /// In milliseconds since the Unix epoch.
+    pub(super) since: u64,
+    pub(super) size: usize,
+    pub(super) body: Option<Arc<Body>>,
+}
+
+struct Channel {
+    queue: VecDeque<Pending>,
+    /// Distinguishes this channel's turn from that of an earlier one with the same route.
+    ticket: u64,
+    /// The failures of the first message.
+    failures: u32,
+    is_parked: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Turn {
+    pub(super) route: Arc<Route>,
+    ticket: u64,
+}
+
+enum Ready {
+    Channel(Turn),
+    Link(Address),
+}
+
+#[derive(Default)]
+struct Lane {
+    /// By virtual time, and then by arrival.
+    ready: BTreeMap<(u64, u64), Ready>,
+    in_flight: usize,
+}
+
+#[derive(Default)]
+struct Link {
+    waiting: VecDeque<Turn>,
+    /// Whether a batch is in flight, or the link is delayed or ready.
+    is_busy: bool,
+    outages: u32,
+}
+
+#[derive(Default)]
+struct Sender {
+    messages: usize,
+    channels: usize,
+    virtual_time: u64,
+}
+
+/// The messages that are sent to one recipient in one request.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) to: Address,
+    pub(super) channels: Vec<(Turn, Vec<Pending>)>,
+}
+
+/// What the completion of a batch means for the store.
+#[derive(Debug)]
+pub(super) enum Effect {
+    Delivered(u32, Position),
+    Failed {
+        route: Arc<Route>,
+        message: Pending,
+        attempts: u32,
+        error: String,
+        is_parked: bool,
+    },
+}
+
+#[derive(Default)]
+pub(super) struct Dispatcher {
+    config: DurableConfig,
+    // Nothing depends on the order of the hash maps.
+    channels: HashMap<Arc<Route>, Channel>,
+    senders: HashMap<Arc<str>, Sender>,
+    links: HashMap<Address, Link>,
+    lanes: BTreeMap<Destination, Lane>,
+    delayed: BTreeMap<(Duration, u64), Ready>,
+    virtual_time: u64,
+    counter: u64,
+    messages: usize,
+    timers: usize,
+    /// The turns of timers in the lanes.
+    ready_timers: usize,
+    cached_size: usize,
+}
+
+impl Dispatcher {
+    pub(super) fn new(config: DurableConfig) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a durable message or a due timer. A timer that is already here is ignored.
+    pub(super) fn insert(&mut self, route: Route, mut pending: Pending, is_parked: bool) {
+        let channel = self.channels.get_mut(&route);
+        let sender = self.senders.entry(Arc::clone(&route.sender)).or_default();
+        match route.timer {
+            Some(_) if channel.is_some() => return,
+            Some(_) => self.timers += 1,
+            None => (self.messages, sender.messages) = (self.messages + 1, sender.messages + 1),
+        }
+        if is_parked || self.cached_size + pending.size > CACHE_SIZE {
+            pending.body = None;
+        }
+        self.cached_size += cached_size(&pending);
+        if let Some(channel) = channel {
+            return channel.queue.push_back(pending);
+        }
+        sender.channels += 1;
+        let (route, ticket) = (Arc::new(route), self.next_number());
+        let channel = Channel {
+            queue: VecDeque::from([pending]),
+            ticket,
+            failures: 0,
+            is_parked,
+        };
+        self.channels.insert(Arc::clone(&route), channel);
+        if !is_parked {
+            self.make_ready(Ready::Channel(Turn { route, ticket }));
+        }
+    }
+
+    /// Removes the first message of a channel, and the channel if that was its last one.
+    pub(super) fn remove_first(&mut self, route: &Route) -> Option<Position> {
+        let channel = self.channels.get_mut(route)?;
+        let pending = channel.queue.pop_front()?;
+        let sender = self.senders.get_mut(&route.sender)?;
+        channel.failures = 0;
+        self.cached_size -= cached_size(&pending);
+        match route.timer {
+            Some(_) => self.timers -= 1,
+            None => (self.messages, sender.messages) = (self.messages - 1, sender.messages - 1),
+        }
+        if channel.queue.is_empty() {
+            self.channels.remove(route);
+            sender.channels -= 1;
+            if sender.channels == 0 {
+                self.senders.remove(&route.sender);
+            }
+        }
+        Some(pending.position)
+    }
+
+    /// Removes the channels of the shards that this node has lost.
+    pub(super) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
+        let lost = self.channels.keys().filter(|route| is_lost(route.shard));
+        for route in lost.cloned().collect::<Vec<_>>() {
+            while self.remove_first(&route).is_some() {}
+        }
+    }
+
+    /// Continues a parked channel, with or without its first message.
+    pub(super) fn unpark(&mut self, route: Route, keeps_first: bool) {
+        if !keeps_first {
+            self.remove_first(&route);
+        }
+        if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
+            (channel.is_parked, channel.failures) = (false, 0);
+            let (route, ticket) = (Arc::new(route), channel.ticket);
+            self.make_ready(Ready::Channel(Turn { route, ticket }));
+        }
+    }
+
+    /// Returns whether `sender` may send more, with the limits multiplied by `factor`.
+    pub(super) fn has_room(&self, sender: &str, factor: usize) -> bool {
+        let limit = self.config.max_backlog.saturating_mul(factor);
+        let own = self.senders.get(sender).map_or(0, |sender| sender.messages);
+        self.messages < limit && own < limit.div_ceil(10)
+    }
+
+    /// Returns how many due timers to read from the store. Those that wait for a slow entity or
+    /// for a retry do not count as ready, so they hold up no others.
+    pub(super) fn timers_wanted(&self) -> usize {
+        let window = self.config.max_concurrent_recipients.saturating_mul(2);
+        let room = self.config.max_backlog.saturating_sub(self.timers);
+        match self.ready_timers > window / 2 {
+            true => 0,
+            false => room.min(window - self.ready_timers),
+        }
+    }
+
+    /// Returns the number of messages and due timers.
+    pub(super) const fn len(&self) -> usize {
+        self.messages + self.timers
+    }
+
+    /// Returns the first message of each channel and whether it is parked, in no particular order.
+    pub(super) fn heads(&self) -> impl Iterator<Item = (&Route, &Pending, bool)> {
+        let channels = self.channels.iter();
+        channels.filter_map(|(route, it)| Some((&**route, it.queue.front()?, it.is_parked)))
+    }
+
+    /// Returns when a delay ends.
+    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+        self.delayed.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// Returns the next batch to send. Each must be passed to [`complete`](Self::complete).
+    pub(super) fn poll(&mut self, now: Duration) -> Option<Batch> {
+        while let Some(due) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
+            let ready = due.remove();
+            self.make_ready(ready);
+        }
+        loop {
+            let limit = self.config.max_concurrent_recipients;
+            let mut open = self.lanes.values_mut().filter(|it| it.in_flight < limit);
+            let ((time, _), ready) = open.find_map(|lane| lane.ready.pop_first())?;
+            self.virtual_time = self.virtual_time.max(time);
+            let to = match ready {
+                Ready::Link(to) => to,
+                Ready::Channel(turn) => {
+                    self.ready_timers -= usize::from(turn.route.timer.is_some());
+                    let to = turn.route.to.clone();
+                    let link = self.links.entry(to.clone()).or_default();
+                    link.waiting.push_back(turn);
+                    if std::mem::replace(&mut link.is_busy, true) {
+                        continue;
+                    }
+                    to
+                }
+            };
+            let channels = self.take_waiting(&to);
+            if channels.is_empty() {
+                self.links.remove(&to);
+            } else {
+                self.lane(&to).in_flight += 1;
+                return Some(Batch { to, channels });
+            }
+        }
+    }
+
+    /// Divides a batch evenly among the channels that wait for the link to `to`.
+    fn take_waiting(&mut self, to: &Address) -> Vec<(Turn, Vec<Pending>)> {
+        let (mut batch, mut room, mut size) = (Vec::new(), self.config.max_in_flight, 0);
+        let Some(link) = self.links.get_mut(to) else {
+            return batch;
+        };
+        let share = (room / link.waiting.len().max(1)).max(1);
+        while room > 0
+            && size < BATCH_SIZE
+            && let Some(turn) = link.waiting.pop_front()
+        {
+            let channel = self.channels.get(&turn.route);
+            let Some(channel) = channel.filter(|it| it.ticket == turn.ticket) else {
+                continue;
+            };
+            let fits = |it: &&Pending| {
+                let has_room = size < BATCH_SIZE;
+                size += it.size;
+                has_room
+            };
+            let messages = channel.queue.iter().take(share).take_while(fits);
+            let messages: Vec<_> = messages.cloned().collect();
+            room -= messages.len();
+            batch.push((turn, messages));
+        }
+        batch
+    }
+
+    /// Handles the receipts for `batch`, or `None` if its recipient was unavailable.
+    pub(super) fn complete(
+        &mut self,
+        now: Duration,
+        batch: Batch,
+        receipts: Option<Vec<Receipt>>,
+    ) -> Vec<Effect> {
+        let (mut effects, mut channels) = (Vec::new(), batch.channels.into_iter());
+        let is_unavailable = receipts.is_none();
+        for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
+            self.settle(now, turn, sent, receipt, &mut effects);
+        }
+        self.lane(&batch.to).in_flight -= 1;
+        let link = self.links.entry(batch.to.clone()).or_default();
+        channels
+            .rev()
+            .for_each(|(turn, _)| link.waiting.push_front(turn));
+        if is_unavailable {
+            link.outages = link.outages.saturating_add(1);
+            let delay = backoff(UNAVAILABLE_DELAYS, link.outages);
+            self.delay(now.saturating_add(delay), Ready::Link(batch.to));
+        } else if link.waiting.is_empty() {
+            self.links.remove(&batch.to);
+        } else {
+            link.outages = 0;
+            self.make_ready(Ready::Link(batch.to));
+        }
+        effects
+    }
+
+    /// Returns for how many attempts in a row `to` has been unavailable.
+    pub(super) fn outages(&self, to: &Address) -> u32 {
+        self.links.get(to).map_or(0, |link| link.outages)
+    }
+
+    fn settle(
+        &mut self,
+        now: Duration,
+        turn: Turn,
+        sent: Vec<Pending>,
+        Receipt(handled, refusal): Receipt,
+        effects: &mut Vec<Effect>,
+    ) {
+        if (self.channels.get(&turn.route)).is_none_or(|it| it.ticket != turn.ticket) {
+            return;
+        }
+        for _ in 0..handled.min(sent.len()) {
+            let position = self.remove_first(&turn.route);
+            effects.extend(position.map(|it| Effect::Delivered(turn.route.shard, it)));
+        }
+        let Some(channel) = self.channels.get_mut(&turn.route) else {
+            return;
+        };
+        let delay = match (refusal, sent.into_iter().nth(handled)) {
+            (Some(Refusal::Failed(error)), Some(message)) => {
+                channel.failures += 1;
+                channel.is_parked = channel.failures >= self.config.max_attempts;
+                effects.push(Effect::Failed {
+                    route: Arc::clone(&turn.route),
+                    message,
+                    attempts: channel.failures,
+                    error,
+                    is_parked: channel.is_parked,
+                });
+                if channel.is_parked {
+                    return;
+                }
+                let delays = &self.config.retry_delays;
+                backoff([*delays.start(), *delays.end()], channel.failures)
+            }
+            (Some(_), _) => OVERLOAD_DELAY,
+            (None, _) => return self.make_ready(Ready::Channel(turn)),
+        };
+        self.delay(now.saturating_add(delay), Ready::Channel(turn));
+    }
+
+    fn delay(&mut self, until: Duration, ready: Ready) {
+        let number = self.next_number();
+        self.delayed.insert((until, number), ready);
+    }
+
+    fn make_ready(&mut self, ready: Ready) {
+        let (mut time, number) = (self.virtual_time + 1, self.next_number());
+        let to = match &ready {
+            Ready::Link(to) => to,
+            Ready::Channel(Turn { route, .. }) => {
+                self.ready_timers += usize::from(route.timer.is_some());
+                if let Some(sender) = self.senders.get_mut(&route.sender) {
+                    time = time.max(sender.virtual_time + 1);
+                    sender.virtual_time = time;
+                }
+                &route.to
+            }
+        };
+        self.lane(to).ready.insert((time, number), ready);
+    }
+
+    fn lane(&mut self, to: &Address) -> &mut Lane {
+        self.lanes.entry(to.0.clone()).or_default()
+    }
+
+    const fn next_number(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
+    }
+}
+
+fn cached_size(pending: &Pending) -> usize {
+    pending.body.as_ref().map_or(0, |_| pending.size)
+}
+
+/// Returns the delay after a number of `failures`, which is at least 1.
+fn backoff([first, longest]: [Duration; 2], failures: u32) -> Duration {
+    first
+        .saturating_mul(1 << (failures - 1).min(31))
+        .min(longest)
+}

@@ -1,0 +1,165 @@
+//! [`DurableEntity`]: the trait that `#[entity]` implements, and what its code relies on.
+
+use std::fmt::{Debug, Display};
+use std::str::FromStr;
+
+use greenroom::Failure;
+use greenroom::codec::{self, CodecError, Stored};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::context::EntityContext;
+
+/// The schema version of replies. They are short-lived, so they have no migration.
+pub(super) const REPLY_VERSION: u32 = 1;
+
+/// An entity whose state is stored. Implement it with [`entity`](macro@super::entity).
+///
+/// The value of the type holds only what is not stored, such as settings and clients. It is created
+/// again whenever the state is loaded. To override a constant or a function of this trait, define
+/// it in the `#[entity]` block.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a durable entity",
+    note = "put `#[entity(name = \"..\", state = ..)]` on an `impl` block of its handlers"
+)]
+#[doc(
+    alias = "EventSourcedBehavior",
+    alias = "DurableStateBehavior",
+    alias = "JournaledGrain",
+    alias = "virtual object"
+)]
+pub trait DurableEntity: Sized + Send + 'static {
+    /// The name of the entity type, under which it is routed and stored.
+    const NAME: &'static str;
+
+    /// The schema version of the state. Raise it for an [incompatible change](codec), and define
+    /// [`migrate_state`](Self::migrate_state). Default: 1.
+    const STATE_VERSION: u32 = 1;
+
+    /// The schema version of events; see [`migrate_event`](Self::migrate_event). Default: 1.
+    const EVENT_VERSION: u32 = 1;
+
+    /// The schema version of commands, which are stored in messages and timers; see
+    /// [`migrate_command`](Self::migrate_command). Default: 1.
+    const COMMAND_VERSION: u32 = 1;
+
+    /// The type of the keys. The text of a key has 1 to 1,024 bytes, and parses to an equal key.
+    type Key: Display + FromStr + PartialEq + Clone + Send + Sync + 'static;
+
+    /// The stored state. A new entity has the default value.
+    type State: Default + Serialize + DeserializeOwned + Send + Sync + 'static;
+
+    /// The events that change the state, or [`NoEvents`] if the state is stored as a whole.
+    type Event: Serialize + DeserializeOwned + Send + 'static;
+
+    /// An enum with the arguments of each handler.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Applies `event` to `state`. An event is a fact and cannot be rejected here, so validate a
+    /// command before persisting it.
+    fn apply(state: &mut Self::State, event: &Self::Event);
+
+    /// Converts a state of another [`STATE_VERSION`](Self::STATE_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The entity then cannot be loaded.
+    fn migrate_state(state: Stored<'_>) -> Result<Self::State, CodecError> {
+        state.unsupported()
+    }
+
+    /// Converts an event of another [`EVENT_VERSION`](Self::EVENT_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The entity then cannot be loaded.
+    fn migrate_event(event: Stored<'_>) -> Result<Self::Event, CodecError> {
+        event.unsupported()
+    }
+
+    /// Converts a command of another [`COMMAND_VERSION`](Self::COMMAND_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. A call then fails, and a message or a timer is parked.
+    fn migrate_command(command: Stored<'_>) -> Result<Self::Command, CodecError> {
+        command.unsupported()
+    }
+
+    /// Calls the handler of `command`.
+    #[doc(hidden)]
+    fn dispatch(
+        &mut self,
+        command: Self::Command,
+        context: &mut EntityContext<Self>,
+    ) -> impl Future<Output = Result<Output, Failure>> + Send;
+}
+
+/// The event type of an entity whose state is stored as a whole. It has no values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NoEvents {}
+
+/// Something that takes a command for the entity type `E`: an [`EntityRef`](super::EntityRef) or an
+/// [`Outgoing`](super::Outgoing). The trait of call methods that `#[entity]` generates is
+/// implemented for each.
+pub trait CommandTarget<E: DurableEntity>: Sized {
+    /// What a call method returns, if its handler replies with `R`.
+    type Call<R>;
+
+    /// Takes `command`, whose handler replies with `R`.
+    fn call_command<R>(self, command: E::Command) -> Self::Call<R>;
+}
+
+/// The encoded reply of a handler.
+#[derive(Debug)]
+pub struct Output {
+    pub(super) reply: Vec<u8>,
+    /// The text of the error, if the reply is an `Err`.
+    pub(super) rejection: Option<String>,
+}
+
+impl Output {
+    /// Encodes `reply`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller could not decode it.
+    pub fn new<R: Serialize + DeserializeOwned>(
+        reply: &R,
+        rejection: Option<String>,
+    ) -> Result<Self, Failure> {
+        let reply = codec::encode(REPLY_VERSION, reply).map_err(|it| it.in_record("the reply"))?;
+        Ok(Self { reply, rejection })
+    }
+}
+
+/// Tells whether a reply is an `Err`, even if its type is an alias. `(&&&Probe(reply)).rejection()`
+/// selects the implementation with the most references that applies to the type.
+#[derive(Debug)]
+pub struct Probe<'a, R>(pub &'a R);
+
+/// See [`Probe`].
+pub trait DetectRejection {
+    /// Returns the text of the error.
+    fn rejection(&self) -> Option<String>;
+}
+
+impl<T, E: Debug> DetectRejection for &&Probe<'_, Result<T, E>> {
+    fn rejection(&self) -> Option<String> {
+        let error = self.0.as_ref().err()?;
+        Some(format!("the handler returned the error {error:?}"))
+    }
+}
+
+impl<T, E> DetectRejection for &Probe<'_, Result<T, E>> {
+    fn rejection(&self) -> Option<String> {
+        let text = || "the handler returned an error".to_owned();
+        self.0.is_err().then(text)
+    }
+}
+
+impl<R> DetectRejection for Probe<'_, R> {
+    fn rejection(&self) -> Option<String> {
+        None
+    }
+}

@@ -1,0 +1,327 @@
+//! [`Host`]: the shards of one entity type that this node owns.
+//!
+//! # Design
+//!
+//! An entity adds its commit to the next write of its shard and continues. One task stores the next
+//! writes of all shards in one request (group commit), and then releases their replies. A write
+//! whose outcome is unknown is repeated until it is known, which its sequence number makes safe. So
+//! the state in memory stays valid until the store names another owner.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use super::config::DurableConfig;
+use super::dispatcher::Dispatcher;
+use super::instance::Factory;
+use super::reader::Read;
+use super::records::{CallId, MessageId, ShardKey};
+use super::runtime::EntityRuntime;
+use super::schedule::unix_millis;
+use super::shard::{Call, Commit, Ownership, Shard, WRITE_OVERHEAD, Waiter};
+use super::wire::Refusal;
+use crate::host::WarningLimiter;
+
+/// The size of the unacknowledged writes at which entities wait before their next command.
+pub(super) const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct Host {
+    pub(super) name: Arc<str>,
+    pub(super) runtime: EntityRuntime,
+    pub(super) config: DurableConfig,
+    pub(super) factory: Box<Factory>,
+    pub(super) state: Mutex<State>,
+    /// Wakes the entities that wait in [`enter`](Self::enter).
+    pub(super) changed: Notify,
+    pub(super) wake: Wakers,
+    started_at: Instant,
+    next_message: AtomicU64,
+}
+
+/// Each wakes the task of the same name.
+#[derive(Default)]
+pub(super) struct Wakers {
+    pub(super) opener: Notify,
+    pub(super) writer: Notify,
+    pub(super) reader: Notify,
+    pub(super) expiry: Notify,
+    pub(super) timers: Notify,
+    pub(super) delivery: Notify,
+}
+
+pub(super) struct State {
+    pub(super) shards: BTreeMap<u32, Shard>,
+    /// The shards that have unacknowledged writes, in the order in which they are served.
+    pub(super) dirty: VecDeque<u32>,
+    pub(super) unwritten_size: usize,
+    /// Why the last write failed.
+    pub(super) outage: Option<String>,
+    pub(super) reads: VecDeque<Read>,
+    pub(super) dispatcher: Dispatcher,
+    /// The latest deadline among the forgotten calls of each session, and when it was set. A call
+    /// with an earlier one has timed out, whatever the clocks of the two nodes say.
+    pub(super) expired_sessions: BTreeMap<u64, (u64, Duration)>,
+    /// The due time that the timer task waits for. An earlier timer must wake it.
+    pub(super) timers_wake_at: u64,
+    pub(super) timers_need_room: bool,
+    pub(super) counters: Counters,
+    warnings: WarningLimiter<&'static str>,
+}
+
+#[derive(Default, Clone, Copy)]
+pub(super) struct Counters {
+    pub(super) commits: u64,
+    pub(super) duplicates: u64,
+    pub(super) refusals: u64,
+    pub(super) delivered: u64,
+    pub(super) failures: u64,
+}
+
+impl State {
+    /// Returns the shard, unless it has been lost or claimed again since `ownership` began.
+    pub(super) fn shard(&mut self, ownership: Ownership) -> Result<&mut Shard, Refusal> {
+        let shard = self.shards.get_mut(&ownership.shard);
+        let shard = shard.filter(|shard| shard.ownership.owner == ownership.owner);
+        shard.ok_or_else(not_owned)
+    }
+
+    /// Forgets the shards that `is_lost` selects, and returns those who wait for their writes.
+    pub(super) fn remove_shards(&mut self, is_lost: impl Fn(&Shard) -> bool) -> Vec<Waiter> {
+        let lost: BTreeMap<_, _> = self.shards.extract_if(.., |_, it| is_lost(it)).collect();
+        if !lost.is_empty() {
+            self.dirty.retain(|shard| !lost.contains_key(shard));
+            self.dispatcher.remove_shards(|it| lost.contains_key(&it));
+        }
+        let batches = lost.into_values().flat_map(|shard| shard.batches);
+        let batches = batches.inspect(|batch| self.unwritten_size -= batch.size);
+        batches.flat_map(|batch| batch.waiters).collect()
+    }
+}
+
+pub(super) fn not_owned() -> Refusal {
+    Refusal::Unavailable("the entity's node has lost its shard".to_owned())
+}
+
+impl Host {
+    pub(super) fn new(
+        runtime: &EntityRuntime,
+        name: &str,
+        config: DurableConfig,
+        factory: Box<Factory>,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            runtime: runtime.clone(),
+            factory,
+            state: Mutex::new(State {
+                shards: BTreeMap::new(),
+                dirty: VecDeque::new(),
+                unwritten_size: 0,
+                outage: None,
+                reads: VecDeque::new(),
+                dispatcher: Dispatcher::new(config.clone()),
+                expired_sessions: BTreeMap::new(),
+                timers_wake_at: u64::MAX,
+                timers_need_room: false,
+                counters: Counters::default(),
+                warnings: WarningLimiter::new(WARNING_INTERVAL),
+            }),
+            config,
+            changed: Notify::new(),
+            wake: Wakers::default(),
+            started_at: Instant::now(),
+            next_message: AtomicU64::new(1),
+        }
+    }
+
+    pub(super) fn uptime(&self) -> Duration {
+        self.started_at.elapsed()
+    }
+
+    /// Returns the wall clock in milliseconds since the Unix epoch.
+    pub(super) fn wall_time(&self) -> u64 {
+        unix_millis(self.runtime.0.system.wall_time())
+    }
+
+    pub(super) fn next_id(&self, ownership: Ownership) -> MessageId {
+        let counter = self.next_message.fetch_add(1, Ordering::Relaxed);
+        (ownership.first_sequence, counter)
+    }
+
+    pub(super) fn max_commit_size(&self) -> usize {
+        let size = self.runtime.0.store.max_write_size();
+        size.saturating_sub(WRITE_OVERHEAD)
+    }
+
+    /// Returns the number of suppressed warnings of this `kind`, if one may be logged now.
+    pub(super) fn admit_warning(&self, kind: &'static str) -> Option<u64> {
+        self.state.lock().warnings.admit_key(kind)
+    }
+
+    /// Returns the epoch of `shard`, provided that no other node can own it.
+    pub(super) fn leased_epoch(&self, shard: u32) -> Result<u64, Refusal> {
+        let epoch = self.runtime.0.sharding.owned_epoch(&self.name, shard);
+        epoch.ok_or_else(not_owned)
+    }
+
+    /// Waits until an entity of `shard` can handle a request.
+    pub(super) async fn enter(&self, shard: u32) -> Result<Ownership, Refusal> {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(result) = self.try_enter(shard, self.leased_epoch(shard)?) {
+                return result;
+            }
+            changed.await;
+        }
+    }
+
+    fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
+        let state = self.state.lock();
+        let shard = state.shards.get(&shard);
+        let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;
+        let error = match shard.is_open {
+            true if state.unwritten_size < MAX_UNWRITTEN_SIZE => return Some(Ok(shard.ownership)),
+            true => state.outage.clone(),
+            false => shard.error.clone(),
+        };
+        error.map(|error| Err(Refusal::Unavailable(error)))
+    }
+
+    /// Notes an attempt of the call `id`, and returns whether an earlier one has stored its reply.
+    /// `remaining` is `None` for a call that is not remembered in memory.
+    pub(super) fn check_call(
+        &self,
+        ownership: Ownership,
+        (id, attempt): (CallId, u32),
+        remaining: Option<Duration>,
+    ) -> Result<bool, Refusal> {
+        let late = || Refusal::Unavailable("the request was delayed for too long".to_owned());
+        let mut state = self.state.lock();
+        let expired = state.expired_sessions.get(&id.session);
+        if expired.is_some_and(|(deadline, _)| id.deadline <= *deadline) {
+            return Err(late());
+        }
+        let shard = state.shard(ownership)?;
+        match shard.calls.get(&id) {
+            Some(call) if call.is_stored => return Ok(true),
+            // The caller may have been told that the later attempt changed nothing.
+            Some(call) if call.attempt > attempt => return Err(late()),
+            _ => {}
+        }
+        if let Some(remaining) = remaining.filter(|_| attempt > 1) {
+            self.remember_call(shard, (id, remaining), attempt, false);
+        }
+        Ok(false)
+    }
+
+    pub(super) fn remember_call(
+        &self,
+        shard: &mut Shard,
+        (id, remaining): (CallId, Duration),
+        attempt: u32,
+        is_stored: bool,
+    ) {
+        if shard.calls.is_empty() {
+            self.wake.expiry.notify_one();
+        }
+        let call = Call {
+            expires_at: self.uptime().saturating_add(remaining),
+            attempt,
+            is_stored,
+        };
+        shard.calls.insert(id, call);
+    }
+
+    /// Adds the commit of the entity `sender` to the next write, and returns its sequence number.
+    /// `backlog_factor` multiplies the limit of undelivered messages.
+    pub(super) fn commit(
+        &self,
+        ownership: Ownership,
+        commit: Commit,
+        (sender, backlog_factor): (&str, usize),
+    ) -> Result<u64, Refusal> {
+        let mut state = self.state.lock();
+        if !commit.messages.is_empty() && !state.dispatcher.has_room(sender, backlog_factor) {
+            state.counters.refusals += 1;
+            return Err(Refusal::Overloaded(format!(
+                "too many messages of {}/{sender} or of its type are undelivered; look for slow \
+                 recipients and parked messages, or raise `max_backlog`",
+                self.name
+            )));
+        }
+        let sequence = self.push(&mut state, ownership, commit)?;
+        state.counters.commits += 1;
+        Ok(sequence)
+    }
+
+    /// Adds `commit` to the next write, and returns its sequence number.
+    pub(super) fn push(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        mut commit: Commit,
+    ) -> Result<u64, Refusal> {
+        let shard = state.shard(ownership)?;
+        let removed_timers = std::mem::take(&mut commit.removed_timers);
+        for position in removed_timers.iter().filter_map(|route| route.timer) {
+            if shard.parked.remove(&position) {
+                commit.delete(ShardKey::Parked(position).encode());
+            }
+        }
+        if let Some(call) = commit.call {
+            self.remember_call(shard, call, 0, true);
+        }
+        let was_clean = shard.batches.is_empty();
+        let growth = shard.push(commit, self.runtime.0.store.max_write_size());
+        let sequence = shard.last_sequence();
+        state.unwritten_size += growth;
+        if was_clean {
+            state.dirty.push_back(ownership.shard);
+            self.wake.writer.notify_one();
+        }
+        for route in &removed_timers {
+            state.dispatcher.remove_first(route);
+        }
+        Ok(sequence)
+    }
+
+    /// Calls `waiter` once the write `sequence` is durable. `u64::MAX` stands for the last write.
+    pub(super) fn after_write(
+        &self,
+        ownership: Ownership,
+        sequence: u64,
+        waiter: impl FnOnce(Result<(), Refusal>) + Send + 'static,
+    ) {
+        let mut state = self.state.lock();
+        let result = match state.shard(ownership) {
+            Ok(shard) => match sequence
+                .min(shard.last_sequence())
+                .checked_sub(shard.acknowledged)
+            {
+                None | Some(0) => Ok(()),
+                Some(ahead) => {
+                    return shard.batches[ahead as usize - 1]
+                        .waiters
+                        .push(Box::new(waiter));
+                }
+            },
+            Err(refusal) => Err(refusal),
+        };
+        drop(state);
+        waiter(result);
+    }
+
+    /// Waits like [`after_write`](Self::after_write).
+    pub(super) async fn flush(&self, ownership: Ownership, sequence: u64) -> Result<(), Refusal> {
+        let (sender, receiver) = oneshot::channel();
+        self.after_write(ownership, sequence, |result| drop(sender.send(result)));
+        receiver.await.unwrap_or_else(|_| Err(not_owned()))
+    }
+}

@@ -1,0 +1,81 @@
+//! [`AnyInstance`]: an entity and its state without their types, so the runtime compiles once.
+
+use std::any::TypeId;
+
+use futures::future::BoxFuture;
+use greenroom::Failure;
+use greenroom::codec::{self, CodecError};
+
+use super::context::{EntityContext, Scope};
+use super::entity::{DurableEntity, NoEvents, Output};
+
+/// Creates the instance for the text of a key, with the default state.
+pub(super) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
+
+/// Except for `scope` and `has_events`, the methods run user code and can panic.
+pub(super) trait AnyInstance: Send {
+    fn scope(&mut self) -> &mut Scope;
+
+    fn has_events(&self) -> bool;
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError>;
+
+    fn replay(&mut self, event: &[u8]) -> Result<(), CodecError>;
+
+    /// Encodes the state. A state without events is replaced by its decoded form, so that it is the
+    /// same after a restart.
+    fn encode_state(&mut self) -> Result<Vec<u8>, CodecError>;
+
+    fn handle<'a>(&'a mut self, command: &'a [u8]) -> BoxFuture<'a, Result<Output, Failure>>;
+}
+
+struct Instance<E: DurableEntity>(E, EntityContext<E>);
+
+pub(super) fn erase<E: DurableEntity>(
+    factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+) -> Box<Factory> {
+    Box::new(move |key| {
+        let context = EntityContext {
+            key: codec::decode_key(key)?,
+            state: E::State::default(),
+            scope: Scope::default(),
+        };
+        Ok(Box::new(Instance(factory(&context.key), context)))
+    })
+}
+
+impl<E: DurableEntity> AnyInstance for Instance<E> {
+    fn scope(&mut self) -> &mut Scope {
+        &mut self.1.scope
+    }
+
+    fn has_events(&self) -> bool {
+        TypeId::of::<E::Event>() != TypeId::of::<NoEvents>()
+    }
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
+        self.1.state = codec::decode(state, E::STATE_VERSION, E::migrate_state)?;
+        Ok(())
+    }
+
+    fn replay(&mut self, event: &[u8]) -> Result<(), CodecError> {
+        let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)?;
+        E::apply(&mut self.1.state, &event);
+        Ok(())
+    }
+
+    fn encode_state(&mut self) -> Result<Vec<u8>, CodecError> {
+        let (record, decoded) = codec::round_trip(E::STATE_VERSION, &self.1.state)?;
+        if !self.has_events() {
+            self.1.state = decoded;
+        }
+        Ok(record)
+    }
+
+    fn handle<'a>(&'a mut self, command: &'a [u8]) -> BoxFuture<'a, Result<Output, Failure>> {
+        Box::pin(async move {
+            let command = codec::decode(command, E::COMMAND_VERSION, E::migrate_command)?;
+            self.0.dispatch(command, &mut self.1).await
+        })
+    }
+}

@@ -1,0 +1,42 @@
+//! Durable entities: state, messages and timers that change in one atomic commit per command.
+//!
+#![doc = include_str!("../../docs/durable.md")]
+
+mod activation;
+mod actor;
+mod client;
+mod config;
+mod context;
+mod delivery;
+mod dispatcher;
+mod entity;
+mod host;
+mod instance;
+mod opener;
+mod parked;
+mod reader;
+mod records;
+mod runtime;
+mod schedule;
+mod shard;
+mod statistics;
+pub mod store;
+mod subscription;
+#[cfg(feature = "testkit")]
+mod testkit;
+mod timers;
+mod wire;
+mod writer;
+
+pub use client::{Call, CommandError, DurableEntities, EntityRef};
+pub use config::DurableConfig;
+pub use context::{EntityContext, Outgoing};
+pub use entity::{CommandTarget, DurableEntity, NoEvents};
+#[doc(hidden)]
+pub use entity::{DetectRejection, Output, Probe};
+#[doc(inline)]
+pub use greenroom_macros::entity;
+pub use parked::ParkedMessage;
+pub use runtime::EntityRuntime;
+pub use schedule::{InvalidSchedule, Schedule, Tick};
+pub use subscription::{Subscription, Update};

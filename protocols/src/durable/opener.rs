@@ -1,0 +1,217 @@
+//! The task of a [`Host`] that claims the shards that this node is assigned, and drops the others.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, select};
+
+use super::dispatcher::{Pending, Route};
+use super::host::{Host, State, not_owned};
+use super::records::{Position, Queued, ShardKey, StoredCall, decode, successor};
+use super::shard::{Ownership, Shard};
+use super::store::{Owner, Rejection};
+use super::wire::Refusal;
+use super::writer::RETRY_DELAYS;
+use crate::host::Retry;
+
+/// The most shards in one claim, and the most records in one page while a shard is opened.
+const PAGE_LEN: usize = 1_000;
+
+/// The number of failed attempts after which a rejected claim is logged. Until then, this node may
+/// just not have learned of a new owner.
+const QUIET_ATTEMPTS: u32 = 8;
+
+impl Host {
+    pub(super) async fn run_opener(self: Arc<Self>) -> Infallible {
+        let mut retry = Retry::new(RETRY_DELAYS);
+        loop {
+            let moved = pin!(self.runtime.0.sharding.routes_changed());
+            let claims = self.follow_routes();
+            if claims.is_empty() {
+                select(moved, pin!(self.wake.opener.notified())).await;
+            } else if self.open(&claims, retry.retries()).await {
+                retry.reset();
+            } else {
+                select(moved, pin!(retry.wait())).await;
+            }
+        }
+    }
+
+    /// Makes the shards match the routes, and returns some of those that are not open yet.
+    ///
+    /// A shard is kept while the lease is lapsed, because the lease may be renewed. Its entities
+    /// handle nothing meanwhile, and the store fences its writes.
+    fn follow_routes(&self) -> Vec<(u32, Owner)> {
+        let runtime = &self.runtime.0;
+        let epochs = runtime.sharding.assigned_epochs(&self.name);
+        let mut state = self.state.lock();
+        let waiters = state.remove_shards(|Shard { ownership, .. }| {
+            epochs[ownership.shard as usize] != Some(ownership.owner.epoch)
+        });
+        for (shard, epoch) in (0..).zip(epochs).filter_map(|(i, it)| Some((i, it?))) {
+            state.shards.entry(shard).or_insert_with(|| {
+                let token = runtime.system.random();
+                Shard::new(shard, Owner { epoch, token })
+            });
+        }
+        let mut closed: Vec<_> = state.shards.values().filter(|it| !it.is_open).collect();
+        // Shards that cannot be opened must not keep the others from their first attempt.
+        closed.sort_by_key(|shard| shard.error.is_some());
+        let claim = |it: &Shard| (it.ownership.shard, it.ownership.owner);
+        let claims = closed.into_iter().take(PAGE_LEN).map(claim).collect();
+        drop(state);
+        self.changed.notify_waiters();
+        waiters.into_iter().for_each(|it| it(Err(not_owned())));
+        claims
+    }
+
+    /// Returns whether all shards in `claims` are open now.
+    async fn open(&self, claims: &[(u32, Owner)], failures: u32) -> bool {
+        let runtime = &self.runtime.0;
+        let claim = runtime
+            .store
+            .claim(&self.name, runtime.sharding.shard_count(), claims);
+        let results = claim.await;
+        let results = &results.map_err(|error| self.describe_error("open", error));
+        let open = async |(index, &(shard, owner)): (usize, &(u32, Owner))| {
+            let mut ownership = Ownership {
+                shard,
+                owner,
+                first_sequence: 0,
+            };
+            let result = match results.as_ref().map(|results| results[index]) {
+                Ok(Ok(sequence)) => {
+                    ownership.first_sequence = sequence;
+                    self.load(ownership).await
+                }
+                Ok(Err(rejection @ Rejection::Fenced(_))) if failures < QUIET_ATTEMPTS => {
+                    Err(Refusal::Unavailable(rejection.to_string()))
+                }
+                Ok(Err(rejection)) => Err(Refusal::failed(rejection)),
+                Err(error) => Err(Refusal::Unavailable(error.clone())),
+            };
+            result
+                .inspect_err(|it| self.on_open_failed(ownership, it))
+                .is_ok()
+        };
+        let opened = join_all(claims.iter().enumerate().map(open).collect::<Vec<_>>()).await;
+        self.changed.notify_waiters();
+        opened.into_iter().all(|is_open| is_open)
+    }
+
+    fn on_open_failed(&self, ownership: Ownership, refusal: &Refusal) {
+        let (entity_type, shard, error) = (&*self.name, ownership.shard, refusal.text());
+        if matches!(refusal, Refusal::Failed(_))
+            && let Some(suppressed) = self.admit_warning("claim")
+        {
+            tracing::error!(
+                entity_type,
+                shard,
+                error,
+                suppressed,
+                "cannot open a shard; retrying"
+            );
+        }
+        if let Ok(shard) = self.state.lock().shard(ownership) {
+            shard.error = Some(error.to_owned());
+        }
+    }
+
+    /// Reads the calls and the undelivered messages of a claimed shard, and opens it.
+    async fn load(&self, ownership: Ownership) -> Result<(), Refusal> {
+        let mut shard = Shard::new(ownership.shard, ownership.owner);
+        (shard.ownership, shard.acknowledged) = (ownership, ownership.first_sequence);
+        self.state.lock().shard(ownership)?.acknowledged = shard.acknowledged;
+        let (mut keys, mut messages) = (ShardKey::all(), Vec::new());
+        'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
+            let page = self.scan(ownership, keys.clone(), limit).await?;
+            for (key, value) in &page.records {
+                match ShardKey::decode(key)? {
+                    ShardKey::Call(id) => {
+                        let remaining = decode::<StoredCall<'_>>(value)?.remaining;
+                        self.remember_call(
+                            &mut shard,
+                            (id, Duration::from_millis(remaining)),
+                            0,
+                            true,
+                        );
+                    }
+                    ShardKey::Parked(position) => drop(shard.parked.insert(position)),
+                    ShardKey::Queue(position) if position.is_timer() => {
+                        shard.next_due = Some(position);
+                        break 'pages;
+                    }
+                    ShardKey::Queue(position) => {
+                        let message = dispatchable(ownership.shard, position, decode(value)?);
+                        // The bodies are read again when they are sent, which bounds the memory.
+                        messages.extend(
+                            message.map(|(route, it)| (route, Pending { body: None, ..it })),
+                        );
+                    }
+                }
+            }
+            match page.records.last() {
+                Some((last, _)) if page.has_more => keys.start = successor(last),
+                _ => break,
+            }
+        }
+        self.state.lock().install(shard, messages)?;
+        for waker in [&self.wake.expiry, &self.wake.timers, &self.wake.delivery] {
+            waker.notify_one();
+        }
+        self.changed.notify_waiters();
+        Ok(())
+    }
+}
+
+impl State {
+    fn install(
+        &mut self,
+        mut shard: Shard,
+        messages: Vec<(Route, Pending)>,
+    ) -> Result<(), Refusal> {
+        self.shard(shard.ownership)?;
+        for (route, pending) in messages {
+            let is_parked = shard.parked.contains(&pending.position);
+            self.dispatcher.insert(route, pending, is_parked);
+        }
+        shard.is_open = true;
+        self.shards.insert(shard.ownership.shard, shard);
+        Ok(())
+    }
+}
+
+/// Converts an entry of the queue for the dispatcher, unless it is an expiry.
+pub(super) fn dispatchable(
+    shard: u32,
+    position: Position,
+    entry: Queued,
+) -> Option<(Route, Pending)> {
+    let Queued::Message {
+        sender,
+        to,
+        since,
+        body,
+    } = entry
+    else {
+        return None;
+    };
+    let timer = position.is_timer().then_some(position);
+    let pending = Pending {
+        position,
+        since,
+        size: body.0.len() + sender.len(),
+        body: Some(body),
+    };
+    Some((
+        Route {
+            shard,
+            sender,
+            to,
+            timer,
+        },
+        pending,
+    ))
+}

@@ -1,0 +1,169 @@
+//! [`ParkedMessage`], and how an operator lists, retries and discards them.
+
+use serde::{Deserialize, Serialize};
+
+use super::client::{CommandError, DEFAULT_TIMEOUT, Target};
+use super::dispatcher::Route;
+use super::host::Host;
+use super::reader::MAX_SCANS;
+use super::records::{Position, ShardKey, StoredParked, decode, successor};
+use super::runtime::EntityRuntime;
+use super::shard::{Commit, Ownership};
+use super::store::Scan;
+use super::wire::{Refusal, Request, Resolution};
+
+/// A message or a timer that is no longer sent, because it failed too often. Later messages from
+/// its sender to its recipient wait behind it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ParkedMessage {
+    /// Identifies the message in the cluster. It ends with the sender's type and key.
+    pub id: String,
+    /// The type and the key of the sender, as `type/key`.
+    pub from: String,
+    /// The recipient, as `type/key` or `saga name/id`.
+    pub to: String,
+    /// The name of the timer, if it is one.
+    pub timer: Option<String>,
+    /// When it was parked, in milliseconds since the Unix epoch.
+    pub parked_at_ms: u64,
+    /// The number of failed attempts.
+    pub attempts: u32,
+    /// Why the last attempt failed.
+    pub error: String,
+}
+
+impl EntityRuntime {
+    /// Returns up to `limit` parked messages, of all nodes and entity types.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store cannot be read.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn parked(&self, limit: usize) -> Result<Vec<ParkedMessage>, CommandError> {
+        let mut parked = Vec::new();
+        for entity_type in self.0.sharding.entity_types() {
+            let scan = |shard| Scan {
+                shard,
+                keys: ShardKey::parked(),
+                limit,
+                sequence: None,
+            };
+            let mut scans: Vec<_> = (0..self.0.sharding.shard_count()).map(scan).collect();
+            while !scans.is_empty() && parked.len() < limit {
+                let next: Vec<_> = scans.drain(..scans.len().min(MAX_SCANS)).collect();
+                let pages = self.0.store.read(&entity_type, &next).await;
+                let pages = pages.map_err(|error| CommandError::Unavailable(error.to_string()))?;
+                for (mut scan, page) in next.into_iter().zip(pages) {
+                    for (key, value) in &page.records {
+                        parked.push(describe(&entity_type, key, value)?);
+                        scan.keys.start = successor(key);
+                    }
+                    scans.extend(page.has_more.then_some(scan));
+                }
+            }
+        }
+        parked.truncate(limit);
+        Ok(parked)
+    }
+
+    /// Sends the parked message `id` again, with a new count of attempts. Returns `false` if it is
+    /// not parked.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `id` is not the ID of a [`ParkedMessage`], or its sender is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the message may or may not be retried.
+    pub async fn retry_parked(&self, id: &str) -> Result<bool, CommandError> {
+        self.resolve(id, Resolution::Retry).await
+    }
+
+    /// Deletes the parked message `id`, so that those behind it are sent. A timer is cancelled,
+    /// even if it is periodic. Returns `false` if the message is not parked.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`retry_parked`](Self::retry_parked).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the message may or may not be deleted.
+    pub async fn discard_parked(&self, id: &str) -> Result<bool, CommandError> {
+        self.resolve(id, Resolution::Discard).await
+    }
+
+    async fn resolve(&self, id: &str, action: Resolution) -> Result<bool, CommandError> {
+        let parse = || {
+            let (numbers, sender) = id.split_once('@')?;
+            let numbers: Option<Vec<u64>> = numbers.split('-').map(|it| it.parse().ok()).collect();
+            Some((
+                <[u64; 3]>::try_from(numbers?).ok()?,
+                sender.split_once('/')?,
+            ))
+        };
+        let (position, (entity_type, key)) = parse().ok_or_else(|| {
+            let text =
+                format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
+            CommandError::Invalid(greenroom::codec::CodecError::new(text))
+        })?;
+        if !self.0.sharding.entity_types().contains(entity_type) {
+            return Ok(false);
+        }
+        let target = Target {
+            runtime: Some(self.clone()),
+            key: Ok(key.to_owned()),
+        };
+        let request =
+            |_: &_, _, reply| Request::Resolve(Box::new((position.into(), action)), reply);
+        target.call(entity_type, DEFAULT_TIMEOUT, request).await
+    }
+}
+
+fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage, Refusal> {
+    let ShardKey::Parked(Position { due, id }) = ShardKey::decode(key)? else {
+        return Err(Refusal::failed(
+            "the store returned a key outside the range",
+        ));
+    };
+    let parked: StoredParked = decode(value)?;
+    let from = format!("{entity_type}/{}", parked.sender);
+    Ok(ParkedMessage {
+        id: format!("{due}-{}-{}@{from}", id.0, id.1),
+        from,
+        to: parked.to.to_string(),
+        timer: parked.timer,
+        parked_at_ms: parked.parked_at,
+        attempts: parked.attempts,
+        error: parked.error,
+    })
+}
+
+impl Host {
+    /// Stores `commit`, and lets the channel of a parked message continue.
+    pub(super) fn unpark(
+        &self,
+        ownership: Ownership,
+        commit: Commit,
+        (position, parked): (Position, StoredParked),
+        action: Resolution,
+    ) -> Result<u64, Refusal> {
+        let mut state = self.state.lock();
+        let sequence = self.push(&mut state, ownership, commit)?;
+        state.shard(ownership)?.parked.remove(&position);
+        let route = Route {
+            shard: ownership.shard,
+            sender: parked.sender,
+            to: parked.to,
+            timer: position.is_timer().then_some(position),
+        };
+        state.dispatcher.unpark(route, action == Resolution::Retry);
+        self.wake.delivery.notify_one();
+        Ok(sequence)
+    }
+}

@@ -1,0 +1,120 @@
+//! The task of a [`Host`] that combines the reads of its entities into few requests to the store.
+
+use std::convert::Infallible;
+use std::ops::Range;
+use std::sync::Arc;
+
+use greenroom::Failure;
+use tokio::sync::oneshot;
+
+use super::host::{Host, State, not_owned};
+use super::records::successor;
+use super::shard::Ownership;
+use super::store::{Page, Rejection, Scan};
+use super::wire::Refusal;
+
+/// The most scans in one request to the store.
+pub(super) const MAX_SCANS: usize = 256;
+
+pub(super) type Read = (Scan, oneshot::Sender<Result<Page, Refusal>>);
+
+impl Host {
+    /// Starts to read a page with all acknowledged writes. It has a record, or is complete.
+    pub(super) fn scan(
+        &self,
+        ownership: Ownership,
+        keys: Range<Vec<u8>>,
+        limit: usize,
+    ) -> impl Future<Output = Result<Page, Refusal>> + use<> {
+        let page = self.enqueue_scan(&mut self.state.lock(), ownership, keys, limit);
+        async move { page?.await.unwrap_or_else(|_| Err(not_owned())) }
+    }
+
+    /// Starts to read the value of `key`, including the writes that are not acknowledged yet.
+    pub(super) fn get(
+        &self,
+        ownership: Ownership,
+        key: Vec<u8>,
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, Refusal>> + use<> {
+        let mut state = self.state.lock();
+        let shard = state.shard(ownership).ok();
+        let unwritten = shard.and_then(|shard| shard.unwritten(&key).cloned());
+        let value = unwritten.ok_or_else(|| {
+            let end = successor(&key);
+            self.enqueue_scan(&mut state, ownership, key..end, 1)
+        });
+        async move {
+            match value {
+                Ok(value) => Ok(value),
+                Err(page) => {
+                    let mut page = page?.await.unwrap_or_else(|_| Err(not_owned()))?;
+                    Ok(page.records.pop().map(|(_, value)| value))
+                }
+            }
+        }
+    }
+
+    fn enqueue_scan(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        keys: Range<Vec<u8>>,
+        limit: usize,
+    ) -> Result<oneshot::Receiver<Result<Page, Refusal>>, Refusal> {
+        let scan = Scan {
+            shard: ownership.shard,
+            keys,
+            limit,
+            sequence: Some(state.shard(ownership)?.acknowledged),
+        };
+        let (sender, receiver) = oneshot::channel();
+        state.reads.push_back((scan, sender));
+        self.wake.reader.notify_one();
+        Ok(receiver)
+    }
+
+    pub(super) async fn run_reader(self: Arc<Self>) -> Infallible {
+        loop {
+            let (scans, senders): (Vec<_>, Vec<_>) = {
+                let reads = &mut self.state.lock().reads;
+                reads.drain(..reads.len().min(MAX_SCANS)).unzip()
+            };
+            if scans.is_empty() {
+                self.wake.reader.notified().await;
+                tokio::task::yield_now().await;
+                continue;
+            }
+            match self.runtime.0.store.read(&self.name, &scans).await {
+                Ok(pages) => {
+                    let reads = scans.into_iter().zip(senders);
+                    reads
+                        .zip(pages)
+                        .for_each(|(read, page)| self.on_page(read, page));
+                }
+                Err(error) => {
+                    let refusal = Refusal::Unavailable(self.describe_error("read", error));
+                    let waiting = std::mem::take(&mut self.state.lock().reads);
+                    for sender in senders
+                        .into_iter()
+                        .chain(waiting.into_iter().map(|it| it.1))
+                    {
+                        drop(sender.send(Err(refusal.clone())));
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_page(&self, (scan, sender): Read, page: Page) {
+        if Some(page.sequence) < scan.sequence {
+            let (shard, gap) = (scan.shard, Rejection::Gap(page.sequence));
+            let text = format!("cannot read shard {shard} of {:?}: {gap}", self.name);
+            self.runtime.0.system.fail(Failure::message(&text));
+            drop(sender.send(Err(Refusal::Unavailable(text))));
+        } else if page.records.is_empty() && page.has_more {
+            self.state.lock().reads.push_back((scan, sender));
+        } else {
+            drop(sender.send(Ok(page)));
+        }
+    }
+}

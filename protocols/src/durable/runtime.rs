@@ -1,0 +1,362 @@
+//! [`EntityRuntime`]: starts durable entity types on a node, and finds the entities of any type.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
+use greenroom::{ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System, codec};
+use parking_lot::RwLock;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::actor::EntityActor;
+use super::client::DurableEntities;
+use super::config::DurableConfig;
+use super::context::SAGA_INPUT_VERSION;
+use super::entity::DurableEntity;
+use super::host::Host;
+use super::instance::{Factory, erase};
+use super::records::CallId;
+use super::schedule::millis;
+use super::store::EntityStore;
+use super::wire::{Messages, Receipt, Refusal, Request, Response};
+use crate::saga::{SagaError, Sagas};
+use crate::sharding::{ShardLease, Sharding};
+
+type StartSaga = dyn Fn(String, Bytes) -> BoxFuture<'static, Result<(), SagaError>> + Send + Sync;
+type Observer = dyn Fn(&str, &str, ShardLease) + Send + Sync;
+
+/// The durable entities of one node. Cheap to clone.
+///
+/// A `Cluster` has one. Create it yourself only if you assemble [`Sharding`] and a
+/// [store](super::store) by hand.
+#[derive(Clone)]
+pub struct EntityRuntime(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub(super) system: System,
+    pub(super) sharding: Sharding,
+    pub(super) store: Arc<dyn EntityStore>,
+    registry: RwLock<Registry>,
+    /// Held while an entity type is added or replaced.
+    starting: tokio::sync::Mutex<()>,
+    observer: OnceLock<Box<Observer>>,
+    session: u64,
+    started_at: Instant,
+    next_call: AtomicU64,
+}
+
+#[derive(Default)]
+struct Registry {
+    /// The types that this node hosts or has sent to.
+    entities: BTreeMap<String, Entities<String, Request>>,
+    hosts: BTreeMap<String, Arc<Host>>,
+    sagas: BTreeMap<String, Arc<StartSaga>>,
+}
+
+/// Empties the registry, whose entries refer to the runtime, even if the node is killed.
+struct ClearOnDrop(EntityRuntime);
+
+impl Drop for ClearOnDrop {
+    fn drop(&mut self) {
+        let registry = std::mem::take(&mut *self.0.0.registry.write());
+        drop(registry);
+    }
+}
+
+/// The reason why an attempt has no reply.
+pub(super) struct Unanswered {
+    pub(super) refusal: Refusal,
+    /// Whether the attempt may have taken effect.
+    pub(super) is_unknown: bool,
+}
+
+impl EntityRuntime {
+    /// Creates the runtime of a node. All nodes of the sharding group must use the same `store`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a Tokio runtime.
+    pub fn new(system: &System, sharding: &Sharding, store: Arc<dyn EntityStore>) -> Self {
+        let runtime = Self(Arc::new(Shared {
+            system: system.clone(),
+            sharding: sharding.clone(),
+            store,
+            registry: RwLock::default(),
+            starting: tokio::sync::Mutex::default(),
+            observer: OnceLock::new(),
+            session: system.random(),
+            started_at: Instant::now(),
+            next_call: AtomicU64::new(0),
+        }));
+        let guard = ClearOnDrop(runtime.clone());
+        system.spawn_task(async move {
+            let guard = guard;
+            guard.0.0.system.terminated().await;
+        });
+        runtime
+    }
+
+    /// Hosts entities of type `E` on this node. `factory` creates the part that is not stored.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if the type's name is taken, a limit in `config` is zero, or the
+    /// system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the type is not hosted.
+    pub async fn start<E: DurableEntity>(
+        &self,
+        config: DurableConfig,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<DurableEntities<E>, SpawnError> {
+        self.start_erased(E::NAME, config, erase(factory)).await?;
+        Ok(self.entities())
+    }
+
+    fn start_erased(
+        &self,
+        name: &'static str,
+        config: DurableConfig,
+        factory: Box<Factory>,
+    ) -> BoxFuture<'_, Result<(), SpawnError>> {
+        Box::pin(async move {
+            if let Some(setting) = config.zero_setting() {
+                let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
+                return Err(SpawnError::Failed(Failure::message(text)));
+            }
+            let _starting = self.0.starting.lock().await;
+            // Calls through the client are resent, so they continue with the hosted type.
+            let client = self
+                .host(name)
+                .is_none()
+                .then(|| self.0.registry.write().entities.remove(name));
+            if let Some(client) = client.flatten() {
+                client.stop();
+                client.terminated().await;
+            }
+            let host = Arc::new(Host::new(self, name, config.clone(), factory));
+            let hosted = Arc::clone(&host);
+            let actor = move |key: &String, lease| {
+                if let Some(observer) = hosted.runtime.0.observer.get() {
+                    observer(name, key, lease);
+                }
+                EntityActor::new(&hosted, key)
+            };
+            let entities = self.0.sharding.entities_with(name, actor, |options| {
+                let options = options.passivate_after(config.passivate_after);
+                let options = options.max_active(config.max_active);
+                options.mailbox(move |mailbox| mailbox.capacity(config.mailbox_capacity))
+            });
+            let entities = entities.await?;
+            self.spawn_tasks(&host, &entities);
+            let mut registry = self.0.registry.write();
+            registry.entities.insert(name.to_owned(), entities);
+            registry.hosts.insert(name.to_owned(), host);
+            Ok(())
+        })
+    }
+
+    /// Runs the tasks of `host` as long as its entities. Without one of them, the node would look
+    /// healthy but store or deliver nothing, so a panic fails it.
+    fn spawn_tasks(&self, host: &Arc<Host>, entities: &Entities<String, Request>) {
+        let host = || Arc::clone(host);
+        let tasks: [BoxFuture<'static, Infallible>; 6] = [
+            host().run_opener().boxed(),
+            host().run_writer().boxed(),
+            host().run_reader().boxed(),
+            host().run_expiry().boxed(),
+            host().run_timers().boxed(),
+            host().run_delivery().boxed(),
+        ];
+        for task in tasks {
+            let (system, entities) = (self.0.system.clone(), entities.clone());
+            self.0.system.spawn_task(async move {
+                let task = AssertUnwindSafe(task).catch_unwind();
+                if let Either::Left(_) = select(task, pin!(entities.terminated())).await {
+                    let text = format!("a task of the entities {:?} panicked", entities.name());
+                    system.fail(Failure::message(text));
+                }
+            });
+        }
+    }
+
+    /// Returns a handle to the entities of type `E`, whether or not this node hosts them.
+    #[must_use]
+    pub fn entities<E: DurableEntity>(&self) -> DurableEntities<E> {
+        DurableEntities::new(self)
+    }
+
+    /// Lets the entities of this node [start](super::EntityContext::start_saga) `sagas` by `name`.
+    pub fn add_sagas<I>(&self, name: &str, sagas: &Sagas<I>)
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let sagas = sagas.clone();
+        let start = move |id: String, input: Bytes| {
+            let sagas = sagas.clone();
+            let decode = move || codec::decode(&input, SAGA_INPUT_VERSION, |it| it.unsupported());
+            async move { sagas.start(id, decode()?).await }.boxed()
+        };
+        self.0
+            .registry
+            .write()
+            .sagas
+            .insert(name.to_owned(), Arc::new(start));
+    }
+
+    /// Calls `observer` with the type, key and lease of each entity that this node activates.
+    #[doc(hidden)]
+    pub fn observe_activations(
+        &self,
+        observer: impl Fn(&str, &str, ShardLease) + Send + Sync + 'static,
+    ) {
+        self.0.observer.get_or_init(|| Box::new(observer));
+    }
+
+    pub(super) fn host(&self, name: &str) -> Option<Arc<Host>> {
+        self.0.registry.read().hosts.get(name).cloned()
+    }
+
+    pub(super) fn hosts(&self) -> Vec<Arc<Host>> {
+        self.0.registry.read().hosts.values().cloned().collect()
+    }
+
+    pub(super) fn next_call(&self, timeout: Duration) -> CallId {
+        CallId {
+            session: self.0.session,
+            deadline: millis(self.0.started_at.elapsed().saturating_add(timeout)),
+            number: self.0.next_call.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    async fn find(&self, name: &str, key: &str) -> Result<ActorRef<Request>, EntityError> {
+        let get = || {
+            Some(
+                self.0
+                    .registry
+                    .read()
+                    .entities
+                    .get(name)?
+                    .get(&key.to_owned()),
+            )
+        };
+        if let Some(entity) = get() {
+            return entity;
+        }
+        let _starting = self.0.starting.lock().await;
+        if let Some(entity) = get() {
+            return entity;
+        }
+        let client = Box::pin(self.0.sharding.entity_client(name)).await?;
+        let entity = client.get(&key.to_owned());
+        self.0
+            .registry
+            .write()
+            .entities
+            .insert(name.to_owned(), client);
+        entity
+    }
+
+    /// Sends one request to an entity. Gives up as soon as its shard has another owner.
+    pub(super) async fn ask<T: Send + 'static>(
+        &self,
+        name: &str,
+        key: &str,
+        timeout: Duration,
+        request: impl FnOnce(Response<T>) -> Request,
+    ) -> Result<T, Unanswered> {
+        let unanswered = |refusal, is_unknown| Unanswered {
+            refusal,
+            is_unknown,
+        };
+        let entity = self.find(name, key).await.map_err(|error| match error {
+            EntityError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped) => {
+                unanswered(Refusal::Unavailable(error.to_string()), false)
+            }
+            error => unanswered(Refusal::failed(error), false),
+        })?;
+        let moved = pin!(self.0.sharding.reassigned(name, key));
+        let error = match select(entity.ask(request).timeout(timeout), moved).await {
+            Either::Left((Ok(Ok(reply)), _)) => return Ok(reply),
+            Either::Left((Ok(Err(refusal)), _)) => {
+                let is_unknown = matches!(refusal, Refusal::Unavailable(_));
+                return Err(unanswered(refusal, is_unknown));
+            }
+            Either::Left((Err(error), _)) => error,
+            Either::Right(_) => {
+                return Err(unanswered(
+                    Refusal::Unavailable("the entity has moved".to_owned()),
+                    true,
+                ));
+            }
+        };
+        let refusal = match error {
+            AskError::Full | AskError::Shed | AskError::Displaced => {
+                Refusal::Overloaded(error.to_string())
+            }
+            AskError::Unprocessable | AskError::Failed(_) => Refusal::failed(&error),
+            _ if !self.0.sharding.has_owner(name, key) => {
+                Refusal::Unavailable(format!("no node hosts the entity type {name:?}"))
+            }
+            _ => Refusal::Unavailable(error.to_string()),
+        };
+        Err(unanswered(
+            refusal,
+            error.outcome() == greenroom::Outcome::Unknown,
+        ))
+    }
+
+    /// Starts the saga `id` once for each message in `channels`. A repeat has no effect.
+    pub(super) async fn start_sagas(
+        &self,
+        name: &str,
+        id: &str,
+        channels: Vec<Messages>,
+    ) -> Result<Vec<Receipt>, Refusal> {
+        let start = self.0.registry.read().sagas.get(name).cloned();
+        let start = start.ok_or_else(|| {
+            Refusal::failed(format_args!(
+                "this node has not started the sagas {name:?}; start them on each node that hosts \
+                 the entity, or correct their name"
+            ))
+        })?;
+        let mut receipts = Vec::new();
+        for (_, messages) in channels {
+            let mut receipt = Receipt(0, None);
+            for (_, body) in messages {
+                match start(id.to_owned(), body.0.clone()).await {
+                    Ok(()) => receipt.0 += 1,
+                    Err(
+                        error @ (SagaError::Input(_)
+                        | SagaError::DuplicateId
+                        | SagaError::Suspended { .. }),
+                    ) => {
+                        receipt.1 = Some(Refusal::failed(error));
+                        break;
+                    }
+                    Err(error) => return Err(Refusal::Unavailable(error.to_string())),
+                }
+            }
+            receipts.push(receipt);
+        }
+        Ok(receipts)
+    }
+}
+
+impl fmt::Debug for EntityRuntime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("EntityRuntime").field(&self.0.store).finish()
+    }
+}

@@ -1,0 +1,226 @@
+//! [`Schedule`]: when a durable timer fires.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// The end of the year 9999, which `SystemTime` can represent on every platform.
+pub(super) const MAX_MILLIS: u64 = 253_402_300_799_999;
+
+/// The most missed ticks of a cron schedule that are counted, because each takes a search.
+const MAX_MISSED: u64 = 1_000;
+
+/// When a durable timer fires, by the wall clock of the entity's node. The resolution is 1 ms.
+///
+/// ```
+/// # use std::time::Duration;
+/// use greenroom::durable::Schedule;
+///
+/// let minute = Duration::from_secs(60);
+/// let once = Schedule::after(minute);
+/// let hourly = Schedule::after(minute).every(60 * minute);
+/// # assert_ne!(once, hourly);
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use = "a schedule has no effect unless it is passed to `EntityContext::set_timer`"]
+#[doc(alias = "reminder")]
+pub struct Schedule {
+    start: Start,
+    pub(super) repeat: Option<Repeat>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Start {
+    After(Duration),
+    At(SystemTime),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Repeat {
+    /// The period in milliseconds.
+    Every(u64),
+    /// An expression and a time zone. The variant stands for the dialect, which must not change.
+    Cron(String, String),
+}
+
+/// The error for a [`Schedule`] that cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("invalid schedule: {0}")]
+pub struct InvalidSchedule(String);
+
+/// The firing of a timer, as returned by [`EntityContext::tick`](super::EntityContext::tick).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tick {
+    /// The name of the timer.
+    pub name: String,
+    /// The scheduled time. With the name, it identifies the tick.
+    pub due: SystemTime,
+    /// The number of later ticks that were also due, and are skipped. For a cron schedule, it is
+    /// at most 1,000.
+    pub missed: u64,
+}
+
+impl Schedule {
+    /// Fires once, `delay` after the timer is set.
+    pub const fn after(delay: Duration) -> Self {
+        let (start, repeat) = (Start::After(delay), None);
+        Self { start, repeat }
+    }
+
+    /// Fires once, at `time`. If that is in the past, the timer fires immediately.
+    pub const fn at(time: SystemTime) -> Self {
+        let (start, repeat) = (Start::At(time), None);
+        Self { start, repeat }
+    }
+
+    /// Fires again at the first time plus each multiple of `period`, which must be at least 1 ms.
+    pub fn every(mut self, period: Duration) -> Self {
+        self.repeat = Some(Repeat::Every(millis(period)));
+        self
+    }
+
+    /// Fires at the times that a cron `expression` matches in the IANA time `zone`. Requires the
+    /// `cron` feature, also on each node that hosts the entity.
+    ///
+    /// The fields are those of crontab, with optional seconds in front, as
+    /// [croner](https://docs.rs/croner) parses them. The zones are built into the program, so the
+    /// nodes of one release agree.
+    ///
+    /// | Case | Result |
+    /// | --- | --- |
+    /// | A fixed time that the clocks skip in spring | fires at the end of the gap |
+    /// | A fixed time that the clocks repeat in autumn | fires once |
+    /// | `*` or a step in a time field | fires in both repeated hours, and not in the gap |
+    /// | Day of week 1 | Monday |
+    /// | Both a day of month and a day of week | fires on either |
+    ///
+    /// ```
+    /// # use greenroom::durable::Schedule;
+    /// let on_weekdays = Schedule::cron("30 2 * * MON-FRI", "Europe/Berlin").unwrap();
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails if the expression is invalid or the zone is unknown.
+    #[cfg(feature = "cron")]
+    pub fn cron(expression: &str, zone: &str) -> Result<Self, InvalidSchedule> {
+        drop(cron::parse(expression, zone)?);
+        Ok(Self {
+            start: Start::After(Duration::ZERO),
+            repeat: Some(Repeat::Cron(expression.to_owned(), zone.to_owned())),
+        })
+    }
+
+    /// Returns when a timer fires first if it is set at `now`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the period is below 1 ms, or the timer would not fire before the year 10000.
+    pub fn first_tick(&self, now: SystemTime) -> Result<SystemTime, InvalidSchedule> {
+        let due = match (&self.repeat, self.start) {
+            (Some(Repeat::Every(0)), _) => {
+                return Err(InvalidSchedule("the period is below 1 ms".to_owned()));
+            }
+            (Some(cron @ Repeat::Cron(..)), _) => {
+                let now = unix_millis(now);
+                cron.advance(now, now)?.0
+            }
+            (_, Start::After(delay)) => unix_millis(now).checked_add(millis(delay)),
+            (_, Start::At(time)) => Some(unix_millis(time)),
+        };
+        let due = due.filter(|due| *due <= MAX_MILLIS).map(system_time);
+        due.ok_or_else(|| InvalidSchedule("it has no tick before the year 10000".to_owned()))
+    }
+}
+
+impl Repeat {
+    /// Returns the first tick after both `scheduled` and `now`, and the number of ticks in between.
+    pub(super) fn advance(
+        &self,
+        scheduled: u64,
+        now: u64,
+    ) -> Result<(Option<u64>, u64), InvalidSchedule> {
+        let (next, missed) = match self {
+            Self::Every(period) => {
+                let missed = now.saturating_sub(scheduled) / (*period).max(1);
+                let next = (missed + 1).saturating_mul(*period);
+                (scheduled.checked_add(next), missed)
+            }
+            Self::Cron(expression, zone) => {
+                let next_after = cron::parse(expression, zone)?;
+                let (mut next, mut missed) = (next_after(scheduled), 0);
+                while let Some(tick) = next.filter(|tick| *tick <= now) {
+                    missed += 1;
+                    next = next_after(if missed < MAX_MISSED { tick } else { now });
+                }
+                (next, missed)
+            }
+        };
+        Ok((next.filter(|next| *next <= MAX_MILLIS), missed))
+    }
+}
+
+#[cfg(feature = "cron")]
+mod cron {
+    use croner::parser::{CronParser, FixedTimeRule};
+    use jiff::Timestamp;
+    use jiff::tz::TimeZoneDatabase;
+
+    use super::InvalidSchedule;
+
+    /// Longer than any useful expression, and short enough to be stored with each timer.
+    const MAX_EXPRESSION_LEN: usize = 1_024;
+
+    /// Returns a function that finds the first tick after a time.
+    pub(super) fn parse(
+        expression: &str,
+        zone: &str,
+    ) -> Result<impl Fn(u64) -> Option<u64> + use<>, InvalidSchedule> {
+        if expression.len() > MAX_EXPRESSION_LEN {
+            let text = format!("the cron expression has over {MAX_EXPRESSION_LEN} bytes");
+            return Err(InvalidSchedule(text));
+        }
+        // By default, `30 2,14 * * *` would be skipped in spring, unlike in crontab.
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
+        let cron = parser.build().parse(expression).map_err(|error| {
+            InvalidSchedule(format!(
+                "cannot parse the cron expression {expression:?}: {error}"
+            ))
+        })?;
+        let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
+            InvalidSchedule(format!(
+                "unknown time zone {zone:?}; use a name like Europe/Berlin"
+            ))
+        })?;
+        Ok(move |after: u64| {
+            let second = Timestamp::from_second(i64::try_from(after / 1_000).ok()?).ok()?;
+            let next = cron.find_next_occurrence(&second.to_zoned_datetime(zone.clone()), false);
+            let next = u64::try_from(next.ok()?.timestamp().as_millisecond()).ok()?;
+            (next > after).then_some(next)
+        })
+    }
+}
+
+#[cfg(not(feature = "cron"))]
+mod cron {
+    use super::InvalidSchedule;
+
+    pub(super) fn parse(_: &str, _: &str) -> Result<fn(u64) -> Option<u64>, InvalidSchedule> {
+        let text = "this node cannot run a cron timer; build it with the `cron` feature";
+        Err(InvalidSchedule(text.to_owned()))
+    }
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn unix_millis(time: SystemTime) -> u64 {
+    millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+pub(super) fn system_time(unix_millis: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(unix_millis.min(MAX_MILLIS))
+}

@@ -1,0 +1,199 @@
+//! [`Shard`]: what the owner of a shard keeps in memory, above all its unacknowledged writes.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::dispatcher::{Pending, Route};
+use super::records::{CallId, Position, ShardKey};
+use super::store::{Owner, ShardWrite};
+use super::wire::Refusal;
+
+/// The bytes that a change takes in a write, besides its key and value.
+const CHANGE_OVERHEAD: usize = 16;
+
+/// The bytes that each shard takes in a write, besides its changes.
+pub(super) const WRITE_OVERHEAD: usize = 64;
+
+/// A function that is called once a write is durable, or may have failed.
+pub(super) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
+
+/// One claim of a shard by this node. What was read under another one may be out of date.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Ownership {
+    pub(super) shard: u32,
+    pub(super) owner: Owner,
+    /// The sequence number of the shard when it was claimed.
+    pub(super) first_sequence: u64,
+}
+
+/// Changes that must be in the same write.
+#[derive(Default)]
+pub(super) struct Commit {
+    deleted_ranges: Vec<Range<Vec<u8>>>,
+    changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(super) size: usize,
+    /// The messages to dispatch once they are durable.
+    pub(super) messages: Vec<(Route, Pending)>,
+    /// The first of the added entries of the queue that have a due time.
+    pub(super) first_due: Option<Position>,
+    pub(super) removed_timers: Vec<Route>,
+    /// The call whose reply is stored, and for how long it can be resent.
+    pub(super) call: Option<(CallId, Duration)>,
+}
+
+impl Commit {
+    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.size += CHANGE_OVERHEAD + key.len() + value.len();
+        self.changes.push((key, Some(value)));
+    }
+
+    /// Adds an entry to the queue of the shard.
+    pub(super) fn enqueue(&mut self, position: Position, value: Vec<u8>) {
+        self.put(ShardKey::Queue(position).encode(), value);
+        if position.is_timer() {
+            lower(&mut self.first_due, position);
+        }
+    }
+
+    pub(super) fn delete(&mut self, key: Vec<u8>) {
+        self.size += CHANGE_OVERHEAD + key.len();
+        self.changes.push((key, None));
+    }
+
+    /// Adds the records of `other`.
+    pub(super) fn append(&mut self, other: Self) {
+        self.size += other.size;
+        self.changes.extend(other.changes);
+        self.deleted_ranges.extend(other.deleted_ranges);
+    }
+
+    /// Deletes `keys`, except those that this commit puts.
+    pub(super) fn delete_range(&mut self, keys: Range<Vec<u8>>) {
+        self.size += CHANGE_OVERHEAD + keys.start.len() + keys.end.len();
+        self.deleted_ranges.push(keys);
+    }
+}
+
+/// A write, and what follows when it is durable.
+pub(super) struct Batch {
+    pub(super) write: Arc<ShardWrite>,
+    pub(super) size: usize,
+    /// Whether the store may have seen the write, so that it must not change.
+    pub(super) is_sealed: bool,
+    pub(super) waiters: Vec<Waiter>,
+    pub(super) messages: Vec<(Route, Pending)>,
+    pub(super) first_due: Option<Position>,
+}
+
+/// A call that can still be resent.
+pub(super) struct Call {
+    pub(super) expires_at: Duration,
+    pub(super) attempt: u32,
+    pub(super) is_stored: bool,
+}
+
+pub(super) struct Shard {
+    pub(super) ownership: Ownership,
+    /// Whether the shard is claimed, and its calls and messages are loaded.
+    pub(super) is_open: bool,
+    /// Why the last attempt to open the shard failed.
+    pub(super) error: Option<String>,
+    /// The sequence number of the last write that is known to be durable.
+    pub(super) acknowledged: u64,
+    pub(super) batches: VecDeque<Batch>,
+    pub(super) calls: BTreeMap<CallId, Call>,
+    pub(super) parked: BTreeSet<Position>,
+    /// The timers before this position have been passed to the dispatcher.
+    pub(super) next_due: Option<Position>,
+}
+
+impl Shard {
+    pub(super) const fn new(shard: u32, owner: Owner) -> Self {
+        Self {
+            ownership: Ownership {
+                shard,
+                owner,
+                first_sequence: 0,
+            },
+            is_open: false,
+            error: None,
+            acknowledged: 0,
+            batches: VecDeque::new(),
+            calls: BTreeMap::new(),
+            parked: BTreeSet::new(),
+            next_due: None,
+        }
+    }
+
+    /// Returns the sequence number of the last write, which may not be durable yet.
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.acknowledged + self.batches.len() as u64
+    }
+
+    /// Adds `commit` to the last write, or to a new one if that is sealed or would exceed
+    /// `max_size`. Returns by how much the writes have grown.
+    pub(super) fn push(&mut self, commit: Commit, max_size: usize) -> usize {
+        let mut growth = commit.size;
+        let fits = |it: &Batch| !it.is_sealed && it.size + commit.size <= max_size;
+        if !self.batches.back().is_some_and(fits) {
+            growth += WRITE_OVERHEAD;
+            self.batches.push_back(Batch {
+                write: Arc::new(ShardWrite {
+                    shard: self.ownership.shard,
+                    owner: self.ownership.owner,
+                    sequence: self.last_sequence() + 1,
+                    ..ShardWrite::default()
+                }),
+                size: 0,
+                is_sealed: false,
+                waiters: Vec::new(),
+                messages: Vec::new(),
+                first_due: None,
+            });
+        }
+        let batch = self.batches.back_mut().expect("a batch was just added");
+        let write = Arc::make_mut(&mut batch.write);
+        for keys in commit.deleted_ranges {
+            let earlier = write.changes.extract_if(keys.clone(), |_, _| true);
+            earlier.for_each(drop);
+            write.deleted_ranges.push(keys);
+        }
+        write.changes.extend(commit.changes);
+        batch.size += growth;
+        batch.messages.extend(commit.messages);
+        if let Some(position) = commit.first_due {
+            lower(&mut batch.first_due, position);
+        }
+        growth
+    }
+
+    /// Returns the last change of `key` that is not acknowledged yet. It ignores deleted ranges.
+    pub(super) fn unwritten(&self, key: &[u8]) -> Option<&Option<Vec<u8>>> {
+        let mut batches = self.batches.iter().rev();
+        batches.find_map(|batch| batch.write.changes.get(key))
+    }
+
+    /// Forgets the calls that can no longer be resent. Returns the last one of each session.
+    ///
+    /// The calls of a session are ordered by its deadlines, so none is live before an expired one.
+    pub(super) fn expire_calls(&mut self, now: Duration) -> Vec<CallId> {
+        let (mut expired, mut next) = (Vec::<CallId>::new(), Some(CallId::from([0; 3])));
+        while let Some((&id, call)) = next.and_then(|next| self.calls.range(next..).next()) {
+            if call.expires_at > now {
+                next = id.session.checked_add(1).map(|it| CallId::from([it, 0, 0]));
+                continue;
+            }
+            self.calls.remove(&id);
+            expired.pop_if(|last| last.session == id.session);
+            expired.push(id);
+        }
+        expired
+    }
+}
+
+/// Lowers `slot` to `position`.
+pub(super) fn lower(slot: &mut Option<Position>, position: Position) {
+    *slot = Some(slot.map_or(position, |other| other.min(position)));
+}

@@ -1,0 +1,143 @@
+//! [`EntityStore`]: the storage interface of durable entities.
+//!
+//! # Design
+//!
+//! A store knows nothing about events, messages or timers. It keeps an ordered map of bytes for
+//! each shard, and admits one writer per shard. Everything else is built on that once, in
+//! `records`, so all stores behave alike. No write spans two shards, so shards can be in different
+//! databases.
+
+#[cfg(feature = "testkit")]
+mod conformance;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod replicated;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+#[cfg(feature = "testkit")]
+pub use conformance::run_conformance_suite;
+#[cfg(feature = "postgres")]
+pub use postgres::PostgresEntityStore;
+pub use replicated::{EntityStoreCommand, EntityStoreState, ReplicatedEntityStore};
+
+use crate::journal::StorageError;
+
+/// The future of a call to an [`EntityStore`]. It has one result per request, in the same order.
+///
+/// After an error, each request may or may not take effect, now or later.
+pub type StoreFuture<'a, T> = BoxFuture<'a, Result<Vec<T>, StorageError>>;
+
+/// Storage for durable entities: an ordered map of bytes for each shard of each entity type.
+///
+/// With each shard, a store keeps its [`Owner`] and its *sequence number*, which is the number of
+/// writes that it has applied. A call names each shard at most once, except for `read`. It must
+/// fail instead of waiting without limit. Test an implementation with `run_conformance_suite`
+/// (feature `testkit`).
+pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
+    /// Returns the most bytes that one call to [`write`](Self::write) can take, counting each key
+    /// and value and 16 bytes per change. This limits the size of a commit.
+    fn max_write_size(&self) -> usize;
+
+    /// Records a new owner for each of the shards in `claims`, and returns their sequence numbers.
+    /// The records are durable, and earlier owners can no longer write.
+    ///
+    /// A claim is rejected as [`Fenced`](Rejection::Fenced) if the stored epoch is higher. All are
+    /// rejected if the type's first claim had another [`shard_count`](Rejection::ShardCount).
+    fn claim<'a>(
+        &'a self,
+        entity_type: &'a str,
+        shard_count: u32,
+        claims: &'a [(u32, Owner)],
+    ) -> StoreFuture<'a, Result<u64, Rejection>>;
+
+    /// Applies each of `writes` atomically, and waits until they are durable.
+    ///
+    /// A write is rejected as [`Fenced`](Rejection::Fenced) unless its owner is the stored one.
+    /// Otherwise, it is applied if its sequence number is the next one. If the number is lower, the
+    /// write is a repeat, and succeeds without effect. A higher one is a [`Gap`](Rejection::Gap).
+    fn write<'a>(
+        &'a self,
+        entity_type: &'a str,
+        writes: &'a [Arc<ShardWrite>],
+    ) -> StoreFuture<'a, Result<(), Rejection>>;
+
+    /// Returns a page of records for each of `scans`.
+    ///
+    /// To bound the size of the response, a store may return fewer records than requested. Only
+    /// the first page must make progress: it has a record, or it is complete.
+    fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page>;
+}
+
+/// The process that may write to a shard.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The epoch of the shard's lease, which is the fencing token.
+    pub epoch: u64,
+    /// A random number that distinguishes two claims in the same epoch.
+    pub token: u64,
+}
+
+/// An atomic change to one shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShardWrite {
+    /// The number of the shard.
+    pub shard: u32,
+    /// The owner that has claimed the shard.
+    pub owner: Owner,
+    /// The sequence number that the shard has after this write.
+    pub sequence: u64,
+    /// The keys to delete before `changes` are applied.
+    pub deleted_ranges: Vec<Range<Vec<u8>>>,
+    /// The new value of each key, or `None` to delete it. A key has up to 2,400 bytes.
+    pub changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+}
+
+/// A request for the first records of a shard in a range of keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scan {
+    /// The number of the shard.
+    pub shard: u32,
+    /// The keys, which are compared byte by byte.
+    pub keys: Range<Vec<u8>>,
+    /// The most records to return. At least 1.
+    pub limit: usize,
+    /// A sequence number that is recent enough for the caller, so that a replica which has reached
+    /// it can answer. Otherwise, the page must include all acknowledged writes.
+    pub sequence: Option<u64>,
+}
+
+/// The result of a [`Scan`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The sequence number of the shard when it was read, or 0 if it was never claimed.
+    pub sequence: u64,
+    /// The keys and values, in the order of the keys.
+    pub records: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Whether the range may have further records.
+    pub has_more: bool,
+}
+
+/// The reason why a claim or a write had no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum Rejection {
+    /// The shard has another owner, which has this epoch.
+    #[error(
+        "the store has another owner for the shard, with epoch {0}; if this persists, the log of \
+         the shard coordinator was reset, so restore it from a backup"
+    )]
+    Fenced(u64),
+    /// The entity type is stored with this number of shards.
+    #[error("the entities are stored in {0} shards; set `sharding.shard_count` to that number")]
+    ShardCount(u32),
+    /// The shard has this sequence number, so earlier writes are missing.
+    #[error("the store has lost acknowledged writes: the shard has only the first {0}")]
+    Gap(u64),
+}

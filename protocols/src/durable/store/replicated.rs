@@ -1,0 +1,273 @@
+//! [`ReplicatedEntityStore`]: an entity store in a replicated log.
+
+use std::io;
+use std::ops::{Bound, ControlFlow};
+use std::path::Path;
+use std::sync::Arc;
+
+use greenroom::codec::CodecError;
+use serde::{Deserialize, Serialize};
+use serde_bytes::Bytes;
+
+use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
+use crate::disk_map::{DiskMap, encode};
+use crate::journal::StorageError;
+use crate::replicated_log::{ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine};
+
+/// The size limit of a command of the log, less the headers of a thousand shards.
+const MAX_WRITE_SIZE: usize = 1_000_000;
+
+/// The size at which a read stops, because it blocks the replica.
+const MAX_READ_SIZE: usize = 2 << 20;
+
+/// An [`EntityStore`] in a replicated log. It survives the loss of a minority of the voters.
+#[derive(Debug, Clone)]
+pub struct ReplicatedEntityStore(ReplicatedLog<EntityStoreState>);
+
+/// The replicated state machine behind [`ReplicatedEntityStore`]. A replica keeps the records in a
+/// temporary file in its
+/// [scratch directory](crate::replicated_log::ReplicatedLogBuilder::scratch_directory).
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct EntityStoreState(DiskMap);
+
+/// A command for [`EntityStoreState`]. It is opaque, so that it is cheap to forward and validate.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct EntityStoreCommand(#[serde(with = "serde_bytes")] Vec<u8>);
+
+#[derive(Serialize, Deserialize)]
+enum Command<'a> {
+    Claim(&'a str, u32, Vec<(u32, Owner)>),
+    Write(&'a str, #[serde(borrow)] Vec<Write<'a>>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Write<'a> {
+    shard: u32,
+    owner: Owner,
+    sequence: u64,
+    #[serde(borrow)]
+    deleted_ranges: Vec<(&'a Bytes, &'a Bytes)>,
+    #[serde(borrow)]
+    changes: Vec<(&'a Bytes, Option<&'a Bytes>)>,
+}
+
+/// A key in the map, for an entity type. No encoded key is a prefix of another.
+#[derive(Serialize)]
+enum Key<'a> {
+    ShardCount(&'a str),
+    /// The owner and the sequence number of a shard.
+    Head(&'a str, u32),
+    /// The prefix of the records of a shard.
+    Records(&'a str, u32),
+}
+
+impl<'a> From<&'a ShardWrite> for Write<'a> {
+    fn from(write: &'a ShardWrite) -> Self {
+        let ranges = write.deleted_ranges.iter();
+        let changes = write.changes.iter();
+        Self {
+            shard: write.shard,
+            owner: write.owner,
+            sequence: write.sequence,
+            deleted_ranges: ranges
+                .map(|keys| (Bytes::new(&keys.start), Bytes::new(&keys.end)))
+                .collect(),
+            changes: changes
+                .map(|(key, value)| (Bytes::new(key), value.as_deref().map(Bytes::new)))
+                .collect(),
+        }
+    }
+}
+
+impl EntityStoreState {
+    fn claim(&mut self, entity_type: &str, shard: u32, owner: Owner) -> Result<u64, Rejection> {
+        let key = encode(&Key::Head(entity_type, shard));
+        let (previous, sequence): (Owner, u64) = self.0.get(&key).unwrap_or_default();
+        if previous.epoch > owner.epoch {
+            return Err(Rejection::Fenced(previous.epoch));
+        }
+        self.0.insert(&key, &encode(&(owner, sequence)));
+        Ok(sequence)
+    }
+
+    fn check_shard_count(&mut self, entity_type: &str, count: u32) -> Result<(), Rejection> {
+        let key = encode(&Key::ShardCount(entity_type));
+        match self.0.get(&key) {
+            None => self.0.insert(&key, &encode(&count)),
+            Some(stored) if stored != count => return Err(Rejection::ShardCount(stored)),
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, entity_type: &str, write: &Write<'_>) -> Result<u64, Rejection> {
+        let head = encode(&Key::Head(entity_type, write.shard));
+        let sequence = match self.0.get::<(Owner, u64)>(&head) {
+            Some((owner, sequence)) if owner == write.owner => sequence,
+            other => return Err(Rejection::Fenced(other.unwrap_or_default().0.epoch)),
+        };
+        match write.sequence.saturating_sub(sequence) {
+            0 => return Ok(sequence),
+            1 => self
+                .0
+                .insert(&head, &encode(&(write.owner, write.sequence))),
+            _ => return Err(Rejection::Gap(sequence)),
+        }
+        let mut key = encode(&Key::Records(entity_type, write.shard));
+        for (start, end) in &write.deleted_ranges {
+            let (start, end) = ([&key, &start[..]].concat(), [&key, &end[..]].concat());
+            self.0.remove_range(&start, Bound::Excluded(&end));
+        }
+        let prefix_len = key.len();
+        for (suffix, value) in &write.changes {
+            key.truncate(prefix_len);
+            key.extend_from_slice(suffix);
+            match value {
+                Some(value) => self.0.insert(&key, value),
+                None => self.0.remove(&key),
+            }
+        }
+        Ok(write.sequence)
+    }
+
+    fn read(&self, entity_type: &str, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
+        let mut size = 0;
+        let read = |scan: &Scan| {
+            let head = self.0.get(&encode(&Key::Head(entity_type, scan.shard)));
+            let mut page = Page {
+                sequence: head.map_or(0, |(_, sequence): (Owner, u64)| sequence),
+                ..Page::default()
+            };
+            let prefix = encode(&Key::Records(entity_type, scan.shard));
+            let start = [&prefix, &scan.keys.start[..]].concat();
+            let end = [&prefix, &scan.keys.end[..]].concat();
+            self.0.scan(&start, Bound::Excluded(&end), |key, value| {
+                page.has_more = page.records.len() >= scan.limit || size >= MAX_READ_SIZE;
+                if page.has_more {
+                    return ControlFlow::Break(());
+                }
+                size += key.len() + value.len();
+                page.records
+                    .push((key[prefix.len()..].to_vec(), value.to_vec()));
+                ControlFlow::Continue(())
+            });
+            page
+        };
+        let pages = scans.iter().map(read).collect();
+        self.0.check().map(|()| pages)
+    }
+}
+
+impl StateMachine for EntityStoreState {
+    type Command = EntityStoreCommand;
+    /// The rejections by position, or the sequence numbers of the claimed shards.
+    type Response = Vec<(u32, Result<u64, Rejection>)>;
+
+    // Version 1 stored event streams, and is refused.
+    const VERSION: u32 = 2;
+    const STATE_VERSION: u32 = 2;
+
+    fn create(scratch_directory: &Path) -> Self {
+        Self(DiskMap::new(scratch_directory))
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.0.check().map_err(io::Error::other)
+    }
+
+    fn fork(&self) -> Option<Self> {
+        Some(Self(self.0.fork()))
+    }
+
+    fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
+        writer.write(Self::STATE_VERSION, &())?;
+        self.0.write_snapshot(writer)
+    }
+
+    fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
+        reader.read(Self::STATE_VERSION, |other| {
+            other.unsupported::<Self>().map(drop)
+        })?;
+        DiskMap::read_snapshot(reader).map(Self)
+    }
+
+    fn apply(&mut self, command: EntityStoreCommand) -> Self::Response {
+        // Only this module creates commands, and the log checks their version and checksum.
+        match postcard::from_bytes(&command.0).expect("the command of the entity store is valid") {
+            Command::Claim(entity_type, shard_count, claims) => {
+                let count = self.check_shard_count(entity_type, shard_count);
+                let claim =
+                    |(shard, owner)| count.and_then(|()| self.claim(entity_type, shard, owner));
+                (0..).zip(claims.into_iter().map(claim)).collect()
+            }
+            Command::Write(entity_type, writes) => {
+                let results = writes.iter().map(|write| self.write(entity_type, write));
+                (0..).zip(results).filter(|(_, it)| it.is_err()).collect()
+            }
+        }
+    }
+}
+
+impl ReplicatedEntityStore {
+    /// Creates a store that keeps all entity types in `log`.
+    #[must_use]
+    pub fn new(log: &ReplicatedLog<EntityStoreState>) -> Self {
+        Self(log.clone())
+    }
+
+    fn propose(&self, command: &Command<'_>) -> StoreFuture<'_, (u32, Result<u64, Rejection>)> {
+        let command = EntityStoreCommand(encode(command));
+        Box::pin(async move {
+            let response = self.0.propose(&command).await;
+            response.map_err(StorageError::from_error)
+        })
+    }
+}
+
+impl EntityStore for ReplicatedEntityStore {
+    fn max_write_size(&self) -> usize {
+        MAX_WRITE_SIZE
+    }
+
+    fn claim<'a>(
+        &'a self,
+        entity_type: &'a str,
+        shard_count: u32,
+        claims: &'a [(u32, Owner)],
+    ) -> StoreFuture<'a, Result<u64, Rejection>> {
+        let claimed = self.propose(&Command::Claim(entity_type, shard_count, claims.to_vec()));
+        Box::pin(async { Ok(claimed.await?.into_iter().map(|(_, it)| it).collect()) })
+    }
+
+    fn write<'a>(
+        &'a self,
+        entity_type: &'a str,
+        writes: &'a [Arc<ShardWrite>],
+    ) -> StoreFuture<'a, Result<(), Rejection>> {
+        let borrowed = writes.iter().map(|write| Write::from(&**write)).collect();
+        let rejections = self.propose(&Command::Write(entity_type, borrowed));
+        Box::pin(async {
+            let mut results = vec![Ok(()); writes.len()];
+            for (position, rejection) in rejections.await? {
+                results[position as usize] = rejection.map(drop);
+            }
+            Ok(results)
+        })
+    }
+
+    fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+        let request = Arc::new((entity_type.to_owned(), scans.to_vec()));
+        let query = move |state: &EntityStoreState| state.read(&request.0, &request.1);
+        Box::pin(async move {
+            // The owner of a shard is its only writer, so it needs no quorum to read its own data.
+            let is_recent = |(scan, page): (&Scan, &Page)| scan.sequence <= Some(page.sequence);
+            if scans.iter().all(|scan| scan.sequence.is_some())
+                && let Ok(Ok(pages)) = self.0.read_local(query.clone()).await
+                && scans.iter().zip(&pages).all(is_recent)
+            {
+                return Ok(pages);
+            }
+            self.0.read(query).await.map_err(StorageError::from_error)?
+        })
+    }
+}

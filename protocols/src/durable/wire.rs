@@ -1,0 +1,112 @@
+//! [`Request`]: what callers and the delivery send to the actor of an entity.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use greenroom::Reply;
+use greenroom::remote::RemoteMessage;
+use serde::{Deserialize, Serialize};
+
+use super::records::{Body, CallId, Position};
+
+pub(super) type Response<T> = Reply<Result<T, Refusal>>;
+
+/// The message type of all durable entities. Commands travel encoded, because they are resent,
+/// hashed and stored.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    #[serde(rename = "c")]
+    Command(Box<Command>, Response<Bytes>),
+    #[serde(rename = "d")]
+    Deliver(Box<Delivery>, Response<Vec<Receipt>>),
+    /// Asks for the changes after a revision, and whether to wait if there are none.
+    Follow(Option<u64>, bool, Response<Updates>),
+    Resolve(Box<(Position, Resolution)>, Response<bool>),
+}
+
+impl RemoteMessage for Request {
+    const NAME: &'static str = "greenroom/entity@1";
+    const IS_LOSS_TOLERANT: bool = true;
+}
+
+/// One attempt of a call. The short names keep it small on the wire.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Command {
+    #[serde(rename = "i")]
+    pub(super) id: CallId,
+    /// Counts from 1.
+    #[serde(rename = "a")]
+    pub(super) attempt: u32,
+    /// The time until the caller gives up, in milliseconds.
+    #[serde(rename = "t")]
+    pub(super) remaining: u64,
+    /// The caller's own request ID, and a hash of the command.
+    #[serde(rename = "r")]
+    pub(super) request: Option<(String, [u64; 2])>,
+    #[serde(rename = "p")]
+    pub(super) payload: Bytes,
+}
+
+/// Messages for one recipient: the senders' entity type, and the next messages of each channel.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Delivery(pub(super) Arc<str>, pub(super) Vec<Messages>);
+
+/// A sender, and its messages in order.
+pub(super) type Messages = (Arc<str>, Vec<(Position, Arc<Body>)>);
+
+/// The number of a channel's messages that are durably handled, and why the next one is not. The
+/// channels that a recipient had no time for get no receipt.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Receipt(pub(super) usize, pub(super) Option<Refusal>);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Updates {
+    /// The state at a revision.
+    State(u64, Bytes),
+    Events(Vec<Bytes>),
+    /// The next event has been deleted.
+    Missed,
+}
+
+/// What an operator does with a parked message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Resolution {
+    Retry,
+    Discard,
+}
+
+/// The reason why a request has no reply.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Refusal {
+    /// The request may still take effect, and should be sent again.
+    Unavailable(String),
+    /// The request had no effect, and can succeed later.
+    Overloaded(String),
+    /// The handler failed, or the entity cannot be loaded. Nothing was stored.
+    Failed(String),
+    /// The request ID was used for another command.
+    Conflict,
+}
+
+impl Refusal {
+    /// Keeps the text of an error from filling the store or the connection.
+    pub(super) fn failed(error: impl std::fmt::Display) -> Self {
+        const MAX_LEN: usize = 2_000;
+        let mut text = format!("{error:#}");
+        text.truncate(text.floor_char_boundary(MAX_LEN));
+        Self::Failed(text)
+    }
+
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::Unavailable(text) | Self::Overloaded(text) | Self::Failed(text) => text,
+            Self::Conflict => "the request ID was used for another command",
+        }
+    }
+}
+
+impl From<greenroom::codec::CodecError> for Refusal {
+    fn from(error: greenroom::codec::CodecError) -> Self {
+        Self::failed(error)
+    }
+}

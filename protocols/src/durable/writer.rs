@@ -1,0 +1,193 @@
+//! The tasks of a [`Host`] that store its writes, and delete the calls that have expired.
+
+use std::convert::Infallible;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::Failure;
+use tokio::time::sleep;
+
+use super::host::{Host, MAX_UNWRITTEN_SIZE, State, not_owned};
+use super::records::ShardKey;
+use super::shard::{Commit, Waiter, lower};
+use super::store::{Rejection, ShardWrite};
+use super::wire::Refusal;
+use crate::host::Retry;
+use crate::journal::StorageError;
+
+pub(super) const RETRY_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_millis(500);
+
+/// The shortest time between two deletions of expired calls, so that each deletes many.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// For how long a late attempt of a forgotten call is recognized. A connection that has stalled is
+/// closed much earlier.
+const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
+
+impl Host {
+    pub(super) async fn run_writer(self: Arc<Self>) -> Infallible {
+        let (store, mut retry) = (&self.runtime.0.store, Retry::new(RETRY_DELAYS));
+        loop {
+            let writes = self.state.lock().seal_writes(store.max_write_size());
+            if writes.is_empty() {
+                self.wake.writer.notified().await;
+                // Lets the entities that are about to run join this write.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            match store.write(&self.name, &writes).await {
+                Ok(results) => {
+                    retry.reset();
+                    self.on_written(&writes, results);
+                }
+                Err(error) => {
+                    self.on_outage(self.describe_error("write", error));
+                    retry.wait().await;
+                }
+            }
+        }
+    }
+
+    /// Logs an error of the store, and returns the text for callers. Lost data fails the node.
+    pub(super) fn describe_error(&self, action: &'static str, error: StorageError) -> String {
+        let text = format!("cannot {action} the entities {:?}: {error}", self.name);
+        if error.is_data_loss() {
+            self.runtime.0.system.fail(error);
+        } else if let Some(suppressed) = self.admit_warning(action) {
+            let entity_type = &*self.name;
+            tracing::warn!(entity_type, %error, suppressed, "cannot {action} entities; retrying");
+        }
+        text
+    }
+
+    fn on_written(&self, writes: &[Arc<ShardWrite>], results: Vec<Result<(), Rejection>>) {
+        let (mut durable, mut lost, mut gap) = (Vec::new(), Vec::new(), None);
+        let mut state = self.state.lock();
+        let was_full = state.unwritten_size >= MAX_UNWRITTEN_SIZE;
+        state.outage = None;
+        for (write, result) in writes.iter().zip(results) {
+            let Err(rejection) = result else {
+                self.acknowledge(&mut state, write, &mut durable);
+                continue;
+            };
+            lost.extend(state.remove_shards(|it| it.ownership.owner == write.owner));
+            if matches!(rejection, Rejection::Gap(_)) {
+                gap = Some((write.shard, rejection));
+            }
+            self.wake.opener.notify_one();
+        }
+        drop(state);
+        if let Some((shard, rejection)) = gap {
+            let text = format!("cannot write shard {shard} of {:?}: {rejection}", self.name);
+            self.runtime.0.system.fail(Failure::message(text));
+        }
+        if was_full {
+            self.changed.notify_waiters();
+        }
+        durable.into_iter().for_each(|waiter| waiter(Ok(())));
+        lost.into_iter().for_each(|waiter| waiter(Err(not_owned())));
+    }
+
+    fn acknowledge(&self, state: &mut State, write: &ShardWrite, waiters: &mut Vec<Waiter>) {
+        let shard = state.shards.get_mut(&write.shard);
+        let Some(shard) = shard.filter(|it| it.ownership.owner == write.owner) else {
+            return;
+        };
+        let Some(batch) = shard.batches.pop_front() else {
+            return;
+        };
+        shard.acknowledged = write.sequence;
+        if let Some(position) = batch.first_due {
+            lower(&mut shard.next_due, position);
+            if position.due < state.timers_wake_at {
+                self.wake.timers.notify_one();
+            }
+        }
+        // The writes were taken from the front. A shard with more goes to the back.
+        if let Some(index) = state.dirty.iter().position(|it| *it == write.shard) {
+            state.dirty.remove(index);
+        }
+        if !shard.batches.is_empty() {
+            state.dirty.push_back(write.shard);
+        }
+        state.unwritten_size -= batch.size;
+        waiters.extend(batch.waiters);
+        if !batch.messages.is_empty() {
+            self.wake.delivery.notify_one();
+        }
+        for (route, pending) in batch.messages {
+            state.dispatcher.insert(route, pending, false);
+        }
+    }
+
+    /// Tells all callers why they have no reply. They ask again, while the writes are repeated.
+    fn on_outage(&self, error: String) {
+        let mut state = self.state.lock();
+        let batches = state.shards.values_mut().flat_map(|it| &mut it.batches);
+        let waiters: Vec<_> = batches.flat_map(|it| it.waiters.drain(..)).collect();
+        state.outage = Some(error.clone());
+        drop(state);
+        self.changed.notify_waiters();
+        let refusal = Refusal::Unavailable(error);
+        waiters.into_iter().for_each(|it| it(Err(refusal.clone())));
+    }
+
+    pub(super) async fn run_expiry(self: Arc<Self>) -> Infallible {
+        loop {
+            self.wake.expiry.notified().await;
+            loop {
+                sleep(EXPIRY_INTERVAL).await;
+                if !self.expire_calls() {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Deletes the calls that can no longer be resent, and returns whether others remain.
+    fn expire_calls(&self) -> bool {
+        let (now, mut expired) = (self.uptime(), Vec::new());
+        let mut state = self.state.lock();
+        for shard in state.shards.values_mut() {
+            let ownership = shard.ownership;
+            expired.extend(
+                shard
+                    .expire_calls(now)
+                    .into_iter()
+                    .map(|id| (ownership, id)),
+            );
+        }
+        for (ownership, last) in expired {
+            let session = state.expired_sessions.entry(last.session).or_default();
+            *session = (session.0.max(last.deadline), now);
+            let mut commit = Commit::default();
+            commit.delete_range(ShardKey::calls_until(last));
+            drop(self.push(&mut state, ownership, commit));
+        }
+        let sessions = &mut state.expired_sessions;
+        sessions.retain(|_, (_, set_at)| now - *set_at < SESSION_RETENTION);
+        state.shards.values().any(|shard| !shard.calls.is_empty())
+    }
+}
+
+impl State {
+    /// Returns the next write of as many shards as fit into `max_size`.
+    fn seal_writes(&mut self, max_size: usize) -> Vec<Arc<ShardWrite>> {
+        let (mut writes, mut size) = (Vec::new(), 0);
+        for shard in &self.dirty {
+            let shard = self.shards.get_mut(shard);
+            let Some(batch) = shard.and_then(|shard| shard.batches.front_mut()) else {
+                continue;
+            };
+            size += batch.size;
+            if size > max_size && !writes.is_empty() {
+                break;
+            }
+            batch.is_sealed = true;
+            writes.push(Arc::clone(&batch.write));
+        }
+        writes
+    }
+}
