@@ -15,6 +15,7 @@ use greenroom_protocols::cache::{CacheConfig, DistributedCache};
 use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
+use greenroom_protocols::durable::{DurableConfig, DurableEntities, DurableEntity, EntityRuntime};
 use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxMessage, OutboxRelay};
 #[cfg(feature = "paxos")]
 use greenroom_protocols::paxos::PaxosRegister;
@@ -392,6 +393,10 @@ impl Cluster {
             self.registry()
                 .inspect(|inspector| inspector.sharded_sagas(name, &sagas));
             self.0.sagas.lock().insert(name.to_owned(), sagas.erase());
+            let (linked, name) = (sagas.clone(), name.to_owned());
+            let link = move |runtime: &EntityRuntime| runtime.add_sagas(&name, &linked);
+            self.0.unlinked_sagas.lock().push(Box::new(link));
+            self.link_sagas();
             Ok(sagas)
         };
         self.start_component("sagas", name, start).await
@@ -516,6 +521,116 @@ impl Cluster {
         async move {
             self.backend().require_logs()?;
             self.registry().start_named(kind, name, start).await
+        }
+    }
+}
+
+impl Cluster {
+    /// Hosts the [durable entities](greenroom_protocols::durable) of type `E`, which are stored in
+    /// the cluster or in [PostgreSQL](crate#postgresql). `factory` creates the part of an entity
+    /// that is not stored. A cluster on [etcd](crate#etcd) needs `postgres.url` for this method.
+    ///
+    /// The entities run only on the nodes that have started their type. The others use
+    /// [`durable_client`](Self::durable_client). Without PostgreSQL, the store is a
+    /// [log](Self::log) that starts with the first use of durable entities on each node, and its
+    /// first start waits for all voters.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the type's name is in use, the database cannot be reached, or
+    /// the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, some of the supporting actors may keep running.
+    pub async fn durable<E: DurableEntity>(
+        &self,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<DurableEntities<E>, ClusterError> {
+        self.durable_with(DurableConfig::default(), factory).await
+    }
+
+    /// Like [`durable`](Self::durable), with the settings of the type on this node.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`durable`](Self::durable), and if a limit in `config` is zero.
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`durable`](Self::durable).
+    pub async fn durable_with<E: DurableEntity>(
+        &self,
+        config: DurableConfig,
+        factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+    ) -> Result<DurableEntities<E>, ClusterError> {
+        let start = async {
+            let entities = self.entity_runtime().await?.start(config, factory).await?;
+            self.host_shards(self.services().await?.sharding, E::NAME)
+                .await;
+            self.registry()
+                .inspect(|inspector| inspector.statistics(E::NAME, &entities));
+            Ok(entities)
+        };
+        self.start_component("entities", E::NAME, start).await
+    }
+
+    /// Returns a handle to the durable entities of type `E`, without hosting any. It stays valid if
+    /// this node hosts them later.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`entity_runtime`](Self::entity_runtime).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn durable_client<E: DurableEntity>(
+        &self,
+    ) -> Result<DurableEntities<E>, ClusterError> {
+        Ok(self.entity_runtime().await?.entities())
+    }
+
+    /// Returns the runtime of all durable entities, which lists, retries and discards parked
+    /// messages. The first call opens the store.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the store cannot be opened, or the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn entity_runtime(&self) -> Result<EntityRuntime, ClusterError> {
+        self.backend().require_logs()?;
+        let start = || {
+            self.registry()
+                .start("the entity store", Box::pin(self.open_entity_runtime()))
+        };
+        let runtime = self.0.entity_runtime.get_or_try_init(start).await?;
+        self.link_sagas();
+        Ok(runtime.clone())
+    }
+
+    async fn open_entity_runtime(&self) -> Result<EntityRuntime, Failure> {
+        let store = self.backend().open_entity_store().await?;
+        #[cfg(feature = "testkit")]
+        let store = monitor::entity_store(self.0.config.monitor.as_ref(), store);
+        let runtime = EntityRuntime::new(self.system(), &self.services().await?.sharding, store);
+        #[cfg(feature = "testkit")]
+        monitor::durable_entities(self.0.config.monitor.clone(), &runtime);
+        Ok(runtime)
+    }
+
+    pub(crate) fn started_entity_runtime(&self) -> Option<EntityRuntime> {
+        self.0.entity_runtime.get().cloned()
+    }
+
+    /// Lets entities start the sagas of this node, whichever of the two was started first.
+    pub(crate) fn link_sagas(&self) {
+        if let Some(runtime) = self.started_entity_runtime() {
+            let unlinked = std::mem::take(&mut *self.0.unlinked_sagas.lock());
+            unlinked.into_iter().for_each(|link| link(&runtime));
         }
     }
 }

@@ -11,6 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
+use greenroom_protocols::durable::EntityRuntime;
+use greenroom_protocols::durable::store::{
+    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
+};
 use greenroom_protocols::event_sourcing::{
     AppendRequest, EncodedRecord, EventError, EventStore, EventStream, OutboxMessage,
     OutboxMessageId,
@@ -45,6 +49,8 @@ struct State {
     entries: BTreeMap<String, BTreeMap<u64, (u64, u32)>>,
     entity_types: BTreeSet<String>,
     events: BTreeMap<EntityId, Events>,
+    /// The sequence number of the last acknowledged write, by entity type and shard.
+    sequences: BTreeMap<String, BTreeMap<u32, u64>>,
 }
 
 struct Activation {
@@ -285,6 +291,80 @@ impl EventStore for MonitoredStore {
 
     fn outbox_changed(&self) -> BoxFuture<'static, ()> {
         self.store.outbox_changed()
+    }
+}
+
+/// Makes `runtime` report the activations of its entities.
+pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRuntime) {
+    if let Some(monitor) = monitor {
+        runtime.observe_activations(move |name, key, lease| {
+            let is_leased = Box::new(move || lease.epoch().is_some());
+            monitor.on_activation(format!("entity {name}/{key}"), is_leased);
+        });
+    }
+}
+
+/// Makes `store` report a shard that is claimed without all its acknowledged writes.
+pub(crate) fn entity_store(
+    monitor: Option<&NodeMonitor>,
+    store: Arc<dyn EntityStore>,
+) -> Arc<dyn EntityStore> {
+    match monitor {
+        Some(node) => Arc::new(MonitoredEntityStore(store, Arc::clone(&node.monitor))),
+        None => store,
+    }
+}
+
+#[derive(Debug)]
+struct MonitoredEntityStore(Arc<dyn EntityStore>, Arc<Monitor>);
+
+impl EntityStore for MonitoredEntityStore {
+    fn max_write_size(&self) -> usize {
+        self.0.max_write_size()
+    }
+
+    fn claim<'a>(
+        &'a self,
+        entity_type: &'a str,
+        shard_count: u32,
+        claims: &'a [(u32, Owner)],
+    ) -> StoreFuture<'a, Result<u64, Rejection>> {
+        let acknowledged = self.1.state.lock().sequences.get(entity_type).cloned();
+        Box::pin(async move {
+            let results = self.0.claim(entity_type, shard_count, claims).await?;
+            for ((shard, _), result) in claims.iter().zip(&results) {
+                if let (Ok(stored), Some(last)) =
+                    (result, acknowledged.as_ref().and_then(|it| it.get(shard)))
+                    && stored < last
+                {
+                    self.1.report(format!(
+                        "write {last} of shard {shard} of {entity_type} was acknowledged and lost"
+                    ));
+                }
+            }
+            Ok(results)
+        })
+    }
+
+    fn write<'a>(
+        &'a self,
+        entity_type: &'a str,
+        writes: &'a [Arc<ShardWrite>],
+    ) -> StoreFuture<'a, Result<(), Rejection>> {
+        Box::pin(async move {
+            let results = self.0.write(entity_type, writes).await?;
+            let mut state = self.1.state.lock();
+            let sequences = state.sequences.entry(entity_type.to_owned()).or_default();
+            for (write, _) in writes.iter().zip(&results).filter(|it| it.1.is_ok()) {
+                let last = sequences.entry(write.shard).or_default();
+                *last = write.sequence.max(*last);
+            }
+            Ok(results)
+        })
+    }
+
+    fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+        self.0.read(entity_type, scans)
     }
 }
 

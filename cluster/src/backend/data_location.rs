@@ -92,7 +92,8 @@ impl Data {
                 "the schema {schema:?} is used by a cluster with other logs; choose another \
                  `cluster.name`, or restore that cluster's logs; if they are lost and none of its \
                  nodes is running, keep the events with `DELETE FROM \
-                 {schema:?}.greenroom_shard_epochs` and the same `sharding.shard_count`"
+                 {schema:?}.greenroom_shard_epochs; UPDATE {schema:?}.greenroom_shards SET epoch = \
+                 0` and the same `sharding.shard_count`"
             );
             return Ok(Err(ClusterError::config(URL_KEY, reason)));
         }

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use greenroom::Failure;
 use greenroom_protocols::Membership;
 #[cfg(feature = "postgres")]
+use greenroom_protocols::durable::store::PostgresEntityStore;
+use greenroom_protocols::durable::store::{EntityStore, ReplicatedEntityStore};
+#[cfg(feature = "postgres")]
 use greenroom_protocols::event_sourcing::PostgresEventStore;
 use greenroom_protocols::event_sourcing::{EventStore, ReplicatedEventStore};
 use greenroom_protocols::journal::Journal;
@@ -140,6 +143,20 @@ impl Backend {
         }
         let log = self.services().await?.events;
         Ok(Box::new(ReplicatedEventStore::new(&log, name)))
+    }
+
+    /// Opens the store of all durable entities.
+    pub(crate) async fn open_entity_store(&self) -> Result<Arc<dyn EntityStore>, Failure> {
+        self.check_data().await?;
+        #[cfg(feature = "postgres")]
+        if let Data::Postgres(database) = &self.providers.data {
+            let system = &self.providers.local.system;
+            return Ok(Arc::new(
+                PostgresEntityStore::open(system, &database.postgres).await?,
+            ));
+        }
+        let log = self.providers.start_log(LogId::Entities).await?;
+        Ok(Arc::new(ReplicatedEntityStore::new(&log)))
     }
 
     /// Returns the store that all sagas share, which the first call opens.

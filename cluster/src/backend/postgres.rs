@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use greenroom::System;
+use greenroom_protocols::durable::store::PostgresEntityStore;
 use greenroom_protocols::event_sourcing::PostgresEventStore;
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Pool, Postgres, PostgresError};
@@ -64,6 +65,8 @@ impl Database {
             pool.create_table("greenroom_schema_id", ID_SQL).await?;
             pool.create_table("greenroom_outbox", PostgresEventStore::SCHEMA_SQL)
                 .await?;
+            pool.create_table("greenroom_records", PostgresEntityStore::SCHEMA_SQL)
+                .await?;
             let id = read_id(&pool).await?;
             Ok((pool, id, PostgresStorage::open(&postgres).await?))
         };
@@ -88,7 +91,8 @@ impl Database {
     /// Returns whether the owner of a shard has ever used the schema.
     pub(crate) async fn has_shard_epochs(&self) -> Result<bool, PostgresError> {
         let transaction = self.pool.begin().await?;
-        let query = "SELECT EXISTS (SELECT FROM greenroom_shard_epochs)";
+        let query = "SELECT EXISTS (SELECT FROM greenroom_shard_epochs) \
+                     OR EXISTS (SELECT FROM greenroom_shards WHERE epoch <> 0)";
         let exists = transaction.query_typed_one(query, &[]).await?.try_get(0)?;
         transaction.finish("ROLLBACK").await?;
         Ok(exists)

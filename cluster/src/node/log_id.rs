@@ -11,6 +11,8 @@ pub(crate) enum LogId<'a> {
     Decisions,
     Timers,
     Sagas,
+    /// The store of the durable entities. Unlike the others, it starts on first use.
+    Entities,
     Application(&'a str),
 }
 
@@ -24,6 +26,7 @@ impl<'a> LogId<'a> {
             Self::Decisions => "greenroom.decisions",
             Self::Timers => "greenroom.timers",
             Self::Sagas => "greenroom.sagas",
+            Self::Entities => "greenroom.entities",
             Self::Application(name) => name,
         }
     }

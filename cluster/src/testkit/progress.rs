@@ -65,6 +65,8 @@ impl Nodes {
         let due_by = *due_by.get_or_insert_with(|| first.system().wall_time());
         let overdue = move |timers: &TimerTable| timers.overdue(due_by);
         unfinished.extend(first.services().await?.timers.read(overdue).await?);
+        let runtimes = clusters.iter().filter_map(Cluster::started_entity_runtime);
+        unfinished.extend(runtimes.flat_map(|runtime| runtime.unfinished(due_by)));
         // Nodes can run different saga types.
         let sagas = clusters.iter().flat_map(Cluster::all_sagas);
         for (name, sagas) in sagas.collect::<BTreeMap<_, _>>() {

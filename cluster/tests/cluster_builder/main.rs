@@ -13,6 +13,7 @@ mod config;
 mod consistency;
 mod data_dir;
 mod deadlines;
+mod durable_commands;
 mod failover;
 mod health;
 mod idle;

@@ -3,8 +3,11 @@
 #[cfg(unix)]
 mod admin;
 mod conformance;
+mod cron;
 #[cfg(unix)]
 mod discovery;
+#[cfg(unix)]
+mod durable;
 #[cfg(unix)]
 mod etcd;
 #[cfg(unix)]

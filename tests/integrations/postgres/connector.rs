@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::event_sourcing::{self, PostgresEventStore};
+use greenroom::durable::store::{PostgresEntityStore, run_conformance_suite};
 use greenroom::journal::{Journal, JournalError, JournalStore, PostgresStorage, WriteBatch};
 use greenroom::postgres::Postgres;
 use greenroom::remote::TestCa;
@@ -296,14 +296,8 @@ async fn behind_pgbouncer_writes_are_durable_despite_asynchronous_commit() -> Ac
     let (server, _) = start("-c synchronous_commit=off -c wal_writer_delay=10s").await?;
     let pooler = server.pgbouncer();
     let postgres = Postgres::new(&pooler.connection_string)?;
-    let open = async || {
-        Arc::new(
-            PostgresEventStore::open(&System::new("shop"), "accounts", &postgres)
-                .await
-                .unwrap(),
-        )
-    };
-    event_sourcing::run_conformance_suite("accounts", open).await;
+    let entities = PostgresEntityStore::open(&System::new("shop"), &postgres).await?;
+    run_conformance_suite(&entities).await;
     let journal = open_store(&pooler.connection_string)
         .await?
         .1

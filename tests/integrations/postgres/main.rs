@@ -1,6 +1,7 @@
 //! Tests of the protocols that store their state in PostgreSQL.
 
 mod connector;
+mod entity_store;
 mod event_store;
 mod journal;
 mod replicated_log;
