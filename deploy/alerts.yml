@@ -105,6 +105,31 @@ groups:
           summary: "A transaction of {{ $labels.participant }} has been in doubt for over a minute."
           description: It holds its locks until it is decided. Restart or reconnect its coordinator.
 
+      - alert: GreenroomMessagesParked
+        expr: sum by (job, name) (greenroom_entity_parked) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Messages or timers of the entities {{ $labels.name }} are parked."
+          description: Look for "parked a message" in the logs. Fix the cause, and retry or discard them.
+
+      - alert: GreenroomBacklogOld
+        expr: max by (job, name) (greenroom_entity_backlog_age_seconds) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A message or timer of the entities {{ $labels.name }} has waited for over five minutes."
+          description: Its recipient is slow or unavailable.
+
+      - alert: GreenroomBacklogNearLimit
+        expr: max by (job, name) (greenroom_entity_backlog / greenroom_entity_backlog_limit) > 0.8
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backlog of the entities {{ $labels.name }} is above 80% of its limit."
+          description: At 100%, commands that send messages are refused.
+
       - alert: GreenroomTimerOverdue
         expr: max by (job) (greenroom_timers_max_overdue_seconds) > 300
         for: 5m

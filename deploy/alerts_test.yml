@@ -5,6 +5,10 @@ tests:
     interval: 1m
     input_series:
       - { series: 'greenroom_component_up{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_entity_backlog{job="shop"}', values: 10x30 }
+      - { series: 'greenroom_entity_backlog_limit{job="shop"}', values: 100x30 }
       - { series: 'greenroom_timers_max_overdue_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_timers_size_bytes{job="shop"}', values: 10x30 }
       - { series: 'greenroom_timers_size_limit_bytes{job="shop"}', values: 100x30 }
@@ -39,6 +43,10 @@ tests:
       - { series: 'greenroom_shards_unassigned{job="shop"}', values: 1x30 }
       - { series: 'greenroom_sagas_stuck{job="shop"}', values: 1x30 }
       - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
+      - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
+      - { series: 'greenroom_entity_backlog{job="shop"}', values: 90x30 }
+      - { series: 'greenroom_entity_backlog_limit{job="shop"}', values: 100x30 }
       - { series: 'greenroom_timers_max_overdue_seconds{job="shop"}', values: 400x30 }
       - { series: 'greenroom_timers_size_bytes{job="shop"}', values: 90x30 }
       - { series: 'greenroom_timers_size_limit_bytes{job="shop"}', values: 100x30 }
@@ -60,6 +68,9 @@ tests:
           - { labels: '{alertname="GreenroomShardsUnassigned"}', value: 1 }
           - { labels: '{alertname="GreenroomSagasStuck"}', value: 1 }
           - { labels: '{alertname="GreenroomTransactionInDoubt"}', value: 1 }
+          - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
+          - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
+          - { labels: '{alertname="GreenroomBacklogNearLimit"}', value: 1 }
           - { labels: '{alertname="GreenroomTimerOverdue"}', value: 1 }
           - { labels: '{alertname="GreenroomTimersNearLimit"}', value: 1 }
           - { labels: '{alertname="GreenroomCertificateExpiring"}', value: 1 }
