@@ -214,7 +214,8 @@ impl<R> Call<R> {
     ///
     /// If the command changes something, a repeat to the same entity within the
     /// [retention](super::DurableConfig::request_retention) gets the same reply and has no effect.
-    /// Another command with that ID fails with [`CommandError::Conflict`].
+    /// Another command with that ID then fails with [`CommandError::Conflict`]. A command that
+    /// changes nothing leaves the ID unused.
     #[doc(alias = "idempotency_key")]
     pub fn request_id(mut self, id: impl Into<String>) -> Self {
         if let Some(unsent) = &mut self.unsent {
