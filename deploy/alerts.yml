@@ -111,7 +111,7 @@ groups:
           severity: warning
         annotations:
           summary: "Messages or timers of the entities {{ $labels.name }} are parked."
-          description: Look for "parked a message" in the logs. Fix the cause, and retry or discard them.
+          description: Find them with "greenroom parked list", fix the cause, and retry or discard them.
 
       - alert: GreenroomBacklogOld
         expr: max by (job, name) (greenroom_entity_backlog_age_seconds) > 300
@@ -120,32 +120,17 @@ groups:
           severity: warning
         annotations:
           summary: "A message or timer of the entities {{ $labels.name }} has waited for over five minutes."
-          description: Its recipient is slow or unavailable.
+          description: Its recipient is slow or unavailable. Look for "the recipient of a message is unavailable" in the logs.
 
-      - alert: GreenroomBacklogNearLimit
-        expr: max by (job, name) (greenroom_entity_backlog / greenroom_entity_backlog_limit) > 0.8
+      # The size of the backlog would not show this: it includes timers, which do not count toward
+      # the limit, and one sender is refused at a tenth of the limit.
+      - alert: GreenroomCommandsRefused
+        expr: sum by (job, name) (rate(greenroom_entity_refusals_total[5m])) > 0
         labels:
-          severity: warning
+          severity: critical
         annotations:
-          summary: "The backlog of the entities {{ $labels.name }} is above 80% of its limit."
-          description: At 100%, commands that send messages are refused.
-
-      - alert: GreenroomTimerOverdue
-        expr: max by (job) (greenroom_timers_max_overdue_seconds) > 300
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "A durable timer of {{ $labels.job }} has been due for over five minutes."
-          description: Look for "did not acknowledge" in the logs, or a missing call to deliver_timers.
-
-      - alert: GreenroomTimersNearLimit
-        expr: max by (job) (greenroom_timers_size_bytes / greenroom_timers_size_limit_bytes) > 0.8
-        labels:
-          severity: warning
-        annotations:
-          summary: "The durable timers of {{ $labels.job }} use over 80% of their space."
-          description: New timers are refused at 100%. Cancel unused ones, or use smaller payloads.
+          summary: "The entities {{ $labels.name }} refuse commands, because too many of their messages are undelivered."
+          description: Look for parked messages with "greenroom parked list", and for slow recipients.
 
       # Relative to the lifetime, which may be an hour or a year. By default, SPIRE renews a
       # certificate when half of it is left, and cert-manager when a third is left.

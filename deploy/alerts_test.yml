@@ -7,11 +7,7 @@ tests:
       - { series: 'greenroom_component_up{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
-      - { series: 'greenroom_entity_backlog{job="shop"}', values: 10x30 }
-      - { series: 'greenroom_entity_backlog_limit{job="shop"}', values: 100x30 }
-      - { series: 'greenroom_timers_max_overdue_seconds{job="shop"}', values: 1x30 }
-      - { series: 'greenroom_timers_size_bytes{job="shop"}', values: 10x30 }
-      - { series: 'greenroom_timers_size_limit_bytes{job="shop"}', values: 100x30 }
+      - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 7x30 }
       - { series: 'greenroom_raft_has_leader{job="shop"}', values: 1x30 }
       - { series: 'greenroom_raft_elections_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_raft_max_follower_lag_entries{job="shop"}', values: 3x30 }
@@ -45,11 +41,7 @@ tests:
       - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
-      - { series: 'greenroom_entity_backlog{job="shop"}', values: 90x30 }
-      - { series: 'greenroom_entity_backlog_limit{job="shop"}', values: 100x30 }
-      - { series: 'greenroom_timers_max_overdue_seconds{job="shop"}', values: 400x30 }
-      - { series: 'greenroom_timers_size_bytes{job="shop"}', values: 90x30 }
-      - { series: 'greenroom_timers_size_limit_bytes{job="shop"}', values: 100x30 }
+      - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 0+1x30 }
       - { series: 'greenroom_certificate_not_before_timestamp_seconds{job="shop"}', values: 0x30 }
       - { series: 'greenroom_certificate_expiry_timestamp_seconds{job="shop"}', values: 900x30 }
       - { series: 'greenroom_members{job="shop",instance="alone",state="alive"}', values: 1x30 }
@@ -70,8 +62,22 @@ tests:
           - { labels: '{alertname="GreenroomTransactionInDoubt"}', value: 1 }
           - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
           - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
-          - { labels: '{alertname="GreenroomBacklogNearLimit"}', value: 1 }
-          - { labels: '{alertname="GreenroomTimerOverdue"}', value: 1 }
-          - { labels: '{alertname="GreenroomTimersNearLimit"}', value: 1 }
+          - { labels: '{alertname="GreenroomCommandsRefused"}', value: 1 }
           - { labels: '{alertname="GreenroomCertificateExpiring"}', value: 1 }
           - { labels: '{alertname="GreenroomCertificateExpired"}', value: 1 }
+
+  - name: refusals on one node alert for their type until they stop, and a restart does not alert
+    interval: 1m
+    input_series:
+      - series: 'greenroom_entity_refusals_total{job="shop",instance="a",name="carts"}'
+        values: 0x9 3x20
+      - series: 'greenroom_entity_refusals_total{job="shop",instance="b",name="carts"}'
+        values: 0x30
+      - series: 'greenroom_entity_refusals_total{job="shop",instance="b",name="stock"}'
+        values: 50x9 0x20
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="GreenroomCommandsRefused",name="carts"}', value: 1 }
+      - { expr: ALERTS, eval_time: 16m, exp_samples: [] }

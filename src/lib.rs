@@ -32,8 +32,8 @@ pub use greenroom_protocols::rate_limit;
 #[cfg(feature = "protocols")]
 #[doc(inline)]
 pub use greenroom_protocols::{
-    Epoch, FenceError, FenceGuard, Fenced, backup, durable, event_sourcing, inspect, journal, lock,
-    membership, replicated_log, saga, sharding, two_phase,
+    Epoch, FenceError, FenceGuard, Fenced, backup, durable, inspect, journal, lock, membership,
+    replicated_log, saga, sharding, two_phase,
 };
 #[doc(inline)]
 pub use greenroom_resilience as resilience;
@@ -87,9 +87,6 @@ pub mod prelude {
     #[cfg(feature = "protocols")]
     #[doc(no_inline)]
     pub use crate::durable::{DurableEntities, EntityContext, entity};
-    #[cfg(feature = "protocols")]
-    #[doc(no_inline)]
-    pub use crate::event_sourcing::{EventSourced, Journaled};
     #[cfg(feature = "protocols")]
     #[doc(no_inline)]
     pub use crate::replicated_log::StateMachine;

@@ -16,22 +16,29 @@ const MAX_LEVELS: usize = 2 * MAX_DEPTH;
 /// The most places at which a record of another format is searched for values.
 const MAX_ATTEMPTS: usize = 1_000;
 
+/// The shortest run of printable characters that is shown. Shorter ones are mostly accidental.
+const MIN_STRING_LEN: usize = 3;
+
 /// Converts a record of the codec to `{"version", "value"}`. Any other record becomes `{"hex"}`,
-/// with the records of the codec that it contains in `"values"`.
+/// with the records of the codec that it contains in `"values"`, and its ASCII text in `"strings"`.
 pub(crate) fn record(bytes: &[u8]) -> Value {
-    if let Some(value) = whole_record(bytes, MAX_LEVELS) {
-        return value;
-    }
+    whole_record(bytes, MAX_LEVELS).unwrap_or_else(|| other_record(bytes, MAX_LEVELS))
+}
+
+fn other_record(bytes: &[u8], levels: usize) -> Value {
     let (mut values, mut rest) = (Vec::new(), bytes);
     for _ in 0..MAX_ATTEMPTS {
         let Some(start) = rest.windows(HEADER.len()).position(|it| it == HEADER) else {
             break;
         };
-        let found = leading_record(&rest[start..], MAX_LEVELS);
+        let found = leading_record(&rest[start..], levels);
         rest = &rest[start + found.as_ref().map_or(1, |(_, length)| *length)..];
         values.extend(found.map(|(value, _)| value));
     }
-    json!({ "hex": hex(bytes), "values": values })
+    let runs = bytes.split(|byte| !matches!(byte, b' '..=b'~'));
+    let runs = runs.filter(|run| run.len() >= MIN_STRING_LEN);
+    let strings: Vec<_> = runs.map(String::from_utf8_lossy).collect();
+    json!({ "hex": hex(bytes), "strings": strings, "values": values })
 }
 
 fn whole_record(bytes: &[u8], levels: usize) -> Option<Value> {
@@ -73,7 +80,13 @@ fn item(decoder: &mut Decoder<'_>, levels: usize) -> Option<Value> {
         Type::String => decoder.str().ok()?.into(),
         Type::Bytes => {
             let bytes = decoder.bytes().ok()?;
-            whole_record(bytes, levels).unwrap_or_else(|| json!({ "hex": hex(bytes) }))
+            match whole_record(bytes, levels) {
+                Some(record) => record,
+                // The entity store wraps a format of its own. A search at every level could take
+                // exponential time.
+                None if levels == MAX_LEVELS - 1 => other_record(bytes, levels),
+                None => json!({ "hex": hex(bytes) }),
+            }
         }
         Type::Array | Type::ArrayIndef => {
             let (mut length, mut items) = (decoder.array().ok()?, Vec::new());

@@ -9,6 +9,7 @@ mod drain;
 mod journal;
 mod members;
 mod output;
+mod parked;
 mod sagas;
 mod status;
 mod transactions;
@@ -50,6 +51,9 @@ enum Command {
     /// Add or remove a voter
     #[command(subcommand)]
     Voter(members::Voter),
+    /// List, retry or discard the parked messages of durable entities
+    #[command(subcommand)]
+    Parked(parked::Parked),
     /// List, resume or cancel sagas
     #[command(subcommand)]
     Sagas(sagas::Sagas),
@@ -79,6 +83,7 @@ async fn main() -> ExitCode {
         Command::Drain(command) => command.run(connection, &output).await,
         Command::TransferLeader(command) => command.run(connection, &output).await,
         Command::Voter(command) => command.run(connection, &output).await,
+        Command::Parked(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
         Command::Backup(command) => command.run(connection, &output).await,

@@ -25,7 +25,7 @@ impl Output {
         text: impl FnOnce() -> String,
     ) -> Result<()> {
         let text = match self.is_json {
-            true => serde_json::to_string_pretty(value)?,
+            true => printable_json(&serde_json::to_string_pretty(value)?),
             false => text(),
         };
         written(writeln!(io::stdout(), "{text}"))
@@ -47,11 +47,12 @@ impl Output {
     }
 
     fn report(&self, level: &str, message: &str) {
-        // There is nowhere to report a failure to write to stderr.
-        let _ = match self.is_json {
-            true => writeln!(io::stderr(), "{}", json!({ level: message })),
-            false => writeln!(io::stderr(), "{level}: {}", printable(message)),
+        let line = match self.is_json {
+            true => printable_json(&json!({ level: message }).to_string()),
+            false => format!("{level}: {}", printable(message)),
         };
+        // There is nowhere to report a failure to write to stderr.
+        let _ = writeln!(io::stderr(), "{line}");
     }
 
     /// Returns a progress bar of `length` steps, or a spinner without a length. It is drawn only if
@@ -117,4 +118,13 @@ fn printable(text: &str) -> String {
         false => c.to_string(),
     };
     text.chars().map(escape).collect()
+}
+
+/// Escapes the control characters that JSON allows in strings. Some terminals obey them too.
+fn printable_json(json: &str) -> String {
+    let escape = |c: char| match c {
+        '\u{7f}'..='\u{9f}' => format!("\\u{:04x}", u32::from(c)),
+        _ => c.to_string(),
+    };
+    json.chars().map(escape).collect()
 }

@@ -29,7 +29,7 @@ function table(id, headings, rows) {
 /** Returns a row for each entry of `object`: its name, followed by the result of `cells`. */
 const rows = (object, cells) => Object.entries(object ?? {}).map(([name, value]) => [name, ...cells(value, name)]);
 
-function renderCluster({ name, node, not_ready, cluster, timers }) {
+function renderCluster({ name, node, not_ready, cluster }) {
   show('title', document.title = `${node} in cluster ${name}`);
   show('status', not_ready.length ? bad('not ready') : good('ready'));
   const problems = [...not_ready, ...cluster.unresponsive.map(component => `${component} does not respond`)];
@@ -51,8 +51,12 @@ function renderCluster({ name, node, not_ready, cluster, timers }) {
     [counts.committed, counts.aborted, counts.unknown]));
   table('participants', ['Participant', 'In doubt', 'Oldest (s)'], rows(cluster.in_doubt, (count, participant) =>
     [count, (cluster.in_doubt_max_age_millis[participant] / 1000).toFixed(1)]));
-  table('timers', ['Timers', 'Space used', 'Most overdue (s)'], timers?.count
-    ? [[timers.count, `${(100 * timers.size / timers.size_limit).toFixed(1)}%`, timers.max_overdue_seconds.toFixed(1)]] : []);
+  const entities = rows(cluster.statistics?.entities, samples => {
+    const value = metric => samples.find(sample => sample.name === `greenroom_entity_${metric}`)?.value;
+    return [value('backlog'), value('backlog_age_seconds'), value('parked') && bad(value('parked'))];
+  });
+  // Only the durable types that this node hosts have a backlog.
+  table('entities', ['Type', 'Backlog', 'Oldest (s)', 'Parked'], entities.filter(([, backlog]) => backlog !== undefined));
   table('breakers', ['Pipeline', 'State'], rows(cluster.breakers, state => [state === 'closed' ? good(state) : bad(state)]));
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use greenroom::remote::RemoteMessage;
-use greenroom::{Actor, Entities, Failure, Reply, SpawnEntities, SpawnError};
+use greenroom::{Actor, Entities, Failure, SpawnEntities, SpawnError};
 #[cfg(feature = "cache")]
 use greenroom_protocols::cache::{CacheConfig, DistributedCache};
 #[cfg(feature = "consistency")]
@@ -16,7 +16,6 @@ use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
 use greenroom_protocols::durable::{DurableConfig, DurableEntities, DurableEntity, EntityRuntime};
-use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxMessage, OutboxRelay};
 #[cfg(feature = "paxos")]
 use greenroom_protocols::paxos::PaxosRegister;
 #[cfg(feature = "pbft")]
@@ -34,8 +33,6 @@ use crate::cluster::Cluster;
 use crate::error::ClusterError;
 #[cfg(feature = "testkit")]
 use crate::monitor;
-use crate::node::validate_name;
-use crate::timers::{Delivery, DurableTimers, Tick};
 
 impl Cluster {
     /// Starts this node's replica of the [replicated log](greenroom_protocols::replicated_log)
@@ -169,7 +166,14 @@ impl Cluster {
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
-        let start = self.start_entities(name, factory, configure);
+        let start = async {
+            let sharding = self.services().await?.sharding;
+            #[cfg(feature = "testkit")]
+            let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
+            let entities = sharding.entities_with(name, factory, configure).await?;
+            self.host_shards(sharding, name).await;
+            Ok(entities)
+        };
         self.start_component("entities", name, start).await
     }
 
@@ -192,24 +196,6 @@ impl Cluster {
         self.start_component("entities", name, start).await
     }
 
-    async fn start_entities<K, A>(
-        &self,
-        name: &str,
-        factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
-        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
-    ) -> Result<Entities<K, A::Msg>, Failure>
-    where
-        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
-        A: Actor<Msg: RemoteMessage>,
-    {
-        let sharding = self.services().await?.sharding;
-        #[cfg(feature = "testkit")]
-        let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
-        let entities = sharding.entities_with(name, factory, configure).await?;
-        self.host_shards(sharding, name).await;
-        Ok(entities)
-    }
-
     /// Lets this node receive shards, and keeps it unready until `entity_type` has an owner.
     async fn host_shards(&self, sharding: Sharding, entity_type: &str) {
         let start = || async {
@@ -224,141 +210,6 @@ impl Cluster {
             let problem = || format!("no shard has an owner for the entities {entity_type:?}");
             ready(is_unassigned.then(problem)).boxed()
         }));
-    }
-
-    /// Like [`entities`](Self::entities), but passes `factory` the entity's
-    /// [event-sourced](greenroom_protocols::event_sourcing) state, which is stored in the cluster
-    /// or in [PostgreSQL](crate#postgresql). The actor must call [`Journaled::recover`] when it
-    /// starts. Waits until a majority of the voters is running, or on [etcd](crate#etcd), until
-    /// etcd responds. A cluster on etcd needs `postgres.url` for this method.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`entities`](Self::entities).
-    ///
-    /// # Cancel safety
-    ///
-    /// Same as [`entities`](Self::entities).
-    pub async fn event_sourced<K, S, A>(
-        &self,
-        name: &str,
-        factory: impl Fn(&K, Journaled<S>) -> A + Send + Sync + 'static,
-    ) -> Result<Entities<K, A::Msg>, ClusterError>
-    where
-        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
-        S: EventSourced,
-        A: Actor<Msg: RemoteMessage>,
-    {
-        self.event_sourced_with(name, factory, |options| options)
-            .await
-    }
-
-    /// Like [`event_sourced`](Self::event_sourced), with the options of
-    /// [`entities_with`](Self::entities_with).
-    ///
-    /// # Errors
-    ///
-    /// Same as [`entities`](Self::entities).
-    ///
-    /// # Cancel safety
-    ///
-    /// Same as [`entities`](Self::entities).
-    pub async fn event_sourced_with<K, S, A>(
-        &self,
-        name: &str,
-        factory: impl Fn(&K, Journaled<S>) -> A + Send + Sync + 'static,
-        configure: impl FnOnce(SpawnEntities<'_, K, A>) -> SpawnEntities<'_, K, A>,
-    ) -> Result<Entities<K, A::Msg>, ClusterError>
-    where
-        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
-        S: EventSourced,
-        A: Actor<Msg: RemoteMessage>,
-    {
-        let start = async {
-            let store = self.backend().event_store(name).await?;
-            #[cfg(feature = "testkit")]
-            let store = monitor::event_store(self.0.config.monitor.clone(), name, store);
-            let factory = move |key: &K, lease| factory(key, Journaled::new(&store, key, lease));
-            self.start_entities(name, factory, configure).await
-        };
-        self.start_component("entities", name, start).await
-    }
-
-    /// Starts an [`OutboxRelay`], which delivers the outbox messages that are addressed to the
-    /// [event-sourced](Self::event_sourced) type `name` to its `entities`. `convert` turns each
-    /// into a message of the actor. Call it on every node that hosts the entities.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if `name` is invalid or has a relay, or the node has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the relay is not started.
-    pub async fn outbox_relay<K, M>(
-        &self,
-        name: &str,
-        entities: &Entities<K, M>,
-        convert: impl Fn(OutboxMessage) -> M + Send + Sync + 'static,
-    ) -> Result<(), ClusterError>
-    where
-        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
-        M: Send + 'static,
-    {
-        let start = async {
-            let services = self.services().await?;
-            let store = self.backend().event_store(name).await?;
-            let relay = OutboxRelay::new(&store, entities, convert).sharding(&services.sharding);
-            Ok(relay.start(self.system(), format!("outbox-{name}")).await?)
-        };
-        self.start_component("outbox relay", name, start).await
-    }
-
-    /// Returns a handle to the [durable timers](crate::timers) of the entity type `name`. It can be
-    /// requested any number of times, on any node. The timers fire once the nodes that host the
-    /// entities have called [`deliver_timers`](Self::deliver_timers).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if `name` is invalid, or the node failed to start.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it can be called again.
-    pub async fn timers<K>(&self, name: &str) -> Result<DurableTimers<K>, ClusterError> {
-        validate_name("timers", name)?;
-        let log = self.backend().checked_services().await?.timers;
-        Ok(DurableTimers::new(log, self.system(), name))
-    }
-
-    /// Delivers the ticks of `timers` to `entities` until the node shuts down. `convert` makes the
-    /// actor's message from a tick and the reply that acknowledges it. Call this on every node that
-    /// hosts the entities. The [module documentation](crate::timers) has an example.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`ClusterError`] if this node already delivers these timers, or has stopped.
-    ///
-    /// # Cancel safety
-    ///
-    /// If cancelled, the delivery is not started.
-    pub async fn deliver_timers<K, M>(
-        &self,
-        timers: &DurableTimers<K>,
-        entities: &Entities<K, M>,
-        convert: impl Fn(Tick, Reply<()>) -> M + Send + Sync + 'static,
-    ) -> Result<(), ClusterError>
-    where
-        K: Display + FromStr + Send + Sync + 'static,
-        M: Send + 'static,
-    {
-        let start = async {
-            let sharding = self.services().await?.sharding;
-            Delivery::start(&self.0.local, sharding, timers, entities, convert);
-            Ok(())
-        };
-        self.start_component("timer delivery", &timers.entity_type, start)
-            .await
     }
 
     /// Starts this node's part of the [sagas](greenroom_protocols::saga#sagas-in-a-cluster) `name`.
@@ -531,9 +382,8 @@ impl Cluster {
     /// that is not stored. A cluster on [etcd](crate#etcd) needs `postgres.url` for this method.
     ///
     /// The entities run only on the nodes that have started their type. The others use
-    /// [`durable_client`](Self::durable_client). Without PostgreSQL, the store is a
-    /// [log](Self::log) that starts with the first use of durable entities on each node, and its
-    /// first start waits for all voters.
+    /// [`durable_client`](Self::durable_client). Waits until a majority of the voters is running,
+    /// or on etcd, until etcd responds.
     ///
     /// # Errors
     ///

@@ -55,7 +55,7 @@ pub enum ClusterError {
     /// restart the process.
     #[error("the node's background task `{task}` failed: {failure}")]
     Task {
-        /// The name of the task, such as `timer delivery`.
+        /// The name of the task, such as `coordinator failover`.
         task: String,
         /// The panic.
         #[source]

@@ -31,7 +31,6 @@ mod node;
 mod observe;
 #[cfg(feature = "testkit")]
 pub mod testkit;
-pub mod timers;
 
 pub use builder::ClusterBuilder;
 pub use cluster::Cluster;

@@ -10,26 +10,27 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::future::BoxFuture;
+use crc32c::{crc32c, crc32c_append};
 use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
 };
-use greenroom_protocols::event_sourcing::{
-    AppendRequest, EncodedRecord, EventError, EventStore, EventStream, OutboxMessage,
-    OutboxMessageId,
-};
+use greenroom_protocols::journal::StorageError;
 use greenroom_protocols::replicated_log::Leadership;
 use greenroom_protocols::sharding::ShardLease;
-use greenroom_protocols::{Epoch, FenceGuard, Fenced};
 use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
-/// The type and the key of an entity.
-pub(crate) type EntityId = (String, String);
+/// The last acknowledged write of a shard.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Acknowledged {
+    sequence: u64,
+    /// The checksum of the values of this write and all earlier ones.
+    pub(crate) checksum: u32,
+}
 
-/// The acknowledged events of an entity, by sequence number.
-pub(crate) type Events = BTreeMap<u64, EncodedRecord>;
+/// By entity type and shard.
+type Writes = BTreeMap<String, BTreeMap<u32, Acknowledged>>;
 
 /// What all nodes of one run have done.
 #[derive(Default)]
@@ -47,10 +48,7 @@ struct State {
     singletons: Vec<(String, Arc<Process>)>,
     /// The term and the command's checksum of each applied entry, by log and index.
     entries: BTreeMap<String, BTreeMap<u64, (u64, u32)>>,
-    entity_types: BTreeSet<String>,
-    events: BTreeMap<EntityId, Events>,
-    /// The sequence number of the last acknowledged write, by entity type and shard.
-    sequences: BTreeMap<String, BTreeMap<u32, u64>>,
+    writes: Writes,
 }
 
 struct Activation {
@@ -93,13 +91,8 @@ impl Monitor {
         let _ = self.violation.set(violation);
     }
 
-    /// Returns the event-sourced entity types.
-    pub(crate) fn entity_types(&self) -> BTreeSet<String> {
-        self.state.lock().entity_types.clone()
-    }
-
-    pub(crate) fn acknowledged_events(&self) -> BTreeMap<EntityId, Events> {
-        self.state.lock().events.clone()
+    pub(crate) fn acknowledged_writes(&self) -> Writes {
+        self.state.lock().writes.clone()
     }
 
     /// Describes the singletons that no node runs.
@@ -114,20 +107,31 @@ impl Monitor {
         missing.map(|name| format!("no node runs {name}")).collect()
     }
 
-    /// Checks that `stream` has the events that were `acknowledged` before it was requested.
-    pub(crate) fn check_stream(&self, id: &EntityId, acknowledged: &Events, stream: &EventStream) {
-        for (seq, event) in acknowledged.range(stream.snapshot_seq..) {
-            let position = usize::try_from(seq - stream.snapshot_seq).unwrap_or(usize::MAX);
-            if stream.events.get(position) != Some(event) {
-                return self.report_lost_event(id, *seq);
+    /// Checks that `store` has all writes that have been acknowledged.
+    pub(crate) async fn check_store(&self, store: &dyn EntityStore) -> Result<(), StorageError> {
+        for (entity_type, shards) in self.acknowledged_writes() {
+            let scan = |&shard| Scan {
+                shard,
+                keys: vec![]..vec![],
+                limit: 1,
+                sequence: None,
+            };
+            let scans: Vec<_> = shards.keys().map(scan).collect();
+            let pages = store.read(&entity_type, &scans).await?;
+            for ((shard, last), page) in shards.into_iter().zip(pages) {
+                self.check_shard(&entity_type, shard, last, page.sequence);
             }
         }
+        Ok(())
     }
 
-    fn report_lost_event(&self, (entity_type, key): &EntityId, seq: u64) {
-        self.report(format!(
-            "event {seq} of entity {entity_type}/{key} was acknowledged and then lost"
-        ));
+    fn check_shard(&self, entity_type: &str, shard: u32, last: Acknowledged, stored: u64) {
+        if stored < last.sequence {
+            self.report(format!(
+                "write {} of shard {shard} of {entity_type} was acknowledged and then lost",
+                last.sequence
+            ));
+        }
     }
 
     /// Drops the leases, which would keep the nodes and this monitor alive in a cycle.
@@ -151,7 +155,7 @@ impl NodeMonitor {
         move |index, term, command| {
             let mut state = this.monitor.state.lock();
             let entries = state.entries.entry(name.clone()).or_default();
-            let checksum = crc32c::crc32c(command);
+            let checksum = crc32c(command);
             let (first, first_checksum) = *entries.entry(index).or_insert((term, checksum));
             if (first, first_checksum) != (term, checksum) {
                 this.monitor.report(format!(
@@ -222,78 +226,6 @@ pub(crate) fn singleton<A, F: Fn(Leadership) -> A + Clone>(
     }
 }
 
-/// Makes `store` report the events of the entity type `name`.
-pub(crate) fn event_store(
-    monitor: Option<NodeMonitor>,
-    name: &str,
-    store: Arc<Box<dyn EventStore>>,
-) -> Arc<Box<dyn EventStore>> {
-    let Some(NodeMonitor { monitor, .. }) = monitor else {
-        return store;
-    };
-    monitor.state.lock().entity_types.insert(name.to_owned());
-    Arc::new(Box::new(MonitoredStore {
-        store,
-        entity_type: name.to_owned(),
-        monitor,
-    }))
-}
-
-#[derive(Debug)]
-struct MonitoredStore {
-    store: Arc<Box<dyn EventStore>>,
-    entity_type: String,
-    monitor: Arc<Monitor>,
-}
-
-impl EventStore for MonitoredStore {
-    fn load(
-        &self,
-        entity: &str,
-        owner_epoch: Epoch<u32>,
-    ) -> BoxFuture<'_, Result<EventStream, EventError>> {
-        let id = (self.entity_type.clone(), entity.to_owned());
-        let acknowledged = self.monitor.state.lock().events.get(&id).cloned();
-        Box::pin(async move {
-            let stream = self.store.load(&id.1, owner_epoch).await?;
-            let acknowledged = acknowledged.unwrap_or_default();
-            self.monitor.check_stream(&id, &acknowledged, &stream);
-            Ok(stream)
-        })
-    }
-
-    fn append(
-        &self,
-        entity: &str,
-        request: Fenced<AppendRequest, u32>,
-    ) -> BoxFuture<'_, Result<(), EventError>> {
-        let id = (self.entity_type.clone(), entity.to_owned());
-        Box::pin(async move {
-            let appended = FenceGuard::new(*request.epoch().scope(), 0).admit(request.clone())?;
-            self.store.append(&id.1, request).await?;
-            let mut state = self.monitor.state.lock();
-            let events = state.events.entry(id.clone()).or_default();
-            for (seq, event) in (appended.expected_seq..).zip(appended.events) {
-                if events.insert(seq, event).is_some() {
-                    self.monitor.report_lost_event(&id, seq);
-                }
-            }
-            Ok(())
-        })
-    }
-
-    fn pending_messages(
-        &self,
-        after: Option<OutboxMessageId>,
-    ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
-        self.store.pending_messages(after)
-    }
-
-    fn outbox_changed(&self) -> BoxFuture<'static, ()> {
-        self.store.outbox_changed()
-    }
-}
-
 /// Makes `runtime` report the activations of its entities.
 pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRuntime) {
     if let Some(monitor) = monitor {
@@ -329,17 +261,14 @@ impl EntityStore for MonitoredEntityStore {
         shard_count: u32,
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        let acknowledged = self.1.state.lock().sequences.get(entity_type).cloned();
+        let acknowledged = self.1.state.lock().writes.get(entity_type).cloned();
         Box::pin(async move {
             let results = self.0.claim(entity_type, shard_count, claims).await?;
             for ((shard, _), result) in claims.iter().zip(&results) {
                 if let (Ok(stored), Some(last)) =
                     (result, acknowledged.as_ref().and_then(|it| it.get(shard)))
-                    && stored < last
                 {
-                    self.1.report(format!(
-                        "write {last} of shard {shard} of {entity_type} was acknowledged and lost"
-                    ));
+                    self.1.check_shard(entity_type, *shard, *last, *stored);
                 }
             }
             Ok(results)
@@ -354,10 +283,14 @@ impl EntityStore for MonitoredEntityStore {
         Box::pin(async move {
             let results = self.0.write(entity_type, writes).await?;
             let mut state = self.1.state.lock();
-            let sequences = state.sequences.entry(entity_type.to_owned()).or_default();
+            let shards = state.writes.entry(entity_type.to_owned()).or_default();
             for (write, _) in writes.iter().zip(&results).filter(|it| it.1.is_ok()) {
-                let last = sequences.entry(write.shard).or_default();
-                *last = write.sequence.max(*last);
+                let last = shards.entry(write.shard).or_default();
+                if write.sequence > last.sequence {
+                    let values = write.changes.values().flatten();
+                    last.checksum = values.fold(last.checksum, |sum, it| crc32c_append(sum, it));
+                    last.sequence = write.sequence;
+                }
             }
             Ok(results)
         })
@@ -430,28 +363,16 @@ mod tests {
     }
 
     #[test]
-    fn stream_without_an_acknowledged_event_is_reported() {
-        let event = |byte: &u8| EncodedRecord(vec![*byte]);
-        let acknowledged: Events = (0..).zip(b"ab".iter().map(event)).collect();
-        let cases: [(u64, &[u8], bool); 6] = [
-            (0, b"ab", false),
-            (0, b"abc", false),
-            (2, b"", false),
-            (0, b"a", true),
-            (0, b"ax", true),
-            (1, b"", true),
-        ];
-        for (snapshot_seq, events, is_reported) in cases {
-            let stream = EventStream {
-                snapshot_seq,
-                snapshot: None,
-                events: events.iter().map(event).collect(),
-            };
+    fn shard_without_an_acknowledged_write_is_reported() {
+        for (stored, is_reported) in [(0, true), (1, true), (2, false), (3, false)] {
             let violation = violation(|[node, _]| {
-                let id = EntityId::default();
-                node.monitor.check_stream(&id, &acknowledged, &stream);
+                let last = Acknowledged {
+                    sequence: 2,
+                    checksum: 0,
+                };
+                node.monitor.check_shard("a", 0, last, stored);
             });
-            assert_eq!(violation.is_some(), is_reported, "{stream:?}");
+            assert_eq!(violation.is_some(), is_reported, "{stored}");
         }
     }
 }

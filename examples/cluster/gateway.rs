@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, select, try_join_all};
-use greenroom::Entities;
 use greenroom::prelude::*;
 use greenroom::saga::{SagaError, SagaOutcome, Sagas};
 use greenroom::two_phase::{Coordinator, TransactionalTable};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::inventory::{InventoryCalls as _, InventoryMsg};
+use crate::inventory::{Inventory, InventoryCalls as _, article, customer};
 use crate::order::{ARTICLES, CUSTOMERS, Order};
 use crate::saga::SHIPMENTS_KEYSPACE;
 use crate::wallet::{self, AdjustBalance, INITIAL_CENTS};
@@ -27,8 +26,7 @@ const FLOOD_CONCURRENCY: usize = 1_100;
 pub struct Gateway {
     pub name: String,
     pub orders: Sagas<Order>,
-    pub articles: Entities<u32, InventoryMsg>,
-    pub customers: Entities<u32, InventoryMsg>,
+    pub inventories: DurableEntities<Inventory>,
     pub coordinator: Coordinator,
     pub wallet: Arc<TransactionalTable<AdjustBalance>>,
     pub is_flooding: watch::Sender<bool>,
@@ -115,12 +113,12 @@ impl Gateway {
     /// Starts or stops flooding the most popular article with requests.
     #[message]
     fn flood(&mut self, enable: bool, ctx: &mut Context<Self>) -> ActorResult {
-        let article = self.articles.get(&1)?;
+        let popular = self.inventories.get(&article(1));
         let mut is_flooding = self.is_flooding.subscribe();
         if !self.is_flooding.send_replace(enable) && enable {
             ctx.spawn_task(async move {
                 // Each loop sends its next request immediately, which keeps the mailbox full.
-                let ask = async || while article.slow_ping().await.is_ok() {};
+                let ask = async || while popular.slow_ping().await.is_ok() {};
                 let asks = join_all((0..FLOOD_CONCURRENCY).map(|_| ask()));
                 select(pin!(asks), pin!(is_flooding.wait_for(|active| !active))).await;
             })?;
@@ -138,17 +136,17 @@ impl Gateway {
     /// Sums the reservations of all customers and articles in the cluster.
     #[message]
     fn total_reserved(&mut self, reply: Reply<Reserved>, ctx: &mut Context<Self>) -> ActorResult {
-        let sum_reserved = async |entities: Entities<u32, InventoryMsg>, count: u32| {
-            let amounts = (1..=count).map(async |id| entities.get(&id).ok()?.reserved().await.ok());
-            let amounts = try_join_all(amounts.map(async |amount| amount.await.ok_or(()))).await;
-            amounts.map(|values| values.iter().sum())
+        let ask_all = |key: fn(u32) -> String, count: u32| {
+            try_join_all((1..=count).map(|id| self.inventories.get(&key(id)).reserved()))
         };
-        let (articles, customers) = (self.articles.clone(), self.customers.clone());
+        let quantities = ask_all(article, ARTICLES);
+        let cents = ask_all(customer, CUSTOMERS);
         ctx.spawn_task(async move {
-            let quantity: Result<u64, ()> = sum_reserved(articles, ARTICLES).await;
-            if let (Ok(quantity), Ok(cents)) = (quantity, sum_reserved(customers, CUSTOMERS).await)
-            {
-                reply.send(Reserved { quantity, cents });
+            if let (Ok(quantities), Ok(cents)) = (quantities.await, cents.await) {
+                reply.send(Reserved {
+                    quantity: quantities.iter().sum(),
+                    cents: cents.iter().sum(),
+                });
             }
         })?;
         Ok(())

@@ -3,11 +3,26 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use greenroom::event_sourcing::{EventSourced, Journaled};
 use greenroom::prelude::*;
 use greenroom::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
+
+/// Initial funds of each customer and initial stock of each article.
+const INITIAL_CUSTOMER_CENTS: u64 = 5_000_000;
+const INITIAL_STOCK: u64 = 3_000;
+
+const ARTICLE_PREFIX: &str = "article-";
+
+/// Returns the key of the inventory that holds the stock of article `id`.
+pub fn article(id: u32) -> String {
+    format!("{ARTICLE_PREFIX}{id}")
+}
+
+/// Returns the key of the inventory that holds the funds of customer `id`.
+pub fn customer(id: u32) -> String {
+    format!("customer-{id}")
+}
 
 /// The reserved amount and the outcome of each reservation.
 #[derive(Default, Serialize, Deserialize)]
@@ -15,6 +30,8 @@ pub struct InventoryState {
     reserved: u64,
     /// Number of rejected reservations. Each one triggers a restock by the initial amount.
     restocks: u64,
+    /// A request ID would only recognize a repeat. The table also refuses a reservation that
+    /// arrives after its release, and releases only what was reserved.
     idempotency: IdempotencyTable<u64>,
 }
 
@@ -26,15 +43,33 @@ pub enum Event {
     Released(IdempotencyKey),
 }
 
-impl EventSourced for InventoryState {
-    type Event = Event;
+/// The reply to a reservation. A rejection must be stored too, which a plain `Err` would prevent.
+#[derive(Serialize, Deserialize)]
+pub struct Reservation(pub Result<u64, ReceiverError>);
 
-    fn apply(&mut self, event: &Event) {
-        let Self {
+pub struct Inventory {
+    /// The amount available before any reservation or restock.
+    initial_amount: u64,
+}
+
+impl Inventory {
+    pub fn new(key: &str) -> Self {
+        let initial_amount = match key.starts_with(ARTICLE_PREFIX) {
+            true => INITIAL_STOCK,
+            false => INITIAL_CUSTOMER_CENTS,
+        };
+        Self { initial_amount }
+    }
+}
+
+#[entity(pub, name = "inventories", state = InventoryState, event = Event)]
+impl Inventory {
+    fn apply(state: &mut InventoryState, event: &Event) {
+        let InventoryState {
             reserved,
             restocks,
             idempotency,
-        } = self;
+        } = state;
         // The idempotency table ignores duplicates. These futures are always ready when first
         // polled.
         let applied = match event {
@@ -64,63 +99,39 @@ impl EventSourced for InventoryState {
         };
         debug_assert!(applied.is_some(), "applying an event must not suspend");
     }
-}
-
-pub struct Inventory {
-    /// The amount available before any reservation or restock.
-    pub initial_amount: u64,
-    pub state: Journaled<InventoryState>,
-}
-
-#[actor(pub, remote = "shop/inventory@1")]
-impl Inventory {
-    #[started]
-    async fn recover(&mut self) -> ActorResult {
-        Ok(self.state.recover().await?)
-    }
 
     /// Reserves `amount`. Idempotent per `key`, because the saga retries if the reply is lost.
     #[message]
-    async fn reserve(
-        &mut self,
+    fn reserve(
+        &self,
         key: IdempotencyKey,
         amount: u64,
-        reply: Reply<Result<u64, ReceiverError>>,
-        ctx: &mut Context<Self>,
-    ) -> ActorResult {
-        let state = self.state.state()?;
+        ctx: &mut EntityContext<Self>,
+    ) -> Reservation {
+        let state = ctx.state();
         let is_available = state.reserved + amount <= self.initial_amount * (1 + state.restocks);
         let result = match is_available {
             true => Ok(amount),
             false => Err("insufficient stock or funds".to_owned()),
         };
-        // A sixth of all orders are for one article, which must not wait for each write in turn.
-        let event = Event::Reserved(key.clone(), result);
-        let outcome = |state: &InventoryState| state.idempotency.outcome(&key);
-        Ok(self.state.submit(event, reply, outcome, ctx).await?)
+        let state = ctx.persist(Event::Reserved(key.clone(), result));
+        Reservation(state.idempotency.outcome(&key))
     }
 
     #[message]
-    async fn release(
-        &mut self,
-        key: IdempotencyKey,
-        reply: Reply<()>,
-        ctx: &mut Context<Self>,
-    ) -> ActorResult {
-        let event = Event::Released(key);
-        Ok(self.state.submit(event, reply, |_| (), ctx).await?)
+    fn release(&self, key: IdempotencyKey, ctx: &mut EntityContext<Self>) {
+        ctx.persist(Event::Released(key));
     }
 
-    /// Occupies the actor for 1 ms before replying. Used by the flood fault.
+    /// Occupies the entity for 1 ms before replying. Used by the flood fault.
     #[message]
-    async fn slow_ping(&mut self) {
+    async fn slow_ping(&self) {
         sleep(Duration::from_millis(1)).await;
     }
 
     /// Replies with the total reserved amount.
     #[message]
-    async fn reserved(&mut self, reply: Reply<u64>) -> ActorResult {
-        reply.send(self.state.flush().await?.reserved);
-        Ok(())
+    fn reserved(&self, ctx: &mut EntityContext<Self>) -> u64 {
+        ctx.state().reserved
     }
 }

@@ -19,10 +19,6 @@ use crate::saga::{bank_pipeline, order_saga};
 use crate::status::StatusReporter;
 use crate::{prometheus, wallet};
 
-/// Initial funds of each customer and initial stock of each article.
-const INITIAL_CUSTOMER_CENTS: u64 = 5_000_000;
-const INITIAL_STOCK: u64 = 3_000;
-
 /// The name under which the bank is published, and the name of the file that holds its address.
 pub const BANK: &str = "bank";
 
@@ -36,25 +32,14 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     // The parent process reads the address from the first line.
     println!("{}", cluster.node().address());
 
-    let inventory = |initial_amount| {
-        move |_: &u32, state| Inventory {
-            initial_amount,
-            state,
-        }
-    };
-    let articles = cluster
-        .event_sourced("articles", inventory(INITIAL_STOCK))
-        .await?;
-    let customers = cluster
-        .event_sourced("customers", inventory(INITIAL_CUSTOMER_CENTS))
-        .await?;
+    let inventories = cluster.durable(|key: &String| Inventory::new(key)).await?;
 
     let pipeline = bank_pipeline()?;
     cluster.register_pipeline(&pipeline);
     let bank = ReconnectingRef::new(cluster.node(), "external", BANK);
     let bank = bank.address(&fs::read_to_string(BANK)?);
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
-    let saga = order_saga(is_upgraded, &articles, &customers, &bank, &pipeline)?;
+    let saga = order_saga(is_upgraded, &inventories, &bank, &pipeline)?;
     let orders = cluster.sagas("orders", saga).await?;
 
     let wallet = Arc::new(TransactionalTable::new(cluster.journal("wallet")));
@@ -65,8 +50,7 @@ pub async fn run(spec: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let gateway = Gateway {
         name,
         orders,
-        articles,
-        customers,
+        inventories,
         coordinator: cluster.coordinator().await?,
         wallet,
         is_flooding: watch::Sender::new(false),

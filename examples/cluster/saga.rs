@@ -5,24 +5,20 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use greenroom::Entities;
+use greenroom::durable::DurableEntities;
 use greenroom::remote::ReconnectingRef;
 use greenroom::resilience::pipeline::PipelineError;
 use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use greenroom::saga::{SagaConfig, SagaDefinition, StepContext, StepError, StepGraphError};
 
 use crate::bank::{BankCalls as _, BankMsg};
-use crate::inventory::{InventoryCalls as _, InventoryMsg};
+use crate::inventory::{Inventory, InventoryCalls as _, article, customer};
 use crate::order::Order;
 
 /// The journal keyspace that holds one shipment record per completed order.
 pub const SHIPMENTS_KEYSPACE: u8 = 16;
 
-/// Timeout for requests to an inventory. Short, so that the retry reaches the new owner soon after
-/// a shard moves.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-
-type Inventories = Entities<u32, InventoryMsg>;
+type Inventories = DurableEntities<Inventory>;
 type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
 
 /// Builds the resilience pipeline for calls to the bank. Its circuit breaker opens at a failure
@@ -50,42 +46,30 @@ fn unknown_outcome(error: impl ToString) -> StepError {
     StepError::Unknown(error.to_string())
 }
 
-/// Returns a step that reserves from an inventory. `select` maps the order to the entity ID and the
+/// Returns a step that reserves from an inventory. `select` maps the order to its key and the
 /// amount.
 fn reserve_step(
     inventories: &Inventories,
-    select: fn(&Order) -> (u32, u64),
+    select: fn(&Order) -> (String, u64),
 ) -> impl Fn(StepContext<Order>) -> StepFuture<u64> + use<> {
     let inventories = inventories.clone();
     move |ctx| {
-        let (id, amount) = select(ctx.input());
-        let (inventory, key) = (inventories.get(&id), ctx.idempotency_key().clone());
-        async move {
-            let inventory = inventory.map_err(unknown_outcome)?;
-            Ok(inventory
-                .reserve(key, amount)
-                .timeout(ASK_TIMEOUT)
-                .await??)
-        }
-        .boxed()
+        let (key, amount) = select(ctx.input());
+        let step = ctx.idempotency_key().clone();
+        let reservation = inventories.get(&key).reserve(step, amount);
+        async move { Ok(reservation.await?.0?) }.boxed()
     }
 }
 
 fn release_step(
     inventories: &Inventories,
-    select: fn(&Order) -> (u32, u64),
+    select: fn(&Order) -> (String, u64),
 ) -> impl Fn(StepContext<Order>) -> StepFuture<()> + use<> {
     let inventories = inventories.clone();
     move |ctx| {
-        let (inventory, key) = (
-            inventories.get(&select(ctx.input()).0),
-            ctx.idempotency_key().clone(),
-        );
-        async move {
-            let inventory = inventory.map_err(unknown_outcome)?;
-            Ok(inventory.release(key).timeout(ASK_TIMEOUT).await?)
-        }
-        .boxed()
+        let (key, _) = select(ctx.input());
+        let release = inventories.get(&key).release(ctx.idempotency_key().clone());
+        async move { Ok(release.await?) }.boxed()
     }
 }
 
@@ -96,19 +80,17 @@ fn release_step(
 /// service ships the new steps one release before it starts sagas with them.
 pub fn order_saga(
     is_upgraded: bool,
-    articles: &Inventories,
-    customers: &Inventories,
+    inventories: &Inventories,
     bank: &ReconnectingRef<BankMsg>,
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
-    let release = |is_upgraded| definition(is_upgraded, articles, customers, bank, pipeline);
+    let release = |is_upgraded| definition(is_upgraded, inventories, bank, pipeline);
     Ok(release(is_upgraded)?.with_previous_version(release(!is_upgraded)?))
 }
 
 fn definition(
     is_upgraded: bool,
-    articles: &Inventories,
-    customers: &Inventories,
+    inventories: &Inventories,
     bank: &ReconnectingRef<BankMsg>,
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, StepGraphError> {
@@ -119,8 +101,8 @@ fn definition(
         max_attempts: 15,
         ..SagaConfig::default()
     };
-    let stock = |order: &Order| (order.article, order.quantity);
-    let funds = |order: &Order| (order.customer, order.cents);
+    let stock = |order: &Order| (article(order.article), order.quantity);
+    let funds = |order: &Order| (customer(order.customer), order.cents);
     let guarded_bank = {
         let (bank, pipeline) = (bank.clone(), pipeline.clone());
         async move || {
@@ -134,14 +116,14 @@ fn definition(
         .compensatable(
             "stock",
             [],
-            reserve_step(articles, stock),
-            release_step(articles, stock),
+            reserve_step(inventories, stock),
+            release_step(inventories, stock),
         )
         .compensatable(
             "funds",
             funds_dependency,
-            reserve_step(customers, funds),
-            release_step(customers, funds),
+            reserve_step(inventories, funds),
+            release_step(inventories, funds),
         )
         .pivot(
             "payment",

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `POST /counters/{name}` | The value after adding 1, once per `idempotency-key` header |
 //! | `GET /counters/{name}` | The value |
-//! | `PUT /counters/{name}/timer?seconds=N` | The ID of a durable timer that adds 1 every `N` s |
+//! | `PUT /counters/{name}/timer?seconds=N` | Empty, after setting a timer to add 1 every `N` s |
 //! | `DELETE /counters/{name}/timer` | Whether the timer existed |
 //! | `PUT /kv/{key}` | The new version |
 //! | `PUT /kv/{key}?version=N` | The same if the version is `N` (0: absent), or else 409 |
@@ -24,16 +24,16 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
+use greenroom::Outcome;
 use greenroom::cluster::Cluster;
-use greenroom::cluster::timers::{DurableTimers, Schedule, TimerError};
+use greenroom::durable::{CommandError, EntityRef};
 use greenroom::lock::LockLease;
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, ProposeError, ReplicatedLog};
-use greenroom::{Entities, EntityError};
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use crate::counter::{CounterCalls as _, CounterMsg};
+use crate::counter::{Counter, CounterCalls as _};
 
 const MAX_IDEMPOTENCY_KEY_LEN: usize = 64;
 const LOCK_TTL: Duration = Duration::from_secs(5);
@@ -41,8 +41,7 @@ const LOCK_TTL: Duration = Duration::from_secs(5);
 pub struct Components {
     pub cluster: Cluster,
     pub store: ReplicatedLog<KeyValue>,
-    pub counters: Entities<String, CounterMsg>,
-    pub timers: DurableTimers<String>,
+    pub counters: DurableEntities<Counter>,
 }
 
 /// The API, which answers 503 until it is [opened](Self::open).
@@ -73,40 +72,28 @@ impl Api {
         self.0.get().ok_or_else(|| retry("the node is starting"))
     }
 
-    fn counter(&self, name: &String) -> Result<ActorRef<CounterMsg>> {
-        match self.components()?.counters.get(name) {
-            Err(error @ EntityError::Spawn(_)) => Err(retry(error)),
-            counter => counter.map_err(invalid),
-        }
+    fn counter(&self, name: &str) -> Result<EntityRef<Counter>> {
+        Ok(self.components()?.counters.get(name))
     }
 }
 
 async fn value(State(api): State<Api>, Path(name): Path<String>) -> Result {
-    Ok(api
-        .counter(&name)?
-        .value()
-        .await
-        .map_err(retry)?
-        .to_string())
+    let value = api.counter(&name)?.value().await;
+    Ok(value.map_err(idempotent_error)?.to_string())
 }
 
 async fn increment(State(api): State<Api>, Path(name): Path<String>, headers: HeaderMap) -> Result {
-    let key = match headers.get("idempotency-key").map(|key| key.to_str()) {
-        None => None,
-        Some(Ok(key)) if (1..=MAX_IDEMPOTENCY_KEY_LEN).contains(&key.len()) => Some(key.to_owned()),
-        Some(_) => {
-            return Err(invalid(
-                "the idempotency-key must have 1 to 64 ASCII characters",
-            ));
+    let increment = api.counter(&name)?.increment();
+    let value = match headers.get("idempotency-key").map(|key| key.to_str()) {
+        None => increment.await.map_err(command_error),
+        Some(Ok(key)) if (1..=MAX_IDEMPOTENCY_KEY_LEN).contains(&key.len()) => {
+            increment.request_id(key).await.map_err(idempotent_error)
         }
+        Some(_) => Err(invalid(
+            "the idempotency-key must have 1 to 64 ASCII characters",
+        )),
     };
-    let reject = if key.is_some() { retry } else { unknown };
-    Ok(api
-        .counter(&name)?
-        .increment(key)
-        .await
-        .map_err(reject)?
-        .to_string())
+    Ok(value?.to_string())
 }
 
 #[derive(Deserialize)]
@@ -118,18 +105,15 @@ async fn set_timer(
     State(api): State<Api>,
     Path(name): Path<String>,
     Query(period): Query<Period>,
-) -> Result {
+) -> Result<()> {
     let period = Duration::from_secs(period.seconds);
-    let id =
-        api.components()?
-            .timers
-            .set(&name, "increment", Schedule::after(period).every(period));
-    Ok(id.await.map_err(timer_error)?.to_string())
+    let started = api.counter(&name)?.start_timer(period).await;
+    started.map_err(idempotent_error)?.map_err(invalid)
 }
 
 async fn cancel_timer(State(api): State<Api>, Path(name): Path<String>) -> Result {
-    let existed = api.components()?.timers.cancel(&name, "increment");
-    Ok(existed.await.map_err(timer_error)?.to_string())
+    let existed = api.counter(&name)?.stop_timer().await;
+    Ok(existed.map_err(idempotent_error)?.to_string())
 }
 
 async fn read(State(api): State<Api>, Path(key): Path<String>) -> Result<Response> {
@@ -178,10 +162,19 @@ async fn fencing_token(State(api): State<Api>, Path(name): Path<String>) -> Resu
     Ok(fenced.epoch().number().to_string())
 }
 
-fn timer_error(error: TimerError) -> Rejection {
+/// Rejects a request that would take effect again if it were repeated.
+fn command_error(error: CommandError) -> Rejection {
+    match error.outcome() {
+        Outcome::Refused => idempotent_error(error),
+        _ => unknown(error),
+    }
+}
+
+/// Rejects a request that is safe to repeat, even if it has taken effect.
+fn idempotent_error(error: CommandError) -> Rejection {
     match error {
-        TimerError::Log(_) | TimerError::Full => retry(error),
-        _ => invalid(error),
+        CommandError::Invalid(_) | CommandError::Conflict => invalid(error),
+        _ => retry(error),
     }
 }
 

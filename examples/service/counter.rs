@@ -1,81 +1,42 @@
-//! An event-sourced counter that ignores repeated increments.
+//! A durable counter with a periodic timer.
 
-use std::collections::VecDeque;
-use std::time::UNIX_EPOCH;
+use std::time::Duration;
 
-use greenroom::cluster::timers::Tick;
-use greenroom::event_sourcing::{EventError, EventSourced, Journaled};
+use greenroom::durable::Schedule;
 use greenroom::prelude::*;
-use serde::{Deserialize, Serialize};
 
-/// How many idempotency keys each counter remembers. A retry must arrive within that many
-/// increments.
-const REMEMBERED_KEYS: usize = 1024;
+const TIMER: &str = "increment";
 
-#[derive(Default, Serialize, Deserialize)]
-pub struct Count {
-    value: u64,
-    /// The latest idempotency keys, each with the value that its increment produced.
-    recent: VecDeque<(String, u64)>,
-}
+/// There is one such entity per name, on one node at a time.
+pub struct Counter;
 
-#[derive(Serialize, Deserialize)]
-pub struct Incremented {
-    idempotency_key: Option<String>,
-}
-
-impl EventSourced for Count {
-    type Event = Incremented;
-
-    fn apply(&mut self, event: &Incremented) {
-        self.value += 1;
-        if let Some(key) = &event.idempotency_key {
-            self.recent.push_front((key.clone(), self.value));
-            self.recent.truncate(REMEMBERED_KEYS);
-        }
-    }
-}
-
-/// There is one such actor per counter, on one node at a time.
-pub struct Counter(pub Journaled<Count>);
-
+#[entity(pub, name = "counters", state = u64)]
 impl Counter {
-    /// Adds 1 and returns the new value. A repeated key gets the result of its first use.
-    async fn add_once(&mut self, idempotency_key: Option<String>) -> Result<u64, EventError> {
-        let mut recent = self.0.state()?.recent.iter();
-        match recent.find(|(key, _)| Some(key) == idempotency_key.as_ref()) {
-            Some(&(_, value)) => Ok(value),
-            None => Ok(self.0.append(Incremented { idempotency_key }).await?.value),
-        }
-    }
-}
-
-#[actor(pub, remote = "counter-service/counter@1")]
-impl Counter {
-    #[started]
-    async fn recover(&mut self) -> ActorResult {
-        Ok(self.0.recover().await?)
+    /// Adds 1 and returns the new value.
+    #[message]
+    fn increment(&self, ctx: &mut EntityContext<Self>) -> u64 {
+        *ctx.state_mut() += 1;
+        *ctx.state()
     }
 
     #[message]
-    async fn increment(&mut self, key: Option<String>, reply: Reply<u64>) -> ActorResult {
-        reply.send(self.add_once(key).await?);
+    fn value(&self, ctx: &mut EntityContext<Self>) -> u64 {
+        *ctx.state()
+    }
+
+    /// Adds 1 after every `period` from now on, or replies why the period is invalid.
+    #[message]
+    fn start_timer(&self, period: Duration, ctx: &mut EntityContext<Self>) -> Result<(), String> {
+        let schedule = Schedule::after(period).every(period);
+        let first_tick = schedule.first_tick(ctx.now());
+        first_tick.map_err(|error| error.to_string())?;
+        ctx.set_timer(TIMER, schedule).increment();
         Ok(())
     }
 
-    /// Adds 1 when a timer fires. A tick can arrive twice, so it needs an idempotency key too.
+    /// Cancels the timer, and returns whether it was set.
     #[message]
-    async fn tick(&mut self, tick: Tick, done: Reply<()>) -> ActorResult {
-        let due = tick.due.duration_since(UNIX_EPOCH)?.as_millis();
-        self.add_once(Some(format!("timer {} at {due}", tick.id)))
-            .await?;
-        done.send(());
-        Ok(())
-    }
-
-    #[message]
-    fn value(&mut self, reply: Reply<u64>) -> ActorResult {
-        reply.send(self.0.state()?.value);
-        Ok(())
+    fn stop_timer(&self, ctx: &mut EntityContext<Self>) -> bool {
+        ctx.cancel_timer(TIMER)
     }
 }

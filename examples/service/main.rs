@@ -1,4 +1,4 @@
-//! An HTTP service with sharded counters, a key-value store and locks. The same program runs as one
+//! An HTTP service with durable counters, a key-value store and locks. The same program runs as one
 //! node or as many: see the guide of `greenroom::cluster` for the configuration keys.
 //!
 //! ```sh
@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::api::{Api, Components};
-use crate::counter::{Counter, CounterMsg};
+use crate::counter::Counter;
 
 /// How long running requests may take to finish during a shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -94,18 +94,11 @@ async fn start(system: &System, args: Args) -> Result<()> {
 
 async fn start_components(cluster: Cluster) -> Result<Components, ClusterError> {
     let store = cluster.log("kv").await?;
-    let counters = cluster
-        .event_sourced("counters", |_: &String, count| Counter(count))
-        .await?;
-    let timers = cluster.timers("counters").await?;
-    cluster
-        .deliver_timers(&timers, &counters, CounterMsg::Tick)
-        .await?;
+    let counters = cluster.durable(|_| Counter).await?;
     Ok(Components {
         cluster,
         store,
         counters,
-        timers,
     })
 }
 

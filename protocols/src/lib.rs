@@ -8,7 +8,6 @@
 //!   cluster singletons and a [key-value store](replicated_log::KvActor) for clients on any node.
 //! - [`sharding`]: virtual actors that are addressed by key, each active on one node at a time.
 //! - [`durable`]: entities whose state, messages and timers change in one commit per command.
-//! - [`event_sourcing`]: entity state that is persisted as events, with a transactional outbox.
 //! - [`saga`]: multi-step operations that either complete or are compensated, despite crashes.
 //! - [`two_phase`]: atomic transactions across several participants by two-phase commit (2PC).
 //! - [`lock`]: distributed locks with leases and fencing tokens.
@@ -48,7 +47,6 @@ pub mod crdt;
 mod disk_map;
 pub mod durable;
 mod event_publisher;
-pub mod event_sourcing;
 #[doc(hidden)]
 pub mod host;
 pub mod inspect;

@@ -7,24 +7,27 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::print_stdout, reason = "the figures are for the reader")]
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
 
-use futures::{StreamExt, stream};
+use futures::future::join_all;
 use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::testkit::MemoryNetwork;
-use greenroom_protocols::event_sourcing::{
-    AppendRequest, EncodedRecord, EventStore, EventStoreState, OutboxBatch, ReplicatedEventStore,
+use greenroom_protocols::durable::store::{
+    EntityStore, EntityStoreState, Owner, ReplicatedEntityStore, Scan, ShardWrite,
 };
 use greenroom_protocols::journal::{FileStorage, JournalStore};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom_protocols::{Epoch, Fenced};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The number of events of each entity.
 const ROUNDS: u64 = 8;
+
+const OWNER: Owner = Owner { epoch: 1, token: 0 };
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -45,7 +48,7 @@ async fn start(
     network: &MemoryNetwork,
     directory: &Path,
     name: &str,
-) -> (System, ReplicatedEventStore) {
+) -> (System, ReplicatedEntityStore) {
     let system = System::new(name);
     let node = Node::builder(name, name).with_network(network);
     let node = node.start(&system).await.expect("the node starts");
@@ -61,7 +64,7 @@ async fn start(
     let storage = timeout(TIMEOUT, storage).await.expect("the storage opens");
     let store = JournalStore::open(&system, "journals", storage).await;
     let journal = store.expect("the store opens").journal("events");
-    let mut log = ReplicatedLog::<EventStoreState>::builder(&node, "events")
+    let mut log = ReplicatedLog::<EntityStoreState>::builder(&node, "events")
         .initial_member("ann".parse().expect("valid name"), MemberKind::Voter, "ann")
         .scratch_directory(directory);
     if name != "ann" {
@@ -74,7 +77,68 @@ async fn start(
         }
     };
     timeout(TIMEOUT, caught_up).await.expect("it catches up");
-    (system, ReplicatedEventStore::new(&log, "accounts"))
+    (system, ReplicatedEntityStore::new(&log))
+}
+
+/// The events of all entities. Each shard has one writer.
+#[derive(Clone, Copy)]
+struct Events {
+    entities: u64,
+    size: u64,
+    shards: u32,
+}
+
+impl Events {
+    /// Like UUIDs, the keys of the entities are in no order.
+    fn key(entity: u64, round: u64) -> Vec<u8> {
+        let parts = [entity.wrapping_mul(0x9e37_79b9_7f4a_7c15), round];
+        parts.map(u64::to_be_bytes).concat()
+    }
+
+    fn record(self, entity: u64, round: u64) -> (Vec<u8>, Vec<u8>) {
+        let word = (entity * ROUNDS + round).to_be_bytes();
+        (
+            Self::key(entity, round),
+            word.repeat(self.size as usize / 8),
+        )
+    }
+
+    /// Adds one event to each entity of `shard`.
+    async fn write(self, store: &ReplicatedEntityStore, shard: u32, round: u64) {
+        let claimed = store
+            .claim("accounts", self.shards, &[(shard, OWNER)])
+            .await;
+        let last = claimed.expect("the store is available")[0].expect("the shard is free");
+        let entities = (u64::from(shard)..self.entities).step_by(self.shards as usize);
+        for (sequence, entity) in (last + 1..).zip(entities) {
+            let (key, event) = self.record(entity, round);
+            let writes = [Arc::new(ShardWrite {
+                shard,
+                owner: OWNER,
+                sequence,
+                deleted_ranges: Vec::new(),
+                changes: BTreeMap::from([(key, Some(event))]),
+            })];
+            let written = store.write("accounts", &writes).await;
+            assert_eq!(written.expect("the store is available"), [Ok(())]);
+        }
+    }
+
+    async fn verify(self, store: &ReplicatedEntityStore) {
+        for entity in (0..self.entities).step_by(1 + self.entities as usize / 1_000) {
+            for round in 0..ROUNDS {
+                let scans = [Scan {
+                    shard: (entity % u64::from(self.shards)) as u32,
+                    keys: Self::key(entity, round)..Self::key(entity, ROUNDS),
+                    limit: 1,
+                    sequence: Some(1),
+                }];
+                let pages = store.read("accounts", &scans).await;
+                let records = pages.expect("the store is available").remove(0).records;
+                assert!(records == [self.record(entity, round)], "entity {entity}");
+            }
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,44 +146,21 @@ async fn start(
 async fn replicas_use_less_memory_than_their_events() {
     let entities = setting("GREENROOM_SOAK_EVENTS", 4_096) / ROUNDS;
     let size = setting("GREENROOM_SOAK_EVENT_SIZE", 64 << 10);
-    // Like UUIDs, the keys are in no order.
-    let key = |entity: u64| format!("{:016x}", entity.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let event = |entity: u64, round: u64| {
-        EncodedRecord(
-            (entity * ROUNDS + round)
-                .to_be_bytes()
-                .repeat(size as usize / 8),
-        )
+    let shards = ((1 << 20) / size).clamp(1, 256) as u32;
+    let events = Events {
+        entities,
+        size,
+        shards,
     };
     let started = Instant::now();
     let report = |stage: &str| {
         let (now, peak, time) = (memory("VmRSS"), memory("VmHWM"), started.elapsed());
         println!("{stage}: RSS {now} MiB, peak {peak} MiB, after {time:.1?}");
     };
-    let verify = async |store: &ReplicatedEventStore| {
-        for entity in (0..entities).step_by(1 + entities as usize / 1_000) {
-            let stream = store.load(&key(entity), Epoch::new(0, 1)).await.unwrap();
-            let expected = (0..ROUNDS).map(|round| event(entity, round));
-            assert!(stream.events.into_iter().eq(expected), "entity {entity}");
-        }
-    };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (system, store) = start(&MemoryNetwork::default(), directory.path(), "ann").await;
     for round in 0..ROUNDS {
-        let append = async |entity| {
-            let request = AppendRequest {
-                expected_seq: round,
-                events: vec![event(entity, round)],
-                snapshot: None,
-                outbox: OutboxBatch::default(),
-            };
-            let request = Fenced::new(Epoch::new(0, 1), request);
-            store.append(&key(entity), request).await.unwrap();
-        };
-        let clients = ((1 << 20) / size).clamp(1, 256) as usize;
-        stream::iter(0..entities)
-            .for_each_concurrent(clients, append)
-            .await;
+        join_all((0..shards).map(|shard| events.write(&store, shard, round))).await;
         report(&format!("{} events", entities * (round + 1)));
     }
     drop(store);
@@ -127,10 +168,10 @@ async fn replicas_use_less_memory_than_their_events() {
 
     let network = MemoryNetwork::default();
     let (_system, leader) = start(&network, directory.path(), "ann").await;
-    verify(&leader).await;
+    events.verify(&leader).await;
     report("restarted");
     let (_system, follower) = start(&network, directory.path(), "bea").await;
-    verify(&follower).await;
+    events.verify(&follower).await;
     report("second replica");
     // Events in memory would take twice `stored`. The margin is for what the allocator retains.
     let (peak, stored) = (memory("VmHWM"), (entities * ROUNDS * size) >> 20);

@@ -1,4 +1,4 @@
-//! Tests the compile errors for misuse of `#[actor]`, and that valid uses produce no warnings.
+//! Tests the compile errors for misuse of the macros, and that valid uses produce no warnings.
 //!
 //! After changing a diagnostic, run `TRYBUILD=overwrite cargo test -p greenroom-compile-fail` and
 //! review the diff from a user's point of view.

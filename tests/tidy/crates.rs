@@ -75,7 +75,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-support", &["greenroom"]),
     ("greenroom-benches", FACADE_AND_CORE),
     ("greenroom-cluster-example", FACADE),
-    ("greenroom-compile-fail", &["greenroom"]),
+    ("greenroom-compile-fail", &["greenroom", "greenroom-macros"]),
     ("greenroom-examples", FACADE),
     ("greenroom-gateway", FACADE),
     ("greenroom-integration-tests", FACADE_AND_CORE),

@@ -64,7 +64,6 @@ const CLUSTER_LAYERS: &[&str] = &[
     "kubernetes",
     "discovery",
     "bootstrap",
-    "timers",
     "backend",
     "cluster",
     "election",

@@ -19,7 +19,7 @@ impl CodecError {
     }
 
     /// Prefixes the error message with `record`, a description of the stored data that the error
-    /// concerns, such as `outbox message 7`.
+    /// concerns, such as `event 7`.
     #[must_use]
     pub fn in_record(self, record: impl Display) -> Self {
         Self(format!("{record}: {self}"))

@@ -42,6 +42,16 @@ impl Args {
             .is_none_or(|filter| name.contains(filter))
     }
 
+    /// Returns the duration of each case in each round.
+    pub fn duration(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
+    }
+
+    /// Returns the number of rounds.
+    pub fn rounds(&self) -> usize {
+        self.rounds
+    }
+
     /// Runs the selected `cases` and prints a Markdown table of the results. Returns the medians of
     /// its rows.
     ///
@@ -49,7 +59,7 @@ impl Args {
     ///
     /// Panics if a case fails.
     pub fn measure(&self, cases: &[Case]) -> Vec<Summary> {
-        let duration = Duration::from_secs_f64(self.seconds);
+        let duration = self.duration();
         let cases = cases.iter().filter(|case| self.is_selected(case.name));
         let cases: Vec<_> = cases
             .flat_map(|case| case.in_flight.iter().map(move |tasks| (case, *tasks)))

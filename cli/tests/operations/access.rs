@@ -73,6 +73,7 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
     for write in [
         "drain n1",
         "voter add n2",
+        "parked discard 0-0-1@counters/a",
         "transactions resolve a/1/1 abort",
     ] {
         cli.fails(write, &["read-only", "admin.allow_writes"]).await;

@@ -55,8 +55,7 @@ async fn dump_and_restore_postgres(rig: &mut Rig, id: u8) {
         assert!(rig.stop(node, Signal::TERM).await);
     }
     dump.restore().await;
-    let uses_etcd = rig.settings.contains_key("etcd.endpoints");
-    if !uses_etcd {
+    if !rig.settings.contains_key("etcd.endpoints") {
         Cli::default().ok(&force_new_cluster(rig, "n1", id)).await;
         lose_disk(rig, "n2");
     }
@@ -67,9 +66,9 @@ async fn dump_and_restore_postgres(rig: &mut Rig, id: u8) {
     assert_eq!(rig.increment("n2", "b", "restored").await, 2);
     assert_eq!(rig.increment("n1", "b", "dumped").await, 1);
     assert_eq!(rig.increment("n1", "b", "lost").await, 3);
-    // With the embedded Raft, the timers are in the logs, which were not restored.
-    assert_eq!(cancel_timer(rig, "dumped").await, uses_etcd);
-    assert_eq!(cancel_timer(rig, "lost").await, !uses_etcd);
+    // Timers are stored with their entities, so they are those of the dump too.
+    assert!(cancel_timer(rig, "dumped").await);
+    assert!(!cancel_timer(rig, "lost").await);
     assert_eq!(rig.get("n2", "/kv/a").await, (200, "kept".to_owned()));
     let after = tokens(rig, "n1").await;
     assert_risen(&before, &after);

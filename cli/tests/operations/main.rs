@@ -13,6 +13,7 @@ mod load;
 mod maintenance;
 mod members;
 mod outages;
+mod parked;
 mod recovery;
 mod rig;
 mod sagas;

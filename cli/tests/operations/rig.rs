@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
 /// How long any condition may take on a starved machine.
-const DEADLINE: Duration = Duration::from_secs(120);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 
 /// The `greenroom` command with its environment.
 #[derive(Clone, Default)]

@@ -62,8 +62,8 @@ async fn promtool_accepts_the_metrics_of_the_service() {
     rig.start(&["n1"]).await;
     set_timer(&rig).await;
     let expected = [
-        "greenroom_timer_ticks_failed_total{",
-        "greenroom_timers{system=\"counters\",name=\"durable\"} 1",
+        "greenroom_entity_delivery_failures_total{",
+        "greenroom_entity_parked{system=\"counters\",name=\"counters\"} 0",
         "greenroom_raft_term{system=\"counters\",group=\"kv\"}",
         "greenroom_shards_local{",
     ];
@@ -82,8 +82,8 @@ async fn promtool_accepts_the_metrics_of_the_service() {
             "greenroom_members{",
             "greenroom_peers{",
             "greenroom_certificate_expiry_timestamp_seconds{",
-            "greenroom_timers_size_limit_bytes{",
-            "greenroom_timers_max_overdue_seconds{",
+            "greenroom_entity_refusals_total{",
+            "greenroom_entity_backlog_age_seconds{",
         ],
     );
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use greenroom::cluster::Cluster;
-use greenroom::cluster::timers::{DurableTimers, Schedule, Tick};
+use greenroom::durable::{Schedule, Tick};
 use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
 use greenroom::saga::{
@@ -15,25 +15,34 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 
 use crate::in_process;
-use crate::rig::{Cli, TOKEN};
+use crate::rig::{Cli, DEADLINE, TOKEN};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 struct Alarm(Sender<Tick>);
 
-#[actor(remote = "shop/alarm@1")]
+#[entity(name = "alarms", state = ())]
 impl Alarm {
     #[message]
-    async fn ring(&mut self, tick: Tick, done: Reply<()>) -> ActorResult {
-        _ = self.0.send(tick).await;
-        done.send(());
-        Ok(())
+    fn set(&self, ctx: &mut EntityContext<Self>) {
+        ctx.set_timer("remind", Schedule::after(HOUR)).ring();
+    }
+
+    #[message]
+    fn cancel(&self, ctx: &mut EntityContext<Self>) -> bool {
+        ctx.cancel_timer("remind")
+    }
+
+    #[message]
+    fn ring(&self, ctx: &mut EntityContext<Self>) {
+        let tick = ctx.tick().expect("only the timer rings");
+        _ = self.0.try_send(tick.clone());
     }
 }
 
 struct Shop {
     cluster: Cluster,
-    timers: DurableTimers<String>,
+    alarms: DurableEntities<Alarm>,
     orders: Sagas<u32>,
     ticks: Receiver<Tick>,
     attempts: Receiver<IdempotencyKey>,
@@ -49,11 +58,8 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
     let cluster = builder.start(&system).await.expect("start");
 
     let (ticked, ticks) = mpsc::channel(16);
-    let alarms = cluster.entities("alarms", move |_: &String, _| Alarm(ticked.clone()));
+    let alarms = cluster.durable(move |_| Alarm(ticked.clone()));
     let alarms = alarms.await.expect("start the entities");
-    let timers = cluster.timers("alarms").await.expect("get the timers");
-    let delivery = cluster.deliver_timers(&timers, &alarms, AlarmMsg::Ring);
-    delivery.await.expect("start the delivery");
 
     let (attempted, attempts) = mpsc::channel(16);
     let step = |succeeds: bool| {
@@ -76,7 +82,7 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
     let orders = orders.await.expect("start the sagas");
     Shop {
         cluster,
-        timers,
+        alarms,
         orders,
         ticks,
         attempts,
@@ -84,16 +90,16 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
 }
 
 async fn next<T>(receiver: &mut Receiver<T>) -> T {
-    let received = timeout(Duration::from_secs(120), receiver.recv()).await;
+    let received = timeout(DEADLINE, receiver.recv()).await;
     received.expect("a value arrives").expect("the node runs")
 }
 
 #[tokio::test]
 async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
-    let (temporary, ann) = (tempfile::tempdir().unwrap(), "ann".to_owned());
+    let temporary = tempfile::tempdir().unwrap();
     let mut old = start(temporary.path(), "old", 0).await;
-    let timer = old.timers.set(&ann, "remind", Schedule::after(HOUR));
-    let timer = timer.await.unwrap();
+    let alarm = old.alarms.get("ann");
+    alarm.set().timeout(DEADLINE).await.unwrap();
     old.orders.start("a", 1).await.unwrap();
     assert_eq!(next(&mut old.attempts).await.step, "pack");
     let original = next(&mut old.attempts).await;
@@ -103,7 +109,7 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
     let (cli, dir) = (in_process::cli(&old.cluster), temporary.path().display());
     cli.ok(&format!("backup save {dir}/logs")).await;
     cli.ok(&format!("backup save --local {dir}/local")).await;
-    assert!(old.timers.cancel(&ann, "remind").await.unwrap());
+    assert!(alarm.cancel().timeout(DEADLINE).await.unwrap());
     old.cluster.system().shutdown().await.unwrap();
 
     for file in ["logs", "local"] {
@@ -113,7 +119,8 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
             .await;
     }
     let mut new = start(temporary.path(), "new", 1).await;
-    assert_eq!(next(&mut new.ticks).await.id, timer);
+    let tick = next(&mut new.ticks).await;
+    assert_eq!((&*tick.name, tick.due), ("remind", UNIX_EPOCH + HOUR));
     let resumed = next(&mut new.attempts).await;
     assert!(resumed.epoch > original.epoch);
     assert_eq!(

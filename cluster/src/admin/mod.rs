@@ -6,6 +6,7 @@ mod auth;
 mod backup;
 mod drain;
 mod error;
+mod parked;
 mod peers;
 mod reconfigure;
 mod responses;

@@ -6,20 +6,20 @@
 //! twice: next to the node's replicas, which refuses a changed setting before the node starts, and
 //! in the log `greenroom.events`, which also covers new nodes and nodes without a disk.
 //!
-//! A node on etcd without a database records it only when it first uses timers or transactions.
+//! A node on etcd without a database records it only when it first uses transactions.
 //! Until then it has no data that could be left behind, so a missing `postgres.url` can be added.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, select};
 use greenroom::Failure;
-use greenroom_protocols::event_sourcing::{
-    AppendRequest, EncodedRecord, EventStore, OutboxBatch, ReplicatedEventStore,
+use greenroom_protocols::durable::store::{
+    EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite,
 };
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::journal::JournalStore;
-use greenroom_protocols::{Epoch, Fenced};
 
 use super::handle::Backend;
 use super::providers::Data;
@@ -31,7 +31,7 @@ use crate::error::ClusterError;
 
 const URL_KEY: &str = "postgres.url";
 
-/// The reserved entity type and key whose only event is the location.
+/// The reserved entity type whose only record is the location.
 const RECORD: &str = "greenroom.location";
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -62,7 +62,7 @@ impl Data {
     /// `should_record`. The outer error is transient.
     async fn agree_on_location(
         &self,
-        store: &ReplicatedEventStore,
+        store: &ReplicatedEntityStore,
         should_record: bool,
     ) -> Result<Result<(), ClusterError>, Failure> {
         // Read first: another node may record the location and claim shards at any time.
@@ -73,15 +73,13 @@ impl Data {
             }
             _ => None,
         };
-        let (location, epoch) = (self.location(), Epoch::new(0, 1));
-        if let Some(EncodedRecord(recorded)) = store.load(RECORD, epoch).await?.events.first() {
-            return Ok(match *recorded == location.as_bytes() {
-                true => Ok(()),
-                false => Err(location_mismatch(
-                    &String::from_utf8_lossy(recorded),
-                    &location,
-                )),
-            });
+        let location = self.location();
+        let compare = |recorded: String| match recorded == location {
+            true => Ok(()),
+            false => Err(location_mismatch(&recorded, &location)),
+        };
+        if let Some(recorded) = read_location(store).await? {
+            return Ok(compare(recorded));
         }
         if !should_record {
             return Ok(Ok(()));
@@ -91,21 +89,35 @@ impl Data {
             let reason = format!(
                 "the schema {schema:?} is used by a cluster with other logs; choose another \
                  `cluster.name`, or restore that cluster's logs; if they are lost and none of its \
-                 nodes is running, keep the events with `DELETE FROM \
-                 {schema:?}.greenroom_shard_epochs; UPDATE {schema:?}.greenroom_shards SET epoch = \
-                 0` and the same `sharding.shard_count`"
+                 nodes is running, keep the events with `UPDATE {schema:?}.greenroom_shards SET \
+                 epoch = 0` and the same `sharding.shard_count`"
             );
             return Ok(Err(ClusterError::config(URL_KEY, reason)));
         }
-        let request = AppendRequest {
-            expected_seq: 0,
-            events: vec![EncodedRecord(location.into_bytes())],
-            snapshot: None,
-            outbox: OutboxBatch::default(),
+        // All nodes are the same owner, so the first write wins and the others count as repeats.
+        let write = ShardWrite {
+            sequence: 1,
+            changes: [(vec![0], Some(location.clone().into_bytes()))].into(),
+            ..ShardWrite::default()
         };
-        store.append(RECORD, Fenced::new(epoch, request)).await?;
-        Ok(Ok(()))
+        store.claim(RECORD, 1, &[(0, Owner::default())]).await?;
+        store.write(RECORD, &[Arc::new(write)]).await?;
+        let recorded = read_location(store).await?;
+        let recorded = recorded.ok_or_else(|| Failure::message("the record was rejected"))?;
+        Ok(compare(recorded))
     }
+}
+
+async fn read_location(store: &ReplicatedEntityStore) -> Result<Option<String>, Failure> {
+    let scan = Scan {
+        shard: 0,
+        keys: vec![0]..vec![1],
+        limit: 1,
+        sequence: None,
+    };
+    let pages = store.read(RECORD, &[scan]).await?;
+    let record = pages.iter().find_map(|page| page.records.first());
+    Ok(record.map(|(_, value)| String::from_utf8_lossy(value).into_owned()))
 }
 
 fn location_mismatch(recorded: &str, configured: &str) -> ClusterError {
@@ -133,8 +145,8 @@ impl Backend {
         self.location_check.get_or_init(check).await.clone()
     }
 
-    /// Returns the services once the logs of timers and decisions are known to be those of the
-    /// other nodes. On etcd, `postgres.url` selects where they are.
+    /// Returns the services once the log of decisions is known to be that of the other nodes. On
+    /// etcd, `postgres.url` selects where it is.
     pub(crate) async fn checked_services(&self) -> Result<Services, ClusterError> {
         #[cfg(feature = "etcd")]
         if matches!(self.providers.logs, Logs::Etcd(_)) {
@@ -152,7 +164,7 @@ impl Backend {
                 Either::Left((services, _)) => services?.events,
                 Either::Right((events, _)) => events.clone(),
             };
-            let store = ReplicatedEventStore::new(&events, RECORD);
+            let store = ReplicatedEntityStore::new(&events);
             let mut retry = Retry::fixed(RETRY_DELAY);
             let mut warnings = WarningLimiter::new(WARNING_DELAY).delayed();
             loop {

@@ -1,6 +1,5 @@
 //! [`Backend`]: supplies the logs, the election, the journals and the stores of a node.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use greenroom::Failure;
@@ -8,13 +7,10 @@ use greenroom_protocols::Membership;
 #[cfg(feature = "postgres")]
 use greenroom_protocols::durable::store::PostgresEntityStore;
 use greenroom_protocols::durable::store::{EntityStore, ReplicatedEntityStore};
-#[cfg(feature = "postgres")]
-use greenroom_protocols::event_sourcing::PostgresEventStore;
-use greenroom_protocols::event_sourcing::{EventStore, ReplicatedEventStore};
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{LeaderElection, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::SagaStore;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::OnceCell;
 
 #[cfg(any(feature = "etcd", feature = "postgres"))]
 use super::providers::Data;
@@ -26,8 +22,6 @@ use crate::config::Config;
 use crate::error::ClusterError;
 use crate::node::{LogId, SharedResult};
 
-type SharedEventStore = Arc<Box<dyn EventStore>>;
-
 /// The running backend of a node.
 pub(crate) struct Backend {
     pub(super) providers: Arc<Providers>,
@@ -35,8 +29,6 @@ pub(crate) struct Backend {
     /// The election on a Kubernetes Lease, if one is configured.
     lease: Option<LeaderElection>,
     pub(super) location_check: OnceCell<Result<(), ClusterError>>,
-    /// The event stores that are open, by entity type.
-    event_stores: Mutex<BTreeMap<String, SharedEventStore>>,
     saga_store: OnceCell<SagaStore>,
 }
 
@@ -63,7 +55,6 @@ impl Backend {
             providers,
             lease,
             location_check: OnceCell::new(),
-            event_stores: Mutex::default(),
             saga_store: OnceCell::new(),
         });
         let checker = Arc::clone(&backend);
@@ -122,29 +113,6 @@ impl Backend {
         self.providers.stores.local.journal(name)
     }
 
-    /// Returns the event store of the entity type `name`, which the first call opens.
-    pub(crate) async fn event_store(&self, name: &str) -> Result<SharedEventStore, Failure> {
-        self.check_data().await?;
-        let mut stores = self.event_stores.lock().await;
-        if let Some(store) = stores.get(name) {
-            return Ok(Arc::clone(store));
-        }
-        let store = Arc::new(self.open_event_store(name).await?);
-        stores.insert(name.to_owned(), Arc::clone(&store));
-        Ok(store)
-    }
-
-    async fn open_event_store(&self, name: &str) -> Result<Box<dyn EventStore>, Failure> {
-        #[cfg(feature = "postgres")]
-        if let Data::Postgres(database) = &self.providers.data {
-            let system = &self.providers.local.system;
-            let store = PostgresEventStore::open(system, name, &database.postgres).await?;
-            return Ok(Box::new(store));
-        }
-        let log = self.services().await?.events;
-        Ok(Box::new(ReplicatedEventStore::new(&log, name)))
-    }
-
     /// Opens the store of all durable entities.
     pub(crate) async fn open_entity_store(&self) -> Result<Arc<dyn EntityStore>, Failure> {
         self.check_data().await?;
@@ -155,7 +123,7 @@ impl Backend {
                 PostgresEntityStore::open(system, &database.postgres).await?,
             ));
         }
-        let log = self.providers.start_log(LogId::Entities).await?;
+        let log = self.services().await?.events;
         Ok(Arc::new(ReplicatedEntityStore::new(&log)))
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use futures::FutureExt;
 use greenroom::System;
 use greenroom_protocols::durable::store::PostgresEntityStore;
-use greenroom_protocols::event_sourcing::PostgresEventStore;
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::{Pool, Postgres, PostgresError};
 use parking_lot::Mutex;
@@ -62,15 +61,15 @@ impl Database {
         let postgres = postgres.schema(&schema).cluster_id(config.cluster_id);
         let connect = async {
             let pool = Pool::open(&postgres, POOL_SIZE, "10s").await?;
+            PostgresEntityStore::create_tables(&pool).await?;
             pool.create_table("greenroom_schema_id", ID_SQL).await?;
-            pool.create_table("greenroom_outbox", PostgresEventStore::SCHEMA_SQL)
-                .await?;
-            pool.create_table("greenroom_records", PostgresEntityStore::SCHEMA_SQL)
-                .await?;
             let id = read_id(&pool).await?;
             Ok((pool, id, PostgresStorage::open(&postgres).await?))
         };
         let (pool, id, storage) = connect.await.map_err(|error: PostgresError| {
+            if matches!(error, PostgresError::IncompatibleSchema { .. }) {
+                return ClusterError::config(URL_KEY, error.to_string());
+            }
             let remedy = format!(
                 "check that the server runs, and that the role may log in and may create or use \
                  the schema {schema:?}"
@@ -91,8 +90,7 @@ impl Database {
     /// Returns whether the owner of a shard has ever used the schema.
     pub(crate) async fn has_shard_epochs(&self) -> Result<bool, PostgresError> {
         let transaction = self.pool.begin().await?;
-        let query = "SELECT EXISTS (SELECT FROM greenroom_shard_epochs) \
-                     OR EXISTS (SELECT FROM greenroom_shards WHERE epoch <> 0)";
+        let query = "SELECT EXISTS (SELECT FROM greenroom_shards WHERE epoch <> 0)";
         let exists = transaction.query_typed_one(query, &[]).await?.try_get(0)?;
         transaction.finish("ROLLBACK").await?;
         Ok(exists)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use greenroom::Failure;
 use greenroom_protocols::Membership;
-use greenroom_protocols::event_sourcing::EventStoreState;
+use greenroom_protocols::durable::store::EntityStoreState;
 #[cfg(all(feature = "etcd", feature = "postgres"))]
 use greenroom_protocols::replicated_log::external::PostgresLogStore;
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
@@ -28,7 +28,7 @@ pub(crate) struct Providers {
     pub(super) data: Data,
     pub(super) stores: Stores,
     /// The event log, as soon as it has started.
-    pub(super) events: SetOnce<ReplicatedLog<EventStoreState>>,
+    pub(super) events: SetOnce<ReplicatedLog<EntityStoreState>>,
 }
 
 /// The provider of the replicated logs and the voters.
@@ -41,7 +41,7 @@ pub(super) enum Logs {
     None,
 }
 
-/// The provider of the event store, the saga store and the node's journals.
+/// The provider of the entity store, the saga store and the node's journals.
 pub(super) enum Data {
     /// The built-in logs, and the local store for journals.
     Embedded,
@@ -121,11 +121,9 @@ impl Providers {
             #[cfg(feature = "etcd")]
             Logs::Etcd(etcd) => {
                 let name = id.name();
-                // These logs hold the application's data, and etcd only what coordinates the nodes.
+                // This log holds the application's data, and etcd only what coordinates the nodes.
                 #[cfg(feature = "postgres")]
-                if let (Data::Postgres(database), LogId::Decisions | LogId::Timers) =
-                    (&self.data, id)
-                {
+                if let (Data::Postgres(database), LogId::Decisions) = (&self.data, id) {
                     let store = PostgresLogStore::open(&database.postgres, name).await?;
                     // A node without the database has another log of this name, and must not lead.
                     return Ok(etcd.start_log_in(&format!("postgres/{name}"), store));

@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
-use futures::future::{try_join, try_join5};
+use futures::future::try_join5;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
 use greenroom_protocols::Membership;
-use greenroom_protocols::event_sourcing::EventStoreState;
+use greenroom_protocols::durable::store::EntityStoreState;
 use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
     MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
@@ -28,16 +28,14 @@ use super::raft::split_detector;
 use crate::config::Config;
 use crate::error::ClusterError;
 use crate::node::{CHECK_TIMEOUT, LogId, SharedResult};
-use crate::timers::TimerTable;
 
 /// The services that all components of a node share.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) sharding: Sharding,
-    pub(crate) events: ReplicatedLog<EventStoreState>,
+    pub(crate) events: ReplicatedLog<EntityStoreState>,
     pub(crate) locks: ReplicatedLog<Locks>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
-    pub(crate) timers: ReplicatedLog<TimerTable>,
     /// The store of the sagas, unless they are in PostgreSQL.
     pub(super) sagas: Option<ReplicatedLog<SagaStoreState>>,
 }
@@ -112,16 +110,15 @@ impl Providers {
         two_phase: TwoPhaseConfig,
         membership: Membership,
     ) -> Result<Services, ClusterError> {
-        let logs = try_join5(
+        let (shards, events, locks, decisions, sagas) = try_join5(
             self.start_built_in(LogId::Shards),
             self.start_built_in(LogId::Events)
                 .inspect_ok(|log| drop(self.events.set(log.clone()))),
             self.start_built_in(LogId::Locks),
             self.start_built_in(LogId::Decisions),
-            self.start_built_in(LogId::Timers),
-        );
-        let ((shards, events, locks, decisions, timers), sagas) =
-            try_join(logs, self.start_saga_log()).await?;
+            self.start_saga_log(),
+        )
+        .await?;
         let (local, registry) = (&self.local, &self.local.registry);
         split_detector::start(local, membership, &locks).await?;
         // The node must not receive shards until it has entities to host in them.
@@ -139,7 +136,6 @@ impl Providers {
             events,
             locks,
             decisions,
-            timers,
             sagas,
         })
     }

@@ -5,14 +5,12 @@
 pub(crate) enum LogId<'a> {
     /// The shard map. Every backup has it, so a recovered cluster must never create it anew.
     Shards,
+    /// The store of the durable entities, and the record of where the data is.
     Events,
     /// The lock table. Its leader is the cluster's, and its members define the voters.
     Locks,
     Decisions,
-    Timers,
     Sagas,
-    /// The store of the durable entities. Unlike the others, it starts on first use.
-    Entities,
     Application(&'a str),
 }
 
@@ -24,9 +22,7 @@ impl<'a> LogId<'a> {
             Self::Events => "greenroom.events",
             Self::Locks => "greenroom.locks",
             Self::Decisions => "greenroom.decisions",
-            Self::Timers => "greenroom.timers",
             Self::Sagas => "greenroom.sagas",
-            Self::Entities => "greenroom.entities",
             Self::Application(name) => name,
         }
     }

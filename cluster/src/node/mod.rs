@@ -14,6 +14,6 @@ pub(crate) use local::LocalNode;
 pub(crate) use log_id::LogId;
 #[cfg(feature = "postgres")]
 pub(crate) use registry::Check;
-pub(crate) use registry::{CHECK_TIMEOUT, Registry, validate_name};
+pub(crate) use registry::{CHECK_TIMEOUT, Registry};
 pub(crate) use tasks::{SharedResult, Tasks};
 pub(crate) use topology::Topology;

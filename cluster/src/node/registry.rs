@@ -155,7 +155,7 @@ impl Registry {
 }
 
 /// Validates a name that the application chose. Returns the label of the component.
-pub(crate) fn validate_name(kind: &str, name: &str) -> Result<String, ClusterError> {
+fn validate_name(kind: &str, name: &str) -> Result<String, ClusterError> {
     let component = format!("{kind} {name:?}");
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     let reason = if !(1..=MAX_NAME_LEN).contains(&name.len()) || !name.chars().all(is_allowed) {

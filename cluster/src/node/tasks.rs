@@ -2,7 +2,8 @@
 //!
 //! # Design
 //!
-//! A node that has lost a background task would look healthy while, for example, no timer fires.
+//! A node that has lost a background task would look healthy while, for example, no transaction is
+//! taken over.
 //! A panic is therefore a fatal error. The task is not restarted, because its state is unknown.
 //!
 //! Work for a single request is not a background task: its failure is the response.

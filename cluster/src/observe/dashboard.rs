@@ -5,7 +5,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::Redirect;
 use axum::routing::{MethodRouter, get};
 use axum::{Json, Router};
-use futures::future::join3;
+use futures::future::join;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -20,9 +20,9 @@ impl Cluster {
     /// below that path. It can be merged into any router, or nested under any prefix.
     ///
     /// The page shows this node's view of the members, readiness, logs, shards, singletons, sagas,
-    /// transactions, timers, circuit breakers and actors, including components that start later. It
-    /// changes nothing and loads nothing from other hosts. It has no authentication and reveals
-    /// entity keys, so expose it only to trusted clients.
+    /// transactions, durable entities, circuit breakers and actors, including components that start
+    /// later. It changes nothing and loads nothing from other hosts. It has no authentication and
+    /// reveals entity keys, so expose it only to trusted clients.
     ///
     /// ```
     /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
@@ -67,17 +67,11 @@ fn file(content_type: &'static str, body: &'static str) -> MethodRouter {
 }
 
 async fn state(State(cluster): State<Cluster>) -> Json<Value> {
-    let (readiness, info, timers) = join3(
-        cluster.readiness(),
-        cluster.inspect(),
-        cluster.timer_totals(),
-    )
-    .await;
+    let (readiness, info) = join(cluster.readiness(), cluster.inspect()).await;
     Json(json!({
         "name": cluster.0.config.cluster_name,
         "node": cluster.node().name(),
         "not_ready": readiness.err().map(|error| error.reasons).unwrap_or_default(),
         "cluster": info,
-        "timers": timers,
     }))
 }

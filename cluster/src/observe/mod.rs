@@ -5,7 +5,5 @@ mod dashboard;
 mod health;
 #[cfg(feature = "metrics")]
 mod metrics;
-#[cfg(any(feature = "axum", feature = "metrics"))]
-mod timer_totals;
 
 pub use health::NotReady;

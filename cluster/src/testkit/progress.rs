@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use greenroom::Failure;
-use greenroom_protocols::event_sourcing::{EventStore, ReplicatedEventStore};
+use greenroom_protocols::durable::store::ReplicatedEntityStore;
 use tokio::time::{sleep, timeout};
 
 use super::nodes::Nodes;
 use crate::cluster::Cluster;
-use crate::timers::TimerTable;
 
 /// The time between two checks. The state is spread over all components, which have no common
 /// event to wait for.
@@ -63,8 +62,6 @@ impl Nodes {
             return Ok(unfinished);
         };
         let due_by = *due_by.get_or_insert_with(|| first.system().wall_time());
-        let overdue = move |timers: &TimerTable| timers.overdue(due_by);
-        unfinished.extend(first.services().await?.timers.read(overdue).await?);
         let runtimes = clusters.iter().filter_map(Cluster::started_entity_runtime);
         unfinished.extend(runtimes.flat_map(|runtime| runtime.unfinished(due_by)));
         // Nodes can run different saga types.
@@ -77,25 +74,8 @@ impl Nodes {
         let services = self.deployment.services.iter();
         let services = services.filter(|service| service.has_delayed_request());
         unfinished.extend(services.map(|it| format!("a request to {} is delayed", it.name())));
-        unfinished.extend(self.check_events(first).await?);
+        let store = ReplicatedEntityStore::new(&first.services().await?.events);
+        self.monitor.check_store(&store).await?;
         Ok(unfinished)
-    }
-
-    /// Checks that no acknowledged event is lost, and describes the undelivered outbox messages.
-    async fn check_events(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
-        let log = cluster.services().await?.events;
-        for (id, acknowledged) in self.monitor.acknowledged_events() {
-            let stream = ReplicatedEventStore::new(&log, &id.0).read(&id.1).await?;
-            self.monitor.check_stream(&id, &acknowledged, &stream);
-        }
-        let mut undelivered = Vec::new();
-        for name in self.monitor.entity_types() {
-            let store = ReplicatedEventStore::new(&log, &name);
-            for message in store.pending_messages(None).await? {
-                let to = message.to;
-                undelivered.push(format!("an outbox message to {name}/{to} is not delivered"));
-            }
-        }
-        Ok(undelivered)
     }
 }

@@ -310,9 +310,12 @@ impl Drop for FinishTrace<'_> {
                 .trace
                 .record_state(service.name(), service.format_state());
         }
-        for ((entity_type, key), events) in nodes.monitor.acknowledged_events() {
-            let entity = format!("entity {entity_type}/{key}");
-            nodes.trace.record_state(&entity, format!("{events:?}"));
+        for (entity_type, shards) in nodes.monitor.acknowledged_writes() {
+            for (shard, writes) in shards {
+                let source = format!("shard {shard} of {entity_type}");
+                let state = format!("the checksum {:08x}", writes.checksum);
+                nodes.trace.record_state(&source, state);
+            }
         }
         events.get_or_init(|| nodes.trace.finish());
     }

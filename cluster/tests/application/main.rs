@@ -1,7 +1,7 @@
-//! An application with entities, an outbox, timers, sagas, a lock and a singleton, under faults.
+//! An application with entities, messages, timers, sagas, a lock and a singleton, under faults.
 //!
 //! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
-//! a ledger under a lock. The timer sends a bonus through the outbox to another account.
+//! a ledger under a lock. The timer sends a bonus to another account.
 
 #[cfg(tokio_unstable)]
 mod seeded_tokio;
@@ -11,76 +11,45 @@ use std::error::Error;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join, join_all};
-use greenroom::cluster::timers::{DurableTimers, Schedule, Tick};
-use greenroom::event_sourcing::{OutboxBatch, OutboxMessage};
+use greenroom::FenceGuard;
+use greenroom::durable::Schedule;
 use greenroom::prelude::*;
 use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError};
 use greenroom::testkit::{ClusterFault, ExternalService, SimulatedCluster, Simulation};
-use greenroom::{Entities, FenceGuard};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ORDERS: u32 = 12;
 const ACCOUNTS: u32 = 4;
 
-#[derive(Default, Serialize, Deserialize)]
-struct Bonuses {
-    sent: BTreeSet<u32>,
-    /// A list, so that a second delivery shows.
-    received: Vec<u32>,
-}
+/// Keeps the orders whose bonus it has received in a list, so that a second delivery shows.
+struct Account;
 
-#[derive(Serialize, Deserialize)]
-enum BonusEvent {
-    Sent(u32),
-    Received(u32),
-}
-
-impl EventSourced for Bonuses {
-    type Event = BonusEvent;
-
-    fn apply(&mut self, event: &BonusEvent) {
-        match *event {
-            BonusEvent::Sent(order) => _ = self.sent.insert(order),
-            BonusEvent::Received(order) => self.received.push(order),
-        }
-    }
-}
-
-struct Account(Journaled<Bonuses>);
-
-#[actor(remote = "shop/account@1")]
+#[entity(name = "accounts", key = u32, state = Vec<u32>, event = u32)]
 impl Account {
-    #[started]
-    async fn recover(&mut self) -> ActorResult {
-        Ok(self.0.recover().await?)
+    fn apply(received: &mut Vec<u32>, order: &u32) {
+        received.push(*order);
     }
 
     #[message]
-    async fn send_bonus(&mut self, tick: Tick, done: Reply<()>) -> ActorResult {
-        let order: u32 = tick.decode()?;
-        if !self.0.state()?.sent.contains(&order) {
-            let outbox = OutboxBatch::default().send("accounts", &((order + 1) % ACCOUNTS), &order);
-            let event = BonusEvent::Sent(order);
-            self.0.append_with_outbox(event, outbox).await?;
-        }
-        done.send(());
-        Ok(())
+    fn promise_bonus(&self, order: u32, delay: Duration, ctx: &mut EntityContext<Self>) {
+        let timer = ctx.set_timer(&order.to_string(), Schedule::after(delay));
+        timer.send_bonus(order);
     }
 
     #[message]
-    async fn receive(&mut self, message: OutboxMessage) -> ActorResult {
-        let (event, outbox) = (message.decode()?, OutboxBatch::consuming(&message));
-        let event = BonusEvent::Received(event);
-        self.0.append_with_outbox(event, outbox).await?;
-        Ok(())
+    fn send_bonus(&self, order: u32, ctx: &mut EntityContext<Self>) {
+        ctx.send::<Self>(&((order + 1) % ACCOUNTS)).receive(order);
     }
 
     #[message]
-    fn received(&mut self, reply: Reply<Vec<u32>>) -> ActorResult {
-        reply.send(self.0.state()?.received.clone());
-        Ok(())
+    fn receive(&self, order: u32, ctx: &mut EntityContext<Self>) {
+        ctx.persist(order);
+    }
+
+    #[message]
+    fn received(&self, ctx: &mut EntityContext<Self>) -> Vec<u32> {
+        ctx.state().clone()
     }
 }
 
@@ -114,7 +83,7 @@ impl Bank {
 struct Clients {
     cluster: Cluster,
     bank: ExternalService<Bank>,
-    timers: DurableTimers<u32>,
+    accounts: DurableEntities<Account>,
     bonus_delay: Duration,
 }
 
@@ -128,10 +97,10 @@ impl Clients {
     }
 
     async fn schedule_bonus(self, step: StepContext<u32>) -> StepResult {
-        let (order, delay) = (*step.input(), Schedule::after(self.bonus_delay));
-        let (account, name) = (order % ACCOUNTS, order.to_string());
-        let set = self.timers.set_with_payload(&account, &name, delay, &order);
-        Ok(set.await.map(drop)?)
+        let (key, order) = (step.idempotency_key().to_string(), *step.input());
+        let account = self.accounts.get(&(order % ACCOUNTS));
+        let promise = account.promise_bonus(order, self.bonus_delay);
+        Ok(promise.request_id(key).await?)
     }
 
     async fn book(self, step: StepContext<u32>) -> StepResult {
@@ -161,7 +130,7 @@ impl Clients {
 }
 
 struct Shop {
-    accounts: Entities<u32, AccountMsg>,
+    accounts: DurableEntities<Account>,
     orders: Sagas<u32>,
 }
 
@@ -170,17 +139,12 @@ async fn setup(
     bank: ExternalService<Bank>,
     bonus_delay: Duration,
 ) -> Result<Shop, Box<dyn Error>> {
-    let accounts = cluster.event_sourced("accounts", |_: &u32, state| Account(state));
-    let (accounts, timers) = (accounts.await?, cluster.timers("accounts").await?);
-    let relay = cluster.outbox_relay("accounts", &accounts, AccountMsg::Receive);
-    relay.await?;
-    let delivery = cluster.deliver_timers(&timers, &accounts, AccountMsg::SendBonus);
-    delivery.await?;
+    let accounts = cluster.durable::<Account>(|_| Account).await?;
     cluster.singleton("auditor", |_| Auditor).await?;
     let clients = Clients {
         cluster: cluster.clone(),
         bank,
-        timers,
+        accounts: accounts.clone(),
         bonus_delay,
     };
     let order = SagaDefinition::builder("order")
@@ -210,10 +174,7 @@ async fn place_orders(sim: &SimulatedCluster<Shop>, count: u32, interval: Durati
 async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
     let mut bonuses = Vec::new();
     for account in 0..ACCOUNTS {
-        let received = async |shop: &Shop| {
-            let account = shop.accounts.get(&account).expect("the key is valid");
-            account.received().await
-        };
+        let received = async |shop: &Shop| shop.accounts.get(&account).received().await;
         bonuses.extend(sim.retry(received).await);
     }
     bonuses.sort_unstable();

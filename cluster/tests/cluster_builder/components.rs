@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    CounterCalls, CounterMsg, Deployment, VOTERS, add, assert_contains, counters, eventually, get,
-    start, stop, wait_until_ready,
+    Deployment, VOTERS, add, assert_contains, counters, eventually, get, start, stop,
+    wait_until_ready,
 };
 
 async fn kv(cluster: &Cluster) -> ReplicatedLog<KeyValue> {
@@ -106,23 +106,6 @@ async fn only_nodes_with_entities_and_weight_get_shards() {
     assert_eq!(add(&client, "tea", 1).await, 1);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(shard_count(&nodes[1], "n1").await, 256);
-}
-
-#[tokio::test(start_paused = true)]
-async fn outbox_messages_are_delivered() {
-    let nodes = Deployment::default().start_all(&VOTERS).await;
-    let counters = join_all(nodes.iter().map(counters)).await;
-    for (node, counters) in nodes.iter().zip(&counters) {
-        node.outbox_relay("counters", counters, CounterMsg::Receive)
-            .await
-            .unwrap();
-    }
-    let ann = counters[0].get(&"ann".to_owned()).unwrap();
-    ann.forward("bea".to_owned(), 5).await.unwrap();
-    eventually("it arrives", async || {
-        add(&counters[1], "bea", 0).await == 5
-    })
-    .await;
 }
 
 static SCHEDULER: ServiceKey<SchedulerMsg> = ServiceKey::new("scheduler");
@@ -305,7 +288,7 @@ async fn invalid_and_duplicate_names_are_refused() {
         ("kv", "already started it"),
         ("", "1 to 30 ASCII letters"),
         ("kv/control", "1 to 30 ASCII letters"),
-        ("greenroom.timers", "reserved"),
+        ("greenroom.events", "reserved"),
     ] {
         let error = node.log::<KeyValue>(name).await.unwrap_err();
         assert_contains(&error.to_string(), &[&format!("log {name:?}"), reason]);

@@ -1,23 +1,21 @@
 //! Work that other callers depend on continues after the caller's deadline.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::prelude::*;
+use greenroom::testkit::ClusterFault::SlowDisk;
 use greenroom_cluster::Cluster;
-use greenroom_cluster::timers::Schedule;
-use greenroom_protocols::event_sourcing::{
-    EventStore, Journaled, LocalEventStore, ReplicatedEventStore,
-};
 use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::lock::LockError;
-use greenroom_protocols::replicated_log::ProposeError;
+use greenroom_protocols::replicated_log::{KeyValue, ProposeError};
 use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaError, StepError};
 use greenroom_resilience::Deadline;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::shop::{Count, Deployment, VOTERS, wait_until_ready};
+use crate::shop::{
+    CounterCalls as _, Deployment, VOTERS, add, counters, simulation, wait_until_ready,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -25,14 +23,6 @@ async fn nodes() -> Vec<Cluster> {
     let nodes = Deployment::default().start_all(&VOTERS).await;
     wait_until_ready(&nodes).await;
     nodes
-}
-
-async fn append_and_recover(store: impl EventStore) {
-    let mut count = Journaled::<Count>::local(&Arc::new(store), "ann");
-    count.recover().await.expect("load the stream");
-    count.append(3).await.expect("append the event");
-    count.recover().await.expect("load the stream");
-    assert_eq!(count.state().expect("recovered").0, 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,18 +38,14 @@ async fn storage_and_components_work_after_the_deadline() {
         journal.write(batch).await.unwrap();
         assert_eq!(journal.read_all(0).await, Ok(vec![(1, vec![7])]));
 
-        append_and_recover(LocalEventStore::new(&journals, "counters")).await;
-        let logs = try_join_all(nodes.iter().map(|node| node.log("events")));
+        let logs = try_join_all(nodes.iter().map(|node| node.log::<KeyValue>("kv")));
         let log = timeout(60 * SECOND, logs).await.unwrap().unwrap().remove(0);
-        append_and_recover(ReplicatedEventStore::new(&log, "counters")).await;
-
-        let (timers, key) = (node.timers("counters").await.unwrap(), 7_u32);
-        let set = timers.set(&key, "reminder", Schedule::after(60 * SECOND));
-        set.await.unwrap();
-        assert_eq!(timers.cancel(&key, "reminder").await, Ok(true));
+        let counters = counters(node).await;
 
         // The caller's own requests do expire, and say so.
         assert_eq!(log.read(|_| ()).await, Err(ProposeError::DeadlineExceeded));
+        let error = counters.get("ann").add(1).await.unwrap_err();
+        assert!(error.to_string().contains("deadline"), "{error}");
         let order = SagaDefinition::<u32>::builder("order");
         let order = order.retriable("pay", [], async |_| Ok::<_, StepError>(()));
         let orders = journals.journal("orders");
@@ -69,8 +55,22 @@ async fn storage_and_components_work_after_the_deadline() {
             matches!(outcome, Err(SagaError::Unavailable(_))),
             "{outcome:?}"
         );
+        counters
     };
-    Deadline::after(Duration::ZERO).scope(work).await;
+    let counters = Deadline::after(Duration::ZERO).scope(work).await;
+    assert_eq!(add(&counters, "ann", 3).await, 3);
+}
+
+#[test]
+fn commit_is_written_after_the_deadline_of_its_command() {
+    simulation(1, async |node: Cluster| counters(&node).await).run(0..1, async |sim| {
+        let counters = sim.node(0).await;
+        add(&counters, "ann", 1).await;
+        sim.inject(SlowDisk(0, SECOND / 5));
+        let call = counters.get("ann").add(2);
+        Deadline::after(SECOND / 20).scope(call).await.unwrap_err();
+        assert_eq!(add(&counters, "ann", 4).await, 7);
+    });
 }
 
 struct Slow;

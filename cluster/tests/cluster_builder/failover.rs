@@ -14,7 +14,7 @@ use greenroom_protocols::sharding::ShardLease;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{CounterCalls as _, Counters, add, counters, number, simulation};
+use crate::shop::{Counters, add, counters, number, simulation};
 
 const KEYS: u32 = 30;
 
@@ -76,14 +76,7 @@ impl Member {
     /// Appends to every counter, and checks that it has kept its state.
     async fn append_to_all(&self) {
         let append = async |key: u32| {
-            let counter = self.counters.get(&key.to_string()).expect("a valid key");
-            for _ in 0..500 {
-                if let Ok(count) = counter.add(0).timeout(ms(250)).await {
-                    return assert_eq!(count, 1);
-                }
-                sleep(ms(10)).await;
-            }
-            panic!("counter {key} does not answer");
+            assert_eq!(add(&self.counters, &key.to_string(), 0).await, 1);
         };
         join_all((0..KEYS).map(append)).await;
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use greenroom::cluster::timers::{DurableTimers, Schedule, Tick};
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, ReplicatedLog};
 use greenroom::saga::SagaDefinition;
@@ -10,37 +9,19 @@ use greenroom::testkit::ClusterFault::{ClockAhead, Crash, OneWayPartition, Parti
 use greenroom::testkit::SimulatedCluster;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{CounterMsg, counters, eventually, number, simulation};
+use crate::shop::{CounterCalls as _, Counters, add, counters, eventually, number, simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-struct Alarm;
-
-#[actor(remote = "shop/alarm@1")]
-impl Alarm {
-    #[message]
-    fn ring(&mut self, _tick: Tick, done: Reply<()>) {
-        done.send(());
-    }
-}
-
 /// Starts each kind of component that has a background loop.
-async fn start_all(cluster: Cluster) -> DurableTimers<u32> {
-    let counters = counters(&cluster).await;
-    let relay = cluster.outbox_relay("counters", &counters, CounterMsg::Receive);
-    relay.await.expect("start the relay");
+async fn start_all(cluster: Cluster) -> Counters {
     let saga = SagaDefinition::<()>::builder("order").retriable("ship", [], async |_| Ok(()));
     let sagas = cluster.sagas("orders", saga.build().expect("a valid saga"));
     sagas.await.expect("start the sagas");
-    let alarms = cluster.entities("alarms", |_: &u32, _| Alarm).await;
-    let alarms = alarms.expect("start the entities");
-    let timers = cluster.timers("alarms").await.expect("open the timers");
-    let delivery = cluster.deliver_timers(&timers, &alarms, AlarmMsg::Ring);
-    delivery.await.expect("start the delivery");
-    for name in ["a", "b", "c", "d"] {
+    for name in ["a", "b", "c", "d", "e"] {
         cluster.log::<KeyValue>(name).await.expect("start the log");
     }
-    timers
+    counters(&cluster).await
 }
 
 async fn writes_per_second<T: 'static>(sim: &SimulatedCluster<T>) -> u64 {
@@ -53,9 +34,9 @@ async fn writes_per_second<T: 'static>(sim: &SimulatedCluster<T>) -> u64 {
 #[test]
 fn ten_logs_and_a_waiting_timer_need_few_messages() {
     simulation(3, start_all).run(0..1, async |sim| {
-        let timers = sim.node(0).await;
+        let counters = sim.node(0).await;
         let hour = Duration::from_hours(1);
-        timers.set(&1, "ring", Schedule::after(hour)).await.unwrap();
+        counters.get("a").add_after(hour, 1).await.unwrap();
         // At most 120 heartbeats and responses, about 40 messages of sharding and gossip, and a
         // few separate acknowledgments. Ten logs with their own heartbeats would send 800 messages.
         let writes = writes_per_second(sim).await;
@@ -68,7 +49,7 @@ fn ten_logs_and_a_waiting_timer_need_few_messages() {
         // No event announces a clock step.
         (0..3).for_each(|node| sim.inject(ClockAhead(node, hour)));
         sleep(SECOND * 3 / 2).await;
-        assert_eq!(timers.list(&1).await.unwrap().len(), 0);
+        assert_eq!(add(&counters, "a", 0).await, 1);
     });
 }
 

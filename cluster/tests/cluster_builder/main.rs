@@ -8,12 +8,15 @@
 mod backup;
 mod bootstrap;
 mod cache;
+mod cart;
+mod chat_room;
 mod components;
 mod config;
 mod consistency;
 mod data_dir;
 mod deadlines;
 mod durable_commands;
+mod durable_delivery;
 mod failover;
 mod health;
 mod idle;

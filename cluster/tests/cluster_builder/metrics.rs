@@ -9,7 +9,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::time::{sleep, timeout};
 
 use crate::components::{Deposit, order};
-use crate::shop::{Deployment, assert_contains, start, stop, wait_until_ready};
+use crate::shop::{Deployment, add, assert_contains, counters, start, stop, wait_until_ready};
 
 #[tokio::test(start_paused = true)]
 async fn metrics_cover_components_that_start_later() {
@@ -25,6 +25,7 @@ async fn metrics_cover_components_that_start_later() {
     wait_until_ready(std::slice::from_ref(&node)).await;
     sleep(Duration::from_secs(3)).await;
 
+    add(&counters(&node).await, "a", 1).await;
     let bank = Pipeline::builder("bank").build().unwrap();
     node.register_pipeline(&bank);
     let orders = node.sagas("orders", order(true)).await.unwrap();
@@ -56,7 +57,8 @@ async fn metrics_cover_components_that_start_later() {
             r#"greenroom_sagas_queued{system="shop",orchestrator="orders"} 0"#,
             r#"greenroom_sagas_concurrency_limit{system="shop",orchestrator="orders"} 16"#,
             r#"greenroom_pipeline_calls_total{pipeline="bank""#,
-            r#"greenroom_raft_has_leader{system="shop",group="greenroom.timers"} 1"#,
+            r#"greenroom_raft_has_leader{system="shop",group="greenroom.events"} 1"#,
+            r#"greenroom_entity_commits_total{system="shop",name="counters"} 1"#,
             "greenroom_mailbox_max_utilization_ratio{",
         ],
     );

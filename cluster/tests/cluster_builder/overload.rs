@@ -1,16 +1,13 @@
 //! More sagas, asks and lock requests than their receivers can handle.
 
 use std::cell::{Cell, RefCell};
-use std::mem::replace;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::testkit::{ClusterFault, SimulatedCluster};
+use greenroom::testkit::ClusterFault::Partition;
 use greenroom_cluster::Cluster;
-use greenroom_protocols::event_sourcing::Journaled;
 use greenroom_protocols::saga::{
     AdmissionConfig, SagaDefinition, SagaError, SagaOutcome, Sagas, StepContext, StepError,
 };
@@ -19,7 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{
-    Count, Deployment, VOTERS, assert_contains, simulation, start, wait_until_ready,
+    CounterCalls as _, Deployment, VOTERS, assert_contains, counters, simulation, start,
+    wait_until_ready,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -294,78 +292,34 @@ async fn overloaded_entity_answers_in_time() {
     );
 }
 
-/// Counts its messages with events that are written in the background.
-struct Tally(Journaled<Count>);
-
-#[actor(remote = "shop/tally@1")]
-impl Tally {
-    #[started]
-    async fn recover(&mut self) -> ActorResult {
-        Ok(self.0.recover().await?)
-    }
-
-    #[message]
-    async fn add(&mut self, reply: Reply<u64>, ctx: &mut Context<Self>) -> ActorResult {
-        Ok(self.0.submit(1, reply, |count| count.0, ctx).await?)
-    }
-}
-
-type Tallies = Entities<String, TallyMsg>;
-
-/// Loads six entities from n0 while `fault` happens to the other nodes. Returns the number of calls
-/// that failed.
-fn submit_during(fault: impl AsyncFn(&SimulatedCluster<Tallies>)) -> usize {
-    let nodes = simulation(3, async |node: Cluster| {
-        let tallies = node.event_sourced("tallies", |_: &String, count| Tally(count));
-        tallies.await.expect("start the entities")
-    });
-    let failed = Cell::new(0);
-    nodes.run(1..2, async |sim| {
-        let tallies = sim.node(0).await;
-        sleep(6 * SECOND).await;
-        let calls = offer(300, 6, |index| {
-            let tally = tallies.get(&(index % 6).to_string());
-            let tally = tally.expect("the key is valid");
-            async move { (index % 6, tally.add().await) }
-        });
-        let fault = async {
-            sleep(SECOND).await;
-            fault(sim).await;
-        };
-        let (results, ()) = tokio::join!(calls, fault);
-        let mut latest = [0; 6];
-        for ((key, count), _) in results {
-            // An entity that had lost an acknowledged event would repeat its count.
-            match count {
-                Ok(count) => assert!(count > replace(&mut latest[key as usize], count)),
-                Err(_) => failed.set(failed.get() + 1),
-            }
-        }
-        assert!(latest.iter().all(|count| *count > 100), "{latest:?}");
-    });
-    failed.get()
-}
-
-#[test]
-fn handoff_answers_all_submitted_events() {
-    let failed = submit_during(async |sim| {
-        // A change of the log's leader would leave the outcome of the writes in flight unknown.
-        let logs = sim.cluster(0).await.inspect().await.logs;
-        let leader = logs["greenroom.events"].as_ref().unwrap();
-        sim.inject(ClusterFault::Stop(if leader.node == "n1" { 2 } else { 1 }));
-    });
-    assert_eq!(failed, 0);
-}
-
 #[test]
 fn isolated_entity_acknowledges_no_event_that_is_lost() {
-    let isolate = |node| {
-        submit_during(async |sim| {
-            let partition = ClusterFault::Partition(vec![node]);
+    let was_in_flight = Cell::new(false);
+    simulation(3, async |node: Cluster| counters(&node).await).run(0..2, async |sim| {
+        let counters = sim.node(0).await;
+        sleep(6 * SECOND).await;
+        let calls = offer(300, 6, |index| {
+            let call = counters.get(&(index % 6).to_string()).add(1);
+            call.timeout(60 * SECOND)
+        });
+        let isolate = async {
+            sleep(SECOND).await;
+            let partition = Partition(vec![1 + sim.seed() as usize % 2]);
             sim.inject_for(partition, 3 * SECOND).await;
-        })
-    };
-    assert!(isolate(1) + isolate(2) > 0, "no write was in flight");
+        };
+        let (results, ()) = tokio::join!(calls, isolate);
+        let mut counts = vec![Vec::new(); 6];
+        for (index, (count, latency)) in results.into_iter().enumerate() {
+            counts[index % 6].push(count.unwrap());
+            was_in_flight.set(was_in_flight.get() || latency > SECOND);
+        }
+        // An entity that had lost an acknowledged event would repeat its count.
+        for mut counts in counts {
+            counts.sort_unstable();
+            assert_eq!(counts, Vec::from_iter(1..=300_u64));
+        }
+    });
+    assert!(was_in_flight.get(), "no write was in flight");
 }
 
 /// Twelve clients take a lock in a loop for 10 s, and give up each wait after `patience`. Returns

@@ -1,4 +1,4 @@
-//! The actors and the in-memory deployment that the tests share.
+//! The entity and the in-memory deployment that the tests share.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -7,71 +7,53 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use futures::future::join_all;
-use greenroom::Entities;
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
+use greenroom::durable::Schedule;
 use greenroom::journal::{MemoryDisk, MemoryStorage};
 use greenroom::prelude::*;
 use greenroom::sim::FaultMix;
 use greenroom::testkit::{ClusterFault, MemoryNetwork, Simulation};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt;
 
 pub(crate) const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
 
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Count(pub(crate) u64);
+pub(crate) struct Counter;
 
-impl EventSourced for Count {
-    type Event = u64;
-
-    fn apply(&mut self, added: &u64) {
-        self.0 += added;
-    }
-}
-
-pub(crate) struct Counter(pub(crate) Journaled<Count>);
-
-#[actor(pub, remote = "shop/counter@1")]
+#[entity(pub(crate), name = "counters", state = u64, event = u64)]
 impl Counter {
-    #[started]
-    async fn recover(&mut self) -> ActorResult {
-        Ok(self.0.recover().await?)
+    fn apply(count: &mut u64, added: &u64) {
+        *count += added;
+    }
+
+    /// Stores an event even if `amount` is 0.
+    #[message]
+    fn add(&self, amount: u64, ctx: &mut EntityContext<Self>) -> u64 {
+        *ctx.persist(amount)
     }
 
     #[message]
-    async fn add(&mut self, amount: u64, reply: Reply<u64>) -> ActorResult {
-        reply.send(self.0.append(amount).await?.0);
-        Ok(())
+    fn add_after(&self, delay: Duration, amount: u64, ctx: &mut EntityContext<Self>) {
+        ctx.set_timer("later", Schedule::after(delay)).add(amount);
     }
 
     #[message]
-    async fn forward(&mut self, to: String, amount: u64) -> ActorResult {
-        let outbox = OutboxBatch::default().send("counters", &to, &amount);
-        self.0.append_with_outbox(0, outbox).await?;
-        Ok(())
-    }
-
-    #[message]
-    async fn receive(&mut self, message: OutboxMessage) -> ActorResult {
-        let outbox = OutboxBatch::consuming(&message);
-        self.0.append_with_outbox(message.decode()?, outbox).await?;
-        Ok(())
+    fn forward(&self, to: String, amount: u64, ctx: &mut EntityContext<Self>) {
+        ctx.send::<Self>(&to).add(amount);
     }
 }
 
-pub(crate) type Counters = Entities<String, CounterMsg>;
+pub(crate) type Counters = DurableEntities<Counter>;
 
 pub(crate) async fn counters(cluster: &Cluster) -> Counters {
-    let counters = cluster.event_sourced("counters", |_: &String, count| Counter(count));
-    counters.await.expect("start the counters")
+    let counters = cluster.durable::<Counter>(|_| Counter).await;
+    counters.expect("start the counters")
 }
 
 pub(crate) async fn add(counters: &Counters, key: &str, amount: u64) -> u64 {
-    let counter = counters.get(&key.to_owned()).expect("the key is valid");
-    let count = counter.add(amount).timeout(Duration::from_secs(60));
-    count.await.expect("the counter replies")
+    let call = counters.get(key).add(amount);
+    let count = call.timeout(Duration::from_secs(60)).await;
+    count.expect("the counter replies")
 }
 
 /// Configures the node `name` of a cluster of [`VOTERS`], with its replicated and its local disk.

@@ -6,17 +6,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use futures::future::join;
-use greenroom::cluster::timers::Schedule;
+use greenroom::durable::Schedule;
 use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
-use greenroom::replicated_log::{KeyValue, ReplicatedLog};
+use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom::saga::{SagaDefinition, StepError};
 use greenroom::sim::FaultMix;
 use greenroom::testkit::ClusterFault::*;
 use greenroom::testkit::{ExternalService, ServiceError, SimulatedCluster, Simulation};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::shop::{CounterCalls as _, add, assert_contains, counters};
+use crate::shop::{Counter, CounterCalls as _, add, assert_contains, counters};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -167,7 +167,7 @@ fn only_a_disk_that_has_failed_excuses_a_fatal_error() {
     Simulation::new(1, setup).run(0..1, async |sim| {
         let system = sim.cluster(0).await.system().clone();
         sim.inject(SlowDisk(0, 11 * SECOND));
-        let counter = sim.node(0).await.get(&"a".to_owned()).unwrap();
+        let counter = sim.node(0).await.get("a");
         assert!(counter.add(1).await.is_err());
         assert!(system.terminated().await.failure().is_some());
     });
@@ -283,7 +283,7 @@ fn shrinking_does_not_switch_to_another_assertion() {
 #[test]
 fn nondeterministic_data_is_reported_without_traffic() {
     let (service, runs) = (ExternalService::<u64>::new("keys"), Cell::new(0));
-    for (is_event, expected) in [(false, "keys ends with 1"), (true, "counters/a ends with")] {
+    for (is_event, expected) in [(false, "keys ends with 1"), (true, "of counters ends with")] {
         let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
         let report = report(Simulation::new(1, setup).service(&service), async |sim| {
             let run = runs.replace(runs.get() + 1);
@@ -314,6 +314,24 @@ fn nondeterminism_is_reported_with_the_first_difference() {
     assert_contains(&report, &parts);
 }
 
+struct Stuck;
+
+#[entity(name = "stuck", state = u32)]
+impl Stuck {
+    /// Sets a timer whose handler fails, and sends to a type that no node hosts.
+    #[message]
+    fn begin(&self, ctx: &mut EntityContext<Self>) {
+        let now = Schedule::after(Duration::ZERO);
+        ctx.set_timer("remind", now).remind();
+        ctx.send::<Counter>("b").add(1);
+    }
+
+    #[message]
+    fn remind(&self) -> ActorResult {
+        Err(Failure::message("down"))
+    }
+}
+
 #[test]
 fn unfinished_work_is_listed() {
     let simulation = bare(1).settle_timeout(5 * SECOND);
@@ -323,19 +341,15 @@ fn unfinished_work_is_listed() {
         let saga = SagaDefinition::<()>::builder("order").retriable("ship", [], fail);
         let orders = node.sagas("orders", saga.build().unwrap()).await.unwrap();
         orders.start("7", ()).await.unwrap();
-        // Nothing delivers the tick or the outbox message.
-        let timers = node.timers::<u32>("carts").await.unwrap();
-        let now = Schedule::after(Duration::ZERO);
-        timers.set(&1, "remind", now).await.unwrap();
-        let counter = counters(&node).await.get(&"a".to_owned()).unwrap();
-        counter.forward("b".to_owned(), 1).await.unwrap();
+        let stuck = node.durable::<Stuck>(|_| Stuck).await.unwrap();
+        stuck.get("a").begin().await.unwrap();
         sleep(SECOND).await;
     });
     let parts = [
         "has not settled 5s after the last fault",
         "saga orders/7 is running",
-        "timer \"remind\" of entity carts/1 is overdue",
-        "an outbox message to counters/b is not delivered",
+        "a timer from stuck/a to stuck/a is not delivered",
+        "a message from stuck/a to counters/b is not delivered",
     ];
     assert_contains(&report, &parts);
 }
@@ -355,11 +369,11 @@ fn lost_write_is_reported() {
 
 #[test]
 fn loss_of_all_data_is_reported_although_the_terms_repeat() {
-    let setup = async |cluster: Cluster| cluster.timers::<u32>("carts").await;
+    let setup = async |cluster: Cluster| cluster.log::<KeyValue>("prices").await;
     let report = report(Simulation::new(1, setup), async |sim| {
         for name in ["first", "second"] {
-            let later = Schedule::after(Duration::from_hours(1));
-            sim.node(0).await.set(&1, name, later).await.unwrap();
+            let put = KvCommand::Put(name.to_owned(), Vec::new());
+            sim.node(0).await.propose(&put).await.unwrap().unwrap();
             sim.inject(Crash(0));
             sim.disks(0).iter().for_each(|disk| disk.wipe());
             sim.settle().await;

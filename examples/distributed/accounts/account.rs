@@ -1,6 +1,5 @@
 //! [`Account`]: an event-sourced entity whose balance survives the loss of its node.
 
-use greenroom::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
 use greenroom::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -18,68 +17,51 @@ pub enum Event {
     Received(u64),
 }
 
-impl EventSourced for Balance {
-    type Event = Event;
+/// An account entity, which can run on any node.
+pub struct Account;
 
-    fn apply(&mut self, event: &Event) {
+#[entity(pub, name = "accounts", state = Balance, event = Event)]
+impl Account {
+    fn apply(balance: &mut Balance, event: &Event) {
         match event {
             Event::Deposited(cents) => {
-                self.cents += cents;
-                self.deposited += cents;
+                balance.cents += cents;
+                balance.deposited += cents;
             }
-            Event::Sent(cents) => self.cents -= cents,
-            Event::Received(cents) => self.cents += cents,
+            Event::Sent(cents) => balance.cents -= cents,
+            Event::Received(cents) => balance.cents += cents,
         }
-    }
-}
-
-/// An account entity, which can run on any node.
-pub struct Account {
-    pub balance: Journaled<Balance>,
-}
-
-#[actor(pub, remote = "example/account@1")]
-impl Account {
-    #[started]
-    async fn recover(&mut self) -> ActorResult {
-        Ok(self.balance.recover().await?)
     }
 
     #[message]
-    fn balance(&mut self, reply: Reply<Balance>) -> ActorResult {
-        reply.send(*self.balance.state()?);
-        Ok(())
+    fn balance(&self, ctx: &mut EntityContext<Self>) -> Balance {
+        *ctx.state()
     }
 
     /// Deposits `cents` and replies with the new balance once the deposit is durable.
     #[message]
-    async fn deposit(&mut self, cents: u64, reply: Reply<Balance>) -> ActorResult {
-        reply.send(*self.balance.append(Event::Deposited(cents)).await?);
-        Ok(())
+    fn deposit(&self, cents: u64, ctx: &mut EntityContext<Self>) -> Balance {
+        *ctx.persist(Event::Deposited(cents))
     }
 
-    /// Sends `cents` to the account `to`, and replies with whether the funds were sufficient. The
-    /// transactional outbox applies the transfer exactly once despite failures.
+    /// Sends `cents` to the account `to`, and replies with the new balance. The message is stored
+    /// with the event, so the transfer takes effect exactly once despite failures.
     #[message]
-    async fn transfer(&mut self, to: String, cents: u64, reply: Reply<bool>) -> ActorResult {
-        let has_funds = self.balance.state()?.cents >= cents;
-        if has_funds {
-            let outbox = OutboxBatch::default().send("accounts", &to, &cents);
-            self.balance
-                .append_with_outbox(Event::Sent(cents), outbox)
-                .await?;
+    fn transfer(
+        &self,
+        to: String,
+        cents: u64,
+        ctx: &mut EntityContext<Self>,
+    ) -> Result<Balance, String> {
+        if ctx.state().cents < cents {
+            return Err("insufficient funds".to_owned());
         }
-        reply.send(has_funds);
-        Ok(())
+        ctx.send::<Self>(&to).receive(cents);
+        Ok(*ctx.persist(Event::Sent(cents)))
     }
 
     #[message]
-    async fn receive(&mut self, message: OutboxMessage) -> ActorResult {
-        let (event, outbox) = (
-            Event::Received(message.decode()?),
-            OutboxBatch::consuming(&message),
-        );
-        self.balance.append_with_outbox(event, outbox).await?;
-        Ok(())
+    fn receive(&self, cents: u64, ctx: &mut EntityContext<Self>) {
+        ctx.persist(Event::Received(cents));
     }
 }

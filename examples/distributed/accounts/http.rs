@@ -5,14 +5,14 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use greenroom::prelude::*;
-use greenroom::{Entities, Outcome};
+use greenroom::Outcome;
+use greenroom::durable::{CommandError, DurableEntities};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::account::{AccountCalls as _, AccountMsg, Balance};
+use crate::account::{Account, AccountCalls as _, Balance};
 
-type Accounts = Entities<String, AccountMsg>;
+type Accounts = DurableEntities<Account>;
 type ApiResult = Result<Json<Value>, ApiError>;
 
 pub fn routes(accounts: Accounts) -> Router {
@@ -26,8 +26,11 @@ pub fn routes(accounts: Accounts) -> Router {
 /// An error response: a status code and a message.
 struct ApiError(StatusCode, String);
 
-impl From<AskError> for ApiError {
-    fn from(error: AskError) -> Self {
+impl From<CommandError> for ApiError {
+    fn from(error: CommandError) -> Self {
+        if let CommandError::Invalid(_) = error {
+            return Self(StatusCode::BAD_REQUEST, error.to_string());
+        }
         match error.outcome() {
             Outcome::Refused => Self(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -58,17 +61,12 @@ struct TransferRequest {
     amount: u32,
 }
 
-fn account(accounts: &Accounts, name: &String) -> Result<ActorRef<AccountMsg>, ApiError> {
-    let entity = accounts.get(name);
-    entity.map_err(|error| ApiError(StatusCode::BAD_REQUEST, error.to_string()))
-}
-
 fn balance_response(Balance { cents, deposited }: Balance) -> ApiResult {
     Ok(Json(json!({ "balance": cents, "deposited": deposited })))
 }
 
 async fn balance(State(accounts): State<Accounts>, Path(name): Path<String>) -> ApiResult {
-    balance_response(account(&accounts, &name)?.balance().await?)
+    balance_response(accounts.get(&name).balance().await?)
 }
 
 async fn deposit(
@@ -76,7 +74,7 @@ async fn deposit(
     Path(name): Path<String>,
     Json(DepositRequest { amount }): Json<DepositRequest>,
 ) -> ApiResult {
-    balance_response(account(&accounts, &name)?.deposit(amount.into()).await?)
+    balance_response(accounts.get(&name).deposit(amount.into()).await?)
 }
 
 async fn transfer(
@@ -84,12 +82,6 @@ async fn transfer(
     Path(name): Path<String>,
     Json(TransferRequest { to, amount }): Json<TransferRequest>,
 ) -> ApiResult {
-    let from = account(&accounts, &name)?;
-    match from.transfer(to, amount.into()).await? {
-        true => balance_response(from.balance().await?),
-        false => Err(ApiError(
-            StatusCode::CONFLICT,
-            "insufficient funds".to_owned(),
-        )),
-    }
+    let sent = accounts.get(&name).transfer(to, amount.into()).await?;
+    balance_response(sent.map_err(|reason| ApiError(StatusCode::CONFLICT, reason))?)
 }

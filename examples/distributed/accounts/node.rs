@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use greenroom::Entities;
-use greenroom::event_sourcing::{Journaled, OutboxRelay, ReplicatedEventStore};
+use greenroom::durable::store::ReplicatedEntityStore;
+use greenroom::durable::{DurableConfig, DurableEntities, EntityRuntime};
 use greenroom::replicated_log::{ReplicatedLog, StateMachine};
 use greenroom::sharding::{MemberId, Sharding};
 use greenroom_support::processes::{NodeSpec, RunningNode};
@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::time::{interval, sleep};
 
 use crate::ACCOUNTS;
-use crate::account::{Account, AccountCalls as _, AccountMsg};
+use crate::account::{Account, AccountCalls as _};
 use crate::http::routes;
 
 /// The status that a node reports to the parent process.
@@ -53,14 +53,10 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
 
     let sharding = Sharding::builder(&runtime.node, "bank").coordinator_log(&shard_log);
     let sharding = sharding.start(&runtime.system).await?;
-    let store = Arc::new(ReplicatedEventStore::new(&event_log, "accounts"));
-    let entity_store = Arc::clone(&store);
-    let accounts = sharding.entities("accounts", move |name: &String, lease| Account {
-        balance: Journaled::new(&entity_store, name, lease),
-    });
+    let store = Arc::new(ReplicatedEntityStore::new(&event_log));
+    let entities = EntityRuntime::new(&runtime.system, &sharding, store);
+    let accounts = entities.start(DurableConfig::default(), |_| Account);
     let accounts = accounts.await?;
-    let relay = OutboxRelay::new(&store, &accounts, AccountMsg::Receive).sharding(&sharding);
-    relay.start(&runtime.system, "outbox-relay").await?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let http_address = listener.local_addr()?.to_string();
     let server = axum::serve(listener, routes(accounts.clone()));
@@ -130,15 +126,13 @@ async fn report_status(
 /// Deposits one cent at a time into the account `number` and counts the acknowledgments. Transfers
 /// every second cent to the next account.
 async fn run_client(
-    accounts: &Entities<String, AccountMsg>,
+    accounts: &DurableEntities<Account>,
     number: usize,
     status: &RefCell<NodeStatus>,
 ) {
+    let account = accounts.get(&number.to_string());
     let next = ((number + 1) % ACCOUNTS).to_string();
     for iteration in 0_u64.. {
-        let Ok(account) = accounts.get(&number.to_string()) else {
-            return;
-        };
         let deposit = account.deposit(1).timeout(Duration::from_secs(1));
         if let Ok(balance) = deposit.await {
             let status = &mut *status.borrow_mut();

@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 use super::view::{Stored, View};
 use crate::journal::StorageError;
 
-/// The size of the buffered changes above which they are written. A larger buffer changes more
-/// entries per page that it writes, but the replica may have to wait for the whole write.
+/// The default size of the buffer. A larger one changes more entries per page that it writes, but
+/// the replica may have to wait for the whole write.
 const BUFFER_SIZE: usize = 1 << 20;
 
 /// The memory that a buffered change needs besides its key and value.
@@ -33,6 +33,8 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 pub(crate) struct DiskMap {
     view: View,
     buffer_size: usize,
+    /// The size of the buffered changes above which they are written.
+    buffer_limit: usize,
     directory: Option<PathBuf>,
     /// Whether the file belongs to another map, so that changes must stay in memory.
     is_fork: bool,
@@ -45,7 +47,13 @@ pub(crate) struct DiskMap {
 impl DiskMap {
     /// Returns an empty map, which creates its file in `directory` once it outgrows its buffer.
     pub(crate) fn new(directory: &Path) -> Self {
+        Self::with_buffer(directory, BUFFER_SIZE)
+    }
+
+    /// Like [`new`](Self::new), with a buffer of `size` bytes.
+    pub(crate) fn with_buffer(directory: &Path, size: usize) -> Self {
         Self {
+            buffer_limit: size,
             directory: Some(directory.to_owned()),
             ..Self::default()
         }
@@ -57,6 +65,7 @@ impl DiskMap {
         Self {
             view: self.view.clone(),
             buffer_size: self.buffer_size,
+            buffer_limit: self.buffer_limit,
             directory: self.directory.clone(),
             is_fork: true,
             flush: None,
@@ -84,10 +93,6 @@ impl DiskMap {
     fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         let value = self.view.get(key, read);
         value.map_err(|error| self.fail(error)).ok()?
-    }
-
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.read(key, |_| ()).is_some()
     }
 
     /// Returns the [decoded](Self::decode) value of `key`.
@@ -157,7 +162,7 @@ impl DiskMap {
             self.view.buffer.remove(key)
         };
         self.buffer_size -= previous.as_ref().map_or(0, size);
-        if self.buffer_size > BUFFER_SIZE && !self.is_fork {
+        if self.buffer_size > self.buffer_limit && !self.is_fork {
             self.flush();
         }
     }
@@ -239,7 +244,10 @@ mod tests {
                     model.insert(key.to_vec(), value);
                 }
             }
-            assert_eq!(map.contains(&last), model.contains_key(&last[..]));
+            assert_eq!(
+                map.read(&last, |_| ()).is_some(),
+                model.contains_key(&last[..])
+            );
             let expected = model.range(key.to_vec()..=last.to_vec()).take(4);
             assert!(
                 entries(&map, &key, Bound::Included(&last), 4)

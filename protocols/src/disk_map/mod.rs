@@ -21,3 +21,4 @@ mod snapshot;
 mod view;
 
 pub(crate) use map::{DiskMap, encode};
+pub(crate) use snapshot::read_entries;

@@ -26,11 +26,8 @@ impl DiskMap {
     /// Creates a map from the remaining records of a snapshot.
     pub(crate) fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
         let mut map = Self::new(reader.scratch_directory());
-        while !reader.is_at_end() {
-            let block: Bytes = reader.read(BLOCK_VERSION, |other| other.unsupported())?;
-            map.insert_block(&block)?;
-        }
-        Ok(map)
+        read_entries(reader, |key, value| map.insert(key, value))?;
+        map.check().map(|()| map).map_err(codec_error)
     }
 
     fn write_blocks(
@@ -53,15 +50,27 @@ impl DiskMap {
         self.check().map_err(codec_error)?;
         write(block.into())
     }
+}
 
-    fn insert_block(&mut self, mut block: &[u8]) -> Result<(), CodecError> {
-        while !block.is_empty() {
-            let ((key, value), rest) = postcard::take_from_bytes(block).map_err(codec_error)?;
-            self.insert(key, value);
-            block = rest;
-        }
-        self.check().map_err(codec_error)
+/// Calls `visit` with the entries in the remaining records of a snapshot, of one or more maps.
+pub(crate) fn read_entries(
+    reader: &mut SnapshotReader<'_>,
+    mut visit: impl FnMut(&[u8], &[u8]),
+) -> Result<(), CodecError> {
+    while !reader.is_at_end() {
+        let block: Bytes = reader.read(BLOCK_VERSION, |other| other.unsupported())?;
+        read_block(&block, &mut visit)?;
     }
+    Ok(())
+}
+
+fn read_block(mut block: &[u8], mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), CodecError> {
+    while !block.is_empty() {
+        let ((key, value), rest) = postcard::take_from_bytes(block).map_err(codec_error)?;
+        visit(key, value);
+        block = rest;
+    }
+    Ok(())
 }
 
 fn codec_error(error: impl Display) -> CodecError {
@@ -85,7 +94,7 @@ impl<'de> Deserialize<'de> for DiskMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut map = Self::default();
         for block in Vec::<Bytes>::deserialize(deserializer)? {
-            map.insert_block(&block).map_err(de::Error::custom)?;
+            read_block(&block, |key, value| map.insert(key, value)).map_err(de::Error::custom)?;
         }
         Ok(map)
     }

@@ -203,7 +203,7 @@ impl EntityActor {
             }
             activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
             let backlog_factor = 1 + usize::from(matches!(origin, Origin::Message));
-            self.last_write = host.commit(self.ownership, commit, (&self.key, backlog_factor))?;
+            self.last_write = host.commit(self.ownership, commit, backlog_factor)?;
         }
         for (follower, updates) in activation.finish(prepared) {
             self.respond(follower, Ok(updates));

@@ -29,9 +29,10 @@ pub struct DurableConfig {
     pub request_retention: Duration,
     /// The most timers of one entity. Default: 100.
     pub max_timers: usize,
-    /// The most undelivered messages, of which one sender can have a tenth. Beyond that, a command
-    /// that sends a message is refused as overloaded. The handler of a message is refused only at
-    /// twice the limit, so that entities that send to each other can drain. Default: 500,000.
+    /// The most undelivered messages. One sender can have a tenth of them, and half of those for
+    /// one recipient. Beyond that, a command that sends a message is refused as overloaded. The
+    /// handler of a message is refused only at twice the limits, so that entities that send to each
+    /// other can drain. Messages count once they are durable. Default: 500,000.
     pub max_backlog: usize,
     /// The most messages that are on their way to one recipient. Default: 32.
     pub max_in_flight: usize,
@@ -82,6 +83,13 @@ impl DurableConfig {
             ),
             ("delivery_timeout", self.delivery_timeout.is_zero()),
             ("max_attempts", self.max_attempts == 0),
+            (
+                "retry_delays",
+                self.retry_delays
+                    .start()
+                    .min(self.retry_delays.end())
+                    .is_zero(),
+            ),
         ];
         settings.into_iter().find(|it| it.1).map(|it| it.0)
     }

@@ -170,7 +170,7 @@ impl Host {
             if is_parked && let Some(suppressed) = self.admit_warning("parked") {
                 tracing::error!(
                     entity_type, sender, %to, attempts, error, suppressed,
-                    "parked a message that keeps failing; see `EntityRuntime::parked`"
+                    "parked a message that keeps failing; see `greenroom parked list`"
                 );
             } else if attempts >= QUIET_ATTEMPTS
                 && let Some(suppressed) = self.admit_warning("failed")

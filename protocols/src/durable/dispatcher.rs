@@ -206,11 +206,13 @@ impl Dispatcher {
         }
     }
 
-    /// Returns whether `sender` may send more, with the limits multiplied by `factor`.
-    pub(super) fn has_room(&self, sender: &str, factor: usize) -> bool {
+    /// Returns whether a message may be added to `route`, with the limits multiplied by `factor`.
+    /// A channel has half of its sender's share, so one that is parked leaves room for the others.
+    pub(super) fn has_room(&self, route: &Route, factor: usize) -> bool {
         let limit = self.config.max_backlog.saturating_mul(factor);
-        let own = self.senders.get(sender).map_or(0, |sender| sender.messages);
-        self.messages < limit && own < limit.div_ceil(10)
+        let of_sender = self.senders.get(&route.sender).map_or(0, |it| it.messages);
+        let of_channel = self.channels.get(route).map_or(0, |it| it.queue.len());
+        self.messages < limit && of_sender < limit.div_ceil(10) && of_channel < limit.div_ceil(20)
     }
 
     /// Returns how many due timers to read from the store. Those that wait for a slow entity or

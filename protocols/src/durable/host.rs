@@ -239,21 +239,22 @@ impl Host {
         shard.calls.insert(id, call);
     }
 
-    /// Adds the commit of the entity `sender` to the next write, and returns its sequence number.
+    /// Adds the commit of an entity to the next write, and returns its sequence number.
     /// `backlog_factor` multiplies the limit of undelivered messages.
     pub(super) fn commit(
         &self,
         ownership: Ownership,
         commit: Commit,
-        (sender, backlog_factor): (&str, usize),
+        backlog_factor: usize,
     ) -> Result<u64, Refusal> {
         let mut state = self.state.lock();
-        if !commit.messages.is_empty() && !state.dispatcher.has_room(sender, backlog_factor) {
+        let mut routes = commit.messages.iter().map(|(route, _)| route);
+        if let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor)) {
             state.counters.refusals += 1;
             return Err(Refusal::Overloaded(format!(
-                "too many messages of {}/{sender} or of its type are undelivered; look for slow \
-                 recipients and parked messages, or raise `max_backlog`",
-                self.name
+                "the backlog has no room for a message from {}/{} to {}; look for slow recipients \
+                 and parked messages, or raise `max_backlog`",
+                self.name, route.sender, route.to
             )));
         }
         let sequence = self.push(&mut state, ownership, commit)?;

@@ -52,7 +52,7 @@ impl Host {
         });
         for (shard, epoch) in (0..).zip(epochs).filter_map(|(i, it)| Some((i, it?))) {
             state.shards.entry(shard).or_insert_with(|| {
-                let token = runtime.system.random();
+                let token = runtime.sharding.unique_number(&runtime.system);
                 Shard::new(shard, Owner { epoch, token })
             });
         }

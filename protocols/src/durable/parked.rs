@@ -1,6 +1,9 @@
 //! [`ParkedMessage`], and how an operator lists, retries and discards them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
 
 use super::client::{CommandError, DEFAULT_TIMEOUT, Target};
 use super::dispatcher::Route;
@@ -38,14 +41,14 @@ impl EntityRuntime {
     ///
     /// # Errors
     ///
-    /// Fails if the store cannot be read.
+    /// Fails if the store or the shard coordinator is unavailable.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: it has no side effects.
     pub async fn parked(&self, limit: usize) -> Result<Vec<ParkedMessage>, CommandError> {
         let mut parked = Vec::new();
-        for entity_type in self.0.sharding.entity_types() {
+        for entity_type in self.entity_types().await? {
             let scan = |shard| Scan {
                 shard,
                 keys: ShardKey::parked(),
@@ -98,6 +101,21 @@ impl EntityRuntime {
         self.resolve(id, Resolution::Discard).await
     }
 
+    /// Returns the entity types of the cluster. An outdated list would hide parked messages.
+    async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
+        let (sharding, deadline) = (&self.0.sharding, Instant::now() + DEFAULT_TIMEOUT);
+        loop {
+            let changed = sharding.routes_changed();
+            if sharding.has_lease() {
+                return Ok(sharding.entity_types());
+            }
+            if timeout_at(deadline, changed).await.is_err() && !sharding.has_lease() {
+                let text = "this node cannot reach the shard coordinator";
+                return Err(CommandError::Unavailable(text.to_owned()));
+            }
+        }
+    }
+
     async fn resolve(&self, id: &str, action: Resolution) -> Result<bool, CommandError> {
         let parse = || {
             let (numbers, sender) = id.split_once('@')?;
@@ -112,7 +130,7 @@ impl EntityRuntime {
                 format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
             CommandError::Invalid(greenroom::codec::CodecError::new(text))
         })?;
-        if !self.0.sharding.entity_types().contains(entity_type) {
+        if !self.entity_types().await?.contains(entity_type) {
             return Ok(false);
         }
         let target = Target {

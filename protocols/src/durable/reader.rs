@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
-use greenroom::Failure;
 use tokio::sync::oneshot;
 
 use super::host::{Host, State, not_owned};
@@ -107,9 +106,7 @@ impl Host {
 
     fn on_page(&self, (scan, sender): Read, page: Page) {
         if Some(page.sequence) < scan.sequence {
-            let (shard, gap) = (scan.shard, Rejection::Gap(page.sequence));
-            let text = format!("cannot read shard {shard} of {:?}: {gap}", self.name);
-            self.runtime.0.system.fail(Failure::message(&text));
+            let text = self.on_lost_writes("read", scan.shard, Rejection::Gap(page.sequence));
             drop(sender.send(Err(Refusal::Unavailable(text))));
         } else if page.records.is_empty() && page.has_more {
             self.state.lock().reads.push_back((scan, sender));

@@ -29,6 +29,9 @@ const PARKED: u8 = 1;
 const QUEUE: u8 = 2;
 const ENTITIES: u8 = 3;
 
+/// The keys below this one are those of calls, parked messages and undelivered messages.
+pub(super) const FIRST_LASTING_KEY: &[u8] = &[QUEUE, 0, 0, 0, 0, 0, 0, 0, 1];
+
 const TIMER: u8 = 0;
 const SNAPSHOT: u8 = 1;
 const EVENT: u8 = 2;

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
-use std::panic::AssertUnwindSafe;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use greenroom::panic::catch_panic;
 use greenroom::{ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System, codec};
 use parking_lot::RwLock;
 use serde::Serialize;
@@ -94,7 +96,7 @@ impl EntityRuntime {
             registry: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
-            session: system.random(),
+            session: sharding.unique_number(system),
             started_at: Instant::now(),
             next_call: AtomicU64::new(0),
         }));
@@ -180,12 +182,18 @@ impl EntityRuntime {
             host().run_timers().boxed(),
             host().run_delivery().boxed(),
         ];
-        for task in tasks {
+        for mut task in tasks {
             let (system, entities) = (self.0.system.clone(), entities.clone());
             self.0.system.spawn_task(async move {
-                let task = AssertUnwindSafe(task).catch_unwind();
-                if let Either::Left(_) = select(task, pin!(entities.terminated())).await {
-                    let text = format!("a task of the entities {:?} panicked", entities.name());
+                let panic = poll_fn(|cx| match catch_panic(|| task.as_mut().poll(cx)) {
+                    Ok(_) => Poll::Pending,
+                    Err(panic) => Poll::Ready(panic),
+                });
+                if let Either::Left((panic, _)) = select(panic, pin!(entities.terminated())).await {
+                    let text = format!(
+                        "a task of the entities {:?} panicked: {panic}",
+                        entities.name()
+                    );
                     system.fail(Failure::message(text));
                 }
             });

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::Failure;
 use tokio::time::sleep;
 
 use super::host::{Host, MAX_UNWRITTEN_SIZE, State, not_owned};
@@ -14,7 +13,7 @@ use super::shard::{Commit, Waiter, lower};
 use super::store::{Rejection, ShardWrite};
 use super::wire::Refusal;
 use crate::host::Retry;
-use crate::journal::StorageError;
+use crate::journal::{JournalError, StorageError};
 
 pub(super) const RETRY_DELAYS: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(500);
@@ -54,12 +53,24 @@ impl Host {
     pub(super) fn describe_error(&self, action: &'static str, error: StorageError) -> String {
         let text = format!("cannot {action} the entities {:?}: {error}", self.name);
         if error.is_data_loss() {
-            self.runtime.0.system.fail(error);
+            self.runtime.0.system.fail(JournalError::Storage(error));
         } else if let Some(suppressed) = self.admit_warning(action) {
             let entity_type = &*self.name;
             tracing::warn!(entity_type, %error, suppressed, "cannot {action} entities; retrying");
         }
         text
+    }
+
+    /// Fails the node, because `shard` lacks acknowledged writes. Returns the text for callers.
+    pub(super) fn on_lost_writes(
+        &self,
+        action: &'static str,
+        shard: u32,
+        gap: Rejection,
+    ) -> String {
+        let mut error = StorageError::new(format!("shard {shard} of {:?}: {gap}", self.name));
+        error.is_data_loss = true;
+        self.describe_error(action, error)
     }
 
     fn on_written(&self, writes: &[Arc<ShardWrite>], results: Vec<Result<(), Rejection>>) {
@@ -80,8 +91,7 @@ impl Host {
         }
         drop(state);
         if let Some((shard, rejection)) = gap {
-            let text = format!("cannot write shard {shard} of {:?}: {rejection}", self.name);
-            self.runtime.0.system.fail(Failure::message(text));
+            self.on_lost_writes("write", shard, rejection);
         }
         if was_full {
             self.changed.notify_waiters();

@@ -80,7 +80,8 @@ pub struct ClusterInfo {
 impl ClusterInfo {
     fn add_samples(&mut self, kind: &str, name: String, samples: Vec<Sample>) {
         let components = self.statistics.entry(kind.to_owned()).or_default();
-        components.insert(name, samples);
+        // Sharding and the durable entities both report on an entity type.
+        components.entry(name).or_default().extend(samples);
     }
 }
 

@@ -36,14 +36,6 @@ pub(crate) struct WriteCompleted {
 #[derive(Debug)]
 pub(super) enum WriterMsg {
     Write(Vec<WriteOp>, WriteWaiter),
-    /// Applies a write only if none of the given key ranges contains a record, and replies whether
-    /// they were all empty.
-    WriteIfVacant(
-        Vec<RangeInclusive<RecordKey>>,
-        Vec<WriteOp>,
-        WriteWaiter,
-        Reply<Result<bool, StorageError>>,
-    ),
     /// Reads the next page of a scan.
     Scan(Scan, Reply<Result<Page, StorageError>>),
     /// Reads the records with these keys, without waiting for pending writes.
@@ -181,26 +173,6 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
     async fn handle(&mut self, message: WriterMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             WriterMsg::Write(ops, waiter) => self.write(ops, waiter, ctx).await?,
-            WriterMsg::WriteIfVacant(ranges, ops, waiter, reply) => {
-                // Syncing for every check would defeat group commit.
-                let is_checked =
-                    |journal| ranges.iter().any(|range| range.start().journal == journal);
-                if self
-                    .pending_ops
-                    .iter()
-                    .map(WriteOp::journal)
-                    .any(is_checked)
-                {
-                    self.flush(ctx).await?;
-                }
-                let is_vacant = ranges.into_iter().try_fold(true, |is_vacant, range| {
-                    Ok(is_vacant && self.read(range, 0, ctx)?.is_empty())
-                });
-                if is_vacant == Ok(true) {
-                    self.write(ops, waiter, ctx).await?;
-                }
-                reply.send(is_vacant);
-            }
             WriterMsg::Scan(scan, reply) => {
                 self.flush(ctx).await?;
                 self.scans.register(&scan);

@@ -166,10 +166,7 @@ impl Actor for SharedWriter {
                 self.flush().await?;
                 reply.send(self.storage.read(keys, max_bytes).await);
             }
-            WriterMsg::Write(..)
-            | WriterMsg::WriteIfVacant(..)
-            | WriterMsg::Scan(..)
-            | WriterMsg::ReadEach(..) => {
+            WriterMsg::Write(..) | WriterMsg::Scan(..) | WriterMsg::ReadEach(..) => {
                 return Err(StorageError::new("a shared journal does not support this").into());
             }
         }

@@ -192,25 +192,6 @@ impl JournalStore {
         let page = ask(&self.writer, |reply| WriterMsg::Scan(scan, reply)).await?;
         Ok(page.verify()?)
     }
-
-    /// Writes to several journals atomically, unless there is a record in one of the `vacant`
-    /// ranges. Returns whether it wrote.
-    pub(crate) async fn write_if_vacant(
-        &self,
-        vacant: Vec<RangeInclusive<RecordKey>>,
-        batches: Vec<(Journal, WriteBatch)>,
-    ) -> Result<bool, JournalError> {
-        let batches = batches.into_iter();
-        let ops = batches.flat_map(|(journal, batch)| batch.into_ops(journal.id));
-        let (tx, rx) = oneshot::channel();
-        let ops = ops.collect();
-        let write = |reply| WriterMsg::WriteIfVacant(vacant, ops, WriteWaiter::Task(tx), reply);
-        let is_vacant = ask(&self.writer, write).await?;
-        if is_vacant {
-            PendingWrite(rx).await?;
-        }
-        Ok(is_vacant)
-    }
 }
 
 /// Sends a request to `writer`. It ignores the caller's deadline, whose expiry would look like a

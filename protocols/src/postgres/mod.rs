@@ -61,6 +61,15 @@ pub enum PostgresError {
          start them with a higher cluster ID"
     )]
     DataLost(String),
+    /// The schema has data in a format that this release cannot read. It is left untouched.
+    #[error(
+        "the table {table:?} has data in a format that this release cannot read; use the release \
+         that wrote it, or another schema"
+    )]
+    IncompatibleSchema {
+        /// The name of the table.
+        table: String,
+    },
 }
 
 impl PostgresError {
@@ -87,7 +96,7 @@ impl PostgresError {
         // that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "57", "53300", "55P03", "25006", "25P03"];
         match self {
-            Self::Config { .. } | Self::DataLost(_) => false,
+            Self::Config { .. } | Self::DataLost(_) | Self::IncompatibleSchema { .. } => false,
             Self::Request(error) => error.code().is_none_or(|state| {
                 TRANSIENT
                     .iter()

@@ -89,6 +89,19 @@ impl Sharding {
         self.routing.changed.notified()
     }
 
+    /// Returns whether this node's copy of the shard map is current.
+    pub(crate) fn has_lease(&self) -> bool {
+        self.routing.has_lease()
+    }
+
+    /// Returns a random number. It depends on the node's name and generation, because systems with
+    /// a fixed seed draw the same numbers, also after a restart.
+    pub(crate) fn unique_number(&self, system: &System) -> u64 {
+        let node = &self.routing.node;
+        let name = u64::from(crc32c::crc32c(node.name().as_bytes())) << 32;
+        system.random() ^ name ^ node.generation().number()
+    }
+
     pub(crate) fn shard_count(&self) -> u32 {
         self.routing.config.shard_count
     }

@@ -120,6 +120,10 @@ impl RoutingTable {
         region.entity_types().map(str::to_owned).collect()
     }
 
+    pub(super) fn has_lease(&self) -> bool {
+        self.started_at.elapsed() < self.region.lock().lease_expiry()
+    }
+
     pub(super) fn shard_of(&self, key: &(impl Display + ?Sized)) -> u32 {
         shard_of(&key.to_string(), self.config.shard_count)
     }

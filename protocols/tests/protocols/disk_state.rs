@@ -1,4 +1,4 @@
-//! Replicated events and sagas that outgrow the memory buffer of their state machine.
+//! Replicated entities and sagas that outgrow the memory buffer of their state machine.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,46 +7,71 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use greenroom::durable::store::{
+    EntityStore, EntityStoreState, Owner, Rejection, ReplicatedEntityStore, Scan, ShardWrite,
+};
 use greenroom::remote::{Node, NodeBuilder};
 use greenroom::{System, testkit};
-use greenroom_protocols::event_sourcing::{
-    AppendRequest, EncodedRecord, EventError, EventStore, EventStoreState, EventStream,
-    OutboxBatch, ReplicatedEventStore,
-};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::{
     SagaDefinition, SagaOutcome, SagaStore, Sagas, StepContext, StepError,
 };
 use greenroom_protocols::sharding::Sharding;
-use greenroom_protocols::{Epoch, Fenced};
 
 use crate::replicated_log::support::{NODES, TestReplicas};
 
-/// The size of an event or of a step's record. The buffer holds 32 of them.
+/// The size of a step's record. The buffer of the sagas holds 32 of them.
 const RECORD_SIZE: usize = 32 << 10;
 
 fn record(number: u64) -> Vec<u8> {
     number.to_be_bytes().repeat(RECORD_SIZE / 8)
 }
 
-fn request(expected_seq: u64, number: u64) -> AppendRequest {
-    AppendRequest {
-        expected_seq,
-        events: vec![EncodedRecord(record(number))],
-        snapshot: None,
-        outbox: OutboxBatch::default(),
+const OWNER: Owner = Owner { epoch: 2, token: 0 };
+
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The buffer of the entities holds 85 of these.
+fn value(number: u64) -> Vec<u8> {
+    record(number).repeat(3)
+}
+
+/// Each key is a prefix of later ones. Every tenth is in the range of the short-lived records.
+fn key(number: u64) -> Vec<u8> {
+    let byte = if number.is_multiple_of(10) { 0 } else { b'k' };
+    vec![byte; number as usize]
+}
+
+/// Returns the write with the sequence number `number`, which adds a record.
+fn put(number: u64) -> ShardWrite {
+    ShardWrite {
+        owner: OWNER,
+        sequence: number,
+        changes: BTreeMap::from([(key(number), Some(value(number)))]),
+        ..ShardWrite::default()
     }
 }
 
-async fn append(
-    store: &ReplicatedEventStore,
-    entity: &str,
-    epoch: u64,
-    request: AppendRequest,
-) -> Result<(), EventError> {
-    let request = Fenced::new(Epoch::new(0, epoch), request);
-    store.append(entity, request).await
+async fn read_all(store: &ReplicatedEntityStore, entity_type: &str) -> Records {
+    let mut records = Records::new();
+    loop {
+        let next = records
+            .last_key_value()
+            .map(|it| [&it.0[..], &[0]].concat());
+        let scans = [Scan {
+            shard: 0,
+            keys: next.unwrap_or_default()..vec![u8::MAX],
+            limit: 50,
+            sequence: None,
+        }];
+        let pages = store.read(entity_type, &scans).await;
+        let page = pages.expect("the store is available").remove(0);
+        records.extend(page.records);
+        if !page.has_more {
+            return records;
+        }
+    }
 }
 
 /// Starts the node and returns it with its journals on `disk`.
@@ -71,25 +96,24 @@ async fn start_log<A: StateMachine>(
 }
 
 #[test]
-fn events_epochs_and_outbox_survive_restart_and_reach_an_empty_follower() {
+fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
     testkit::run_cluster(1, async |cluster| {
-        let replicas = TestReplicas::<EventStoreState>::start(cluster).await;
-        let open = |node, entity_type| ReplicatedEventStore::new(&replicas.log(node), entity_type);
-        let store = open(replicas.wait_for_leader().await, "a");
-        let mut model = BTreeMap::<_, EventStream>::new();
-        for number in 0..200 {
-            // Each key is a prefix of the next.
-            let entity = "k".repeat(number as usize % 9);
-            let stream = model.entry(entity.clone()).or_default();
-            let mut request = request(stream.len(), number);
-            request.snapshot = (number % 25 == 0).then(|| EncodedRecord(record(!number)));
-            request.outbox = match number {
-                1..=3 => OutboxBatch::default().send("a", "k", &number),
-                150 => OutboxBatch::consuming(&store.pending_messages(None).await.unwrap()[1]),
-                _ => OutboxBatch::default(),
-            };
-            append(&store, &entity, 2, request.clone()).await.unwrap();
-            stream.append(request).unwrap();
+        let replicas = TestReplicas::<EntityStoreState>::start(cluster).await;
+        let store = ReplicatedEntityStore::new(&replicas.log(replicas.wait_for_leader().await));
+        assert_eq!(store.claim("a", 1, &[(0, OWNER)]).await.unwrap(), [Ok(0)]);
+        let mut model = Records::new();
+        for number in 1..=200 {
+            let mut write = put(number);
+            model.insert(key(number), value(number));
+            // The later deletions hit records that are already in the file.
+            if number % 25 == 0 {
+                let (keys, single) = (key(number / 2)..key(number / 2 + 3), key(number / 25));
+                model.retain(|it, _| !keys.contains(it) && *it != single);
+                write.deleted_ranges.push(keys);
+                write.changes.insert(single, None);
+            }
+            let written = store.write("a", &[Arc::new(write)]).await;
+            assert_eq!(written.unwrap(), [Ok(())]);
         }
         cluster.restart("bea").await;
         let members = NODES.map(|name| (name, MemberKind::Voter));
@@ -98,27 +122,19 @@ fn events_epochs_and_outbox_survive_restart_and_reach_an_empty_follower() {
         while replicas.log("dan").read(|_| ()).await.is_err() {}
 
         for node in ["ann", "bea", "dan"] {
-            let store = open(node, "a");
-            let stale = store.load("k", Epoch::new(0, 1)).await;
-            assert_eq!(stale, Err(EventError::OwnershipLost));
-            for (entity, stream) in &model {
-                let loaded = store.load(entity, Epoch::new(0, 2)).await.unwrap();
-                assert!(loaded == *stream, "{entity:?} differs on {node}");
-            }
-            let conflict = append(&store, "k", 2, request(0, 0)).await;
-            assert_eq!(conflict, Err(EventError::SequenceConflict));
-            let pending = store.pending_messages(None).await.unwrap();
-            let payloads = pending.iter().map(|it| it.decode::<u64>().unwrap());
-            assert!(payloads.eq([1, 3]), "{pending:?}");
-            let rest = store.pending_messages(Some(pending[0].id.clone())).await;
-            assert_eq!(rest.unwrap(), pending[1..]);
-            assert_eq!(open(node, "").pending_messages(None).await, Ok(Vec::new()));
+            let store = ReplicatedEntityStore::new(&replicas.log(node));
+            assert!(read_all(&store, "a").await == model, "{node} differs");
+            assert!(read_all(&store, "").await.is_empty());
+            let stale = store.claim("a", 1, &[(0, Owner::default())]).await;
+            assert_eq!(stale.unwrap(), [Err(Rejection::Fenced(2))]);
+            let gap = store.write("a", &[Arc::new(put(202))]).await;
+            assert_eq!(gap.unwrap(), [Err(Rejection::Gap(200))]);
         }
     });
 }
 
 #[test]
-fn file_error_halts_the_replica_and_loses_no_event() {
+fn file_error_halts_the_replica_and_loses_no_write() {
     let parent = tempfile::tempdir().unwrap();
     let (directory, disk) = (parent.path().join("scratch"), MemoryDisk::default());
     let latest = Rc::new(RefCell::new(None));
@@ -127,14 +143,15 @@ fn file_error_halts_the_replica_and_loses_no_event() {
         let start = async move |system: System, node: NodeBuilder| {
             let node = start_node(&system, node, &disk).await;
             let log = start_log(&system, &node, "events", &scratch).await;
-            started.replace(Some((system, ReplicatedEventStore::new(&log, "a"))));
+            started.replace(Some((system, ReplicatedEntityStore::new(&log))));
         };
         cluster.start("ann", start).await;
         let (system, store) = latest.take().unwrap();
-        let mut count = 0;
-        while append(&store, "k", 1, request(count, count)).await.is_ok() {
+        assert_eq!(store.claim("a", 1, &[(0, OWNER)]).await.unwrap(), [Ok(0)]);
+        let mut count = 1;
+        while store.write("a", &[Arc::new(put(count))]).await.is_ok() {
             count += 1;
-            assert!(count < 100, "the replica should have halted");
+            assert!(count < 200, "the replica should have halted");
         }
         let failure = format!("{:#}", system.failed().await);
         let expected = format!("file of the state machine in {}", directory.display());
@@ -143,14 +160,9 @@ fn file_error_halts_the_replica_and_loses_no_event() {
         std::fs::create_dir(&directory).unwrap();
         cluster.restart("ann").await;
         let (_, store) = latest.take().unwrap();
-        let events = store.load("k", Epoch::new(0, 1)).await.unwrap().events;
-        // The failed append was committed before it was applied.
-        assert!(
-            events
-                .into_iter()
-                .map(|it| it.0)
-                .eq((0..=count).map(record))
-        );
+        // The failed write was committed before it was applied.
+        let expected: Records = (1..=count).map(|it| (key(it), value(it))).collect();
+        assert!(read_all(&store, "a").await == expected);
     });
 }
 

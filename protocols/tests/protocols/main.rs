@@ -5,7 +5,7 @@ mod choreography;
 mod consistency;
 mod disk;
 mod disk_state;
-mod event_sourcing;
+mod durable;
 mod fatal;
 mod inspect;
 mod journal;

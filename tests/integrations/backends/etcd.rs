@@ -96,9 +96,9 @@ async fn nodes_find_each_other_and_share_entities_without_files() {
     assert!(lock_token(&nodes[0]).await < lock_token(&nodes[2]).await);
     assert!(!dir.path().join("data").exists());
 
-    let counters = nodes[0].event_sourced("counters", |_: &String, count| Counter(count));
+    let counters = nodes[0].durable(|_| Counter);
     let error = counters.await.err().unwrap().to_string();
-    assert_contains(&error, &["`postgres.url`", "stores no events"]);
+    assert_contains(&error, &["`postgres.url`", "give a database"]);
     let backup = nodes[0].backup(Store::Replicated, tokio::io::sink()).await;
     assert_contains(&backup.unwrap_err().to_string(), &["etcdctl snapshot save"]);
     let error = nodes[0].paxos::<u64>("plan").await.unwrap_err().to_string();

@@ -224,7 +224,7 @@ async fn replaced_entry_is_a_fatal_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd and PostgreSQL"]
-async fn events_and_decisions_are_in_postgres_and_outlast_all_nodes() {
+async fn entities_and_decisions_are_in_postgres_and_outlast_all_nodes() {
     let etcd = etcd::Server::start();
     let server = postgres::Server::start_with_options("-c fsync=off").unwrap();
     for (name, run) in [("n1", 1), ("n2", 2)] {
@@ -252,7 +252,7 @@ async fn events_and_decisions_are_in_postgres_and_outlast_all_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd and PostgreSQL"]
-async fn database_can_be_added_until_timers_or_decisions_are_in_etcd() {
+async fn database_can_be_added_until_decisions_are_in_etcd() {
     let etcd = etcd::Server::start();
     let server = postgres::Server::start_with_options("-c fsync=off").unwrap();
     let without = |name: &str| node(&etcd, "n1").cluster_name(name).toml(LONG_TTL);
@@ -263,21 +263,21 @@ async fn database_can_be_added_until_timers_or_decisions_are_in_etcd() {
     };
 
     let forgetful = start(without("shop")).await;
-    let refused = forgetful.event_sourced("counters", |_: &String, count| Counter(count));
+    let refused = forgetful.durable(|_| Counter);
     assert_contains(
         &refused.await.err().unwrap().to_string(),
         &["give a database"],
     );
     wait_until_ready(std::slice::from_ref(&forgetful)).await;
     let corrected = start(with("shop")).await;
-    corrected.timers::<String>("counters").await.unwrap();
+    corrected.coordinator().await.unwrap();
     eventually("the node with the database leads its logs", async || {
         let leader = corrected.inspect().await.logs.remove("greenroom.decisions");
         leader.flatten().is_some_and(|it| it.node == "n2")
     })
     .await;
-    // Its timers and decisions would be in logs that no other node reads.
-    assert!(forgetful.timers::<String>("counters").await.is_err());
+    // Its decisions would be in a log that no other node reads.
+    assert!(forgetful.coordinator().await.is_err());
     assert_contains(&fatal_error(&forgetful).await, &["is in the PostgreSQL"]);
     let idle = start(without("shop")).await;
     assert_contains(&fatal_error(&idle).await, &["is in the PostgreSQL"]);

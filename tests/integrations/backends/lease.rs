@@ -231,9 +231,8 @@ async fn shared_state_needs_voters(server: &Server) {
         cluster.readiness().await.is_ok()
     })
     .await;
-    let entities = cluster.event_sourced("counters", |_: &String, count| Counter(count));
     let errors = [
-        entities.await.map(drop),
+        cluster.durable(|_| Counter).await.map(drop),
         cluster.log::<KeyValue>("prices").await.map(drop),
         cluster.lock("import").await.map(drop),
         cluster.coordinator().await.map(drop),

@@ -1,14 +1,11 @@
 //! A PostgreSQL database that loses acknowledged writes while a node is running.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
-use greenroom::event_sourcing::{Journaled, PostgresEventStore};
 use greenroom::journal::{JournalError, RecordKey};
-use greenroom::postgres::Postgres;
 use greenroom::saga::{Orchestrator, Sagas};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
@@ -16,17 +13,15 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
 use crate::orders::Services;
-use crate::shop::{
-    Count, CounterCalls as _, Counters, assert_contains, counters, eventually, start,
-};
+use crate::shop::{CounterCalls as _, Counters, assert_contains, counters, eventually, start};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const TABLES: [&str; 4] = [
     "greenroom_owners",
     "greenroom_journal",
-    "greenroom_events",
-    "greenroom_shard_epochs",
+    "greenroom_records",
+    "greenroom_shards",
 ];
 
 /// The first user of the database after the loss.
@@ -37,15 +32,14 @@ enum Scenario {
     ReopenedPartition,
     NodeJournal,
     ActiveEntity,
-    /// An entity that is activated for each request, and so loads its shortened stream.
-    PassivatedEntity,
+    /// An entity that is not in memory, so that it reads before it writes.
+    InactiveEntity,
 }
 
 enum Component {
     Sagas(Sagas<u64>),
     Orchestrator(Orchestrator<u64>),
     Entity(Counters),
-    Store(Arc<PostgresEventStore>),
 }
 
 struct Shop {
@@ -71,12 +65,8 @@ impl Shop {
                 let orders = Orchestrator::open(cluster.system(), order, journal).await;
                 Component::Orchestrator(orders.expect("the orchestrator opens"))
             }
-            Scenario::ActiveEntity => Component::Entity(counters(&cluster).await),
-            Scenario::PassivatedEntity => {
-                let postgres = Postgres::new(&server.connection_string()).expect("a valid URL");
-                let postgres = postgres.schema(&format!("greenroom_{scenario:?}"));
-                let store = PostgresEventStore::open(cluster.system(), "counts", &postgres).await;
-                Component::Store(Arc::new(store.expect("the store opens")))
+            Scenario::ActiveEntity | Scenario::InactiveEntity => {
+                Component::Entity(counters(&cluster).await)
             }
         };
         Self {
@@ -88,7 +78,7 @@ impl Shop {
         }
     }
 
-    /// Runs the order number `index` or appends an event, and returns whether that has succeeded.
+    /// Runs the order number `index` or changes an entity, and returns whether that has succeeded.
     async fn write(&self, index: usize) -> bool {
         // These IDs hash to the first partition.
         let is_first = |order: &u64| RecordKey::new(&order.to_string(), 0, 0).journal >> 60 == 0;
@@ -96,13 +86,10 @@ impl Shop {
         match &self.component {
             Component::Sagas(orders) => orders.run(order.to_string(), order).await.is_ok(),
             Component::Orchestrator(orders) => orders.run(order.to_string(), order).await.is_ok(),
-            Component::Entity(counters) => match counters.get(&"ann".to_owned()) {
-                Ok(ann) => ann.add(1).await.is_ok(),
-                Err(_) => false,
-            },
-            Component::Store(store) => {
-                let mut ann = Journaled::<Count>::local(store, "ann");
-                ann.recover().await.is_ok() && ann.append(1).await.is_ok()
+            Component::Entity(counters) => {
+                let is_active = self.scenario == Scenario::ActiveEntity;
+                let key = if is_active { 0 } else { index };
+                counters.get(&key.to_string()).add(1).await.is_ok()
             }
         }
     }
@@ -138,7 +125,9 @@ impl Shop {
         }
         let restore = TABLES.map(|it| format!("DELETE FROM {it}; INSERT INTO {it} TABLE old_{it}"));
         let repair = "ALTER TABLE greenroom_owners DROP CONSTRAINT IF EXISTS broken";
-        execute(format!("{repair}; {}", restore.join(";"))).await;
+        // Entities also write in the background, and lock their shards first.
+        let lock = "LOCK greenroom_shards IN EXCLUSIVE MODE";
+        execute(format!("{lock}; {repair}; {}", restore.join(";"))).await;
     }
 
     async fn assert_stops(&self) {
@@ -185,7 +174,7 @@ async fn lost_writes_are_fatal_and_an_outage_is_not() {
         Scenario::ReopenedPartition,
         Scenario::NodeJournal,
         Scenario::ActiveEntity,
-        Scenario::PassivatedEntity,
+        Scenario::InactiveEntity,
     ];
     let shops = join_all(scenarios.map(|scenario| Shop::start(&server, scenario))).await;
     join_all(shops.iter().map(|shop| shop.write_eventually(0))).await;

@@ -6,7 +6,8 @@ mod conformance;
 mod cron;
 #[cfg(unix)]
 mod discovery;
-#[cfg(unix)]
+// Other systems have only one loopback address.
+#[cfg(target_os = "linux")]
 mod durable;
 #[cfg(unix)]
 mod etcd;

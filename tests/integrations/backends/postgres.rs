@@ -1,4 +1,4 @@
-//! Events and journals in PostgreSQL, with embedded Raft.
+//! Entities and journals in PostgreSQL, with embedded Raft.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use greenroom::journal::WriteBatch;
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::timeout;
+use tokio_postgres::{Client, NoTls};
 
 use crate::orders::Services;
 use crate::shop::{
-    Counter, CounterCalls as _, CounterMsg, Deployment, VOTERS, add, assert_contains, counters,
-    eventually, refusal, start, stop, wait_until_ready,
+    Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually,
+    refusal, start, stop, wait_until_ready,
 };
 
 /// A name that needs quoting in SQL.
@@ -26,6 +27,13 @@ fn server() -> Server {
 
 fn node(dir: &Path, name: &str) -> ClusterBuilder {
     Cluster::builder().data_dir(dir).cluster_name(name)
+}
+
+async fn connect(server: &Server) -> Client {
+    let connected = tokio_postgres::connect(&server.connection_string(), NoTls).await;
+    let (client, connection) = connected.expect("a connection");
+    tokio::spawn(connection);
+    client
 }
 
 /// Appends a record to the node's journal, and returns the number of records.
@@ -41,7 +49,7 @@ async fn count_run(cluster: &Cluster) -> u64 {
 /// Returns the error with which a node that has started is refused its entities.
 async fn late_refusal(builder: ClusterBuilder) -> String {
     let cluster = start(builder).await;
-    let counters = cluster.event_sourced("counters", |_: &String, count| Counter(count));
+    let counters = cluster.durable(|_| Counter);
     let counters = timeout(Duration::from_secs(60), counters).await;
     let counters = counters.expect("the node is refused in time");
     assert!(counters.is_err(), "the entities have started");
@@ -63,15 +71,12 @@ async fn data_survives_restarts_and_clusters_do_not_share_it() {
         assert!(!data.join("local").exists());
     }
 
-    // A cluster with new logs gets the events only after the remedy that the error gives.
+    // A cluster with new logs gets the entities only after the remedy that the error gives.
     let new_logs = || node(&dir.path().join("2"), "other").postgres(server.connection_string());
     let error = late_refusal(new_logs()).await;
     assert_contains(&error, &["`postgres.url`", "a cluster with other logs"]);
-    let remedy = error.split('`').find(|part| part.starts_with("DELETE"));
-    let url = server.connection_string();
-    let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
-    let (client, connection) = connected.unwrap();
-    tokio::spawn(connection);
+    let remedy = error.split('`').find(|part| part.starts_with("UPDATE"));
+    let client = connect(&server).await;
     client.batch_execute(remedy.unwrap()).await.unwrap();
     let cluster = start(new_logs()).await;
     assert_eq!(add(&counters(&cluster).await, "runs", 1).await, 2);
@@ -80,19 +85,17 @@ async fn data_survives_restarts_and_clusters_do_not_share_it() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn three_nodes_relay_messages_and_outlast_a_database_restart() {
+async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
     let (server, mut deployment) = (server(), Deployment::default());
     let url = server.connection_string();
     // The nodes race to create the schema.
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
     let handles = join_all(nodes.iter().map(counters)).await;
-    for (node, counters) in nodes.iter().zip(&handles) {
-        let relay = node.outbox_relay("counters", counters, CounterMsg::Receive);
-        relay.await.unwrap();
+    for node in &nodes {
         assert_eq!(count_run(node).await, 1, "nodes share a journal");
     }
-    let ann = handles[0].get(&"ann".to_owned()).unwrap();
-    ann.forward("bob".to_owned(), 5).await.unwrap();
+    let forward = handles[0].get("ann").forward("bob".to_owned(), 5);
+    forward.timeout(Duration::from_secs(60)).await.unwrap();
     eventually("bob has it", async || add(&handles[1], "bob", 0).await == 5).await;
     wait_until_ready(&nodes).await;
 
@@ -131,6 +134,12 @@ async fn changing_the_storage_is_refused() {
         assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
     }
     stop(&start(shop().postgres(&url)).await).await;
+
+    let incompatible = "CREATE TABLE greenroom_shop.greenroom_events ()";
+    let client = connect(&server).await;
+    client.batch_execute(incompatible).await.unwrap();
+    let error = refusal(shop().postgres(&url)).await;
+    assert_contains(&error, &["`postgres.url`", "greenroom_events"]);
 }
 
 #[tokio::test]

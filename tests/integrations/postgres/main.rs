@@ -2,7 +2,6 @@
 
 mod connector;
 mod entity_store;
-mod event_store;
 mod journal;
 mod replicated_log;
 #[path = "../../../protocols/tests/protocols/replicated_log/restarts.rs"]

@@ -288,7 +288,7 @@ async fn node_dashboard_shows_names_as_text_and_notices_outages() -> Result<(), 
     let timer = "/counters/%3Cimg%20src=x%20onerror=alert(1)%3E/timer?seconds=1";
     assert_eq!(http_request(&browser, "PUT", timer, "").await?.0, 200);
     wait_for_text(&browser, "#actors", "<img src=x onerror=alert(1)>").await?;
-    wait_for_text(&browser, "#timers", "Space used").await?;
+    wait_for_text(&browser, "#entities", "counters").await?;
     assert_high_contrast(&browser).await?;
     assert_no_errors(&browser).await?;
     assert_eq!(

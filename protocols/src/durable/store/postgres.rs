@@ -98,7 +98,8 @@ impl PostgresEntityStore {
     ///
     /// # Errors
     ///
-    /// Fails if the database cannot be reached or the tables cannot be created.
+    /// Fails if the database cannot be reached, the tables cannot be created, or the schema is
+    /// [incompatible](PostgresError::IncompatibleSchema).
     ///
     /// # Cancel safety
     ///
@@ -110,6 +111,31 @@ impl PostgresEntityStore {
             first_counter: system.random() % WRITE_COUNTERS,
             counters: Mutex::default(),
         })))
+    }
+
+    /// Creates the missing tables, unless the schema has events in a format that is not read.
+    #[doc(hidden)]
+    pub async fn create_tables(pool: &Pool) -> Result<(), PostgresError> {
+        let table = "greenroom_events";
+        let transaction = pool.begin().await?;
+        let (query, name) = (
+            "SELECT to_regclass($1) IS NOT NULL",
+            (&table as _, Type::TEXT),
+        );
+        let exists = transaction
+            .query_typed_one(query, &[name])
+            .await?
+            .try_get(0)?;
+        transaction.finish("ROLLBACK").await?;
+        if exists {
+            return Err(PostgresError::IncompatibleSchema {
+                table: table.to_owned(),
+            });
+        }
+        for table in TABLES {
+            pool.create_table(table, SCHEMA_SQL).await?;
+        }
+        Ok(())
     }
 }
 
@@ -158,9 +184,7 @@ async fn with_timeout<T>(
 async fn open_pool(postgres: &Postgres) -> Result<Pool, PostgresError> {
     let mut pool = Pool::open(postgres, CONNECTIONS, LOCK_TIMEOUT).await?;
     pool.on_begin(TRANSACTION_SETTINGS);
-    for table in TABLES {
-        pool.create_table(table, SCHEMA_SQL).await?;
-    }
+    PostgresEntityStore::create_tables(&pool).await?;
     Ok(pool)
 }
 

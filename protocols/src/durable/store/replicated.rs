@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
-use crate::disk_map::{DiskMap, encode};
+use crate::disk_map::{DiskMap, encode, read_entries};
+use crate::durable::records::FIRST_LASTING_KEY;
 use crate::journal::StorageError;
 use crate::replicated_log::{ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine};
 
@@ -20,6 +21,14 @@ const MAX_WRITE_SIZE: usize = 1_000_000;
 /// The size at which a read stops, because it blocks the replica.
 const MAX_READ_SIZE: usize = 2 << 20;
 
+/// The memory for short-lived records, beyond which they go to a file too. It holds the replies to
+/// about 150,000 calls.
+const TRANSIENT_BUFFER_SIZE: usize = 24 << 20;
+
+/// The memory for changes to the other records. Entities are spread over the file, so a page is
+/// written for each unless the buffer has several of its changes.
+const LASTING_BUFFER_SIZE: usize = 8 << 20;
+
 /// An [`EntityStore`] in a replicated log. It survives the loss of a minority of the voters.
 #[derive(Debug, Clone)]
 pub struct ReplicatedEntityStore(ReplicatedLog<EntityStoreState>);
@@ -28,7 +37,12 @@ pub struct ReplicatedEntityStore(ReplicatedLog<EntityStoreState>);
 /// temporary file in its
 /// [scratch directory](crate::replicated_log::ReplicatedLogBuilder::scratch_directory).
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct EntityStoreState(DiskMap);
+pub struct EntityStoreState {
+    /// The heads of the shards, and the records below [`FIRST_LASTING_KEY`]. Most of them are
+    /// replaced or deleted within seconds, so writing them to a file would be wasted.
+    transient: DiskMap,
+    lasting: DiskMap,
+}
 
 /// A command for [`EntityStoreState`]. It is opaque, so that it is cheap to forward and validate.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,14 +65,49 @@ struct Write<'a> {
     changes: Vec<(&'a Bytes, Option<&'a Bytes>)>,
 }
 
-/// A key in the map, for an entity type. No encoded key is a prefix of another.
+/// A key in one of the maps, for an entity type. No encoded key is a prefix of another.
 #[derive(Serialize)]
 enum Key<'a> {
+    /// The prefix of a shard's records in the lasting map. Its first byte is 0.
+    Lasting(&'a str, u32),
+    /// The prefix of a shard's records in the transient map.
+    Transient(&'a str, u32),
     ShardCount(&'a str),
     /// The owner and the sequence number of a shard.
     Head(&'a str, u32),
-    /// The prefix of the records of a shard.
-    Records(&'a str, u32),
+}
+
+/// Returns the keys in the transient and in the lasting map for a shard's keys from `start` to
+/// `end`.
+fn split(entity_type: &str, shard: u32, start: &[u8], end: &[u8]) -> [Option<KeyRange>; 2] {
+    let range = |key: Key<'_>, start: &[u8], end: &[u8]| {
+        (start < end).then(|| {
+            let prefix = encode(&key);
+            KeyRange {
+                start: [&prefix, start].concat(),
+                end: [&prefix, end].concat(),
+                prefix_len: prefix.len(),
+            }
+        })
+    };
+    [
+        range(
+            Key::Transient(entity_type, shard),
+            start,
+            end.min(FIRST_LASTING_KEY),
+        ),
+        range(
+            Key::Lasting(entity_type, shard),
+            start.max(FIRST_LASTING_KEY),
+            end,
+        ),
+    ]
+}
+
+struct KeyRange {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    prefix_len: usize,
 }
 
 impl<'a> From<&'a ShardWrite> for Write<'a> {
@@ -82,18 +131,18 @@ impl<'a> From<&'a ShardWrite> for Write<'a> {
 impl EntityStoreState {
     fn claim(&mut self, entity_type: &str, shard: u32, owner: Owner) -> Result<u64, Rejection> {
         let key = encode(&Key::Head(entity_type, shard));
-        let (previous, sequence): (Owner, u64) = self.0.get(&key).unwrap_or_default();
+        let (previous, sequence): (Owner, u64) = self.transient.get(&key).unwrap_or_default();
         if previous.epoch > owner.epoch {
             return Err(Rejection::Fenced(previous.epoch));
         }
-        self.0.insert(&key, &encode(&(owner, sequence)));
+        self.transient.insert(&key, &encode(&(owner, sequence)));
         Ok(sequence)
     }
 
     fn check_shard_count(&mut self, entity_type: &str, count: u32) -> Result<(), Rejection> {
         let key = encode(&Key::ShardCount(entity_type));
-        match self.0.get(&key) {
-            None => self.0.insert(&key, &encode(&count)),
+        match self.transient.get(&key) {
+            None => self.transient.insert(&key, &encode(&count)),
             Some(stored) if stored != count => return Err(Rejection::ShardCount(stored)),
             Some(_) => {}
         }
@@ -102,29 +151,39 @@ impl EntityStoreState {
 
     fn write(&mut self, entity_type: &str, write: &Write<'_>) -> Result<u64, Rejection> {
         let head = encode(&Key::Head(entity_type, write.shard));
-        let sequence = match self.0.get::<(Owner, u64)>(&head) {
+        let sequence = match self.transient.get::<(Owner, u64)>(&head) {
             Some((owner, sequence)) if owner == write.owner => sequence,
             other => return Err(Rejection::Fenced(other.unwrap_or_default().0.epoch)),
         };
         match write.sequence.saturating_sub(sequence) {
             0 => return Ok(sequence),
             1 => self
-                .0
+                .transient
                 .insert(&head, &encode(&(write.owner, write.sequence))),
             _ => return Err(Rejection::Gap(sequence)),
         }
-        let mut key = encode(&Key::Records(entity_type, write.shard));
+        let mut maps = [&mut self.transient, &mut self.lasting];
         for (start, end) in &write.deleted_ranges {
-            let (start, end) = ([&key, &start[..]].concat(), [&key, &end[..]].concat());
-            self.0.remove_range(&start, Bound::Excluded(&end));
+            for (map, keys) in maps
+                .iter_mut()
+                .zip(split(entity_type, write.shard, start, end))
+            {
+                if let Some(keys) = keys {
+                    map.remove_range(&keys.start, Bound::Excluded(&keys.end));
+                }
+            }
         }
-        let prefix_len = key.len();
+        let mut keys =
+            [Key::Transient, Key::Lasting].map(|it| encode(&it(entity_type, write.shard)));
+        let prefix_len = keys[0].len();
         for (suffix, value) in &write.changes {
+            let index = usize::from(suffix[..] >= *FIRST_LASTING_KEY);
+            let (map, key) = (&mut maps[index], &mut keys[index]);
             key.truncate(prefix_len);
             key.extend_from_slice(suffix);
             match value {
-                Some(value) => self.0.insert(&key, value),
-                None => self.0.remove(&key),
+                Some(value) => map.insert(key, value),
+                None => map.remove(key),
             }
         }
         Ok(write.sequence)
@@ -133,28 +192,36 @@ impl EntityStoreState {
     fn read(&self, entity_type: &str, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
         let mut size = 0;
         let read = |scan: &Scan| {
-            let head = self.0.get(&encode(&Key::Head(entity_type, scan.shard)));
+            let head = self
+                .transient
+                .get(&encode(&Key::Head(entity_type, scan.shard)));
             let mut page = Page {
                 sequence: head.map_or(0, |(_, sequence): (Owner, u64)| sequence),
                 ..Page::default()
             };
-            let prefix = encode(&Key::Records(entity_type, scan.shard));
-            let start = [&prefix, &scan.keys.start[..]].concat();
-            let end = [&prefix, &scan.keys.end[..]].concat();
-            self.0.scan(&start, Bound::Excluded(&end), |key, value| {
-                page.has_more = page.records.len() >= scan.limit || size >= MAX_READ_SIZE;
-                if page.has_more {
-                    return ControlFlow::Break(());
-                }
-                size += key.len() + value.len();
-                page.records
-                    .push((key[prefix.len()..].to_vec(), value.to_vec()));
-                ControlFlow::Continue(())
-            });
+            let ranges = split(entity_type, scan.shard, &scan.keys.start, &scan.keys.end);
+            for (map, keys) in [&self.transient, &self.lasting].into_iter().zip(ranges) {
+                let Some(keys) = keys else { continue };
+                map.scan(&keys.start, Bound::Excluded(&keys.end), |key, value| {
+                    page.has_more = page.records.len() >= scan.limit || size >= MAX_READ_SIZE;
+                    if page.has_more {
+                        return ControlFlow::Break(());
+                    }
+                    size += key.len() + value.len();
+                    page.records
+                        .push((key[keys.prefix_len..].to_vec(), value.to_vec()));
+                    ControlFlow::Continue(())
+                });
+            }
             page
         };
         let pages = scans.iter().map(read).collect();
-        self.0.check().map(|()| pages)
+        self.check_files().map(|()| pages)
+    }
+
+    fn check_files(&self) -> Result<(), StorageError> {
+        self.transient.check()?;
+        self.lasting.check()
     }
 }
 
@@ -168,27 +235,40 @@ impl StateMachine for EntityStoreState {
     const STATE_VERSION: u32 = 2;
 
     fn create(scratch_directory: &Path) -> Self {
-        Self(DiskMap::new(scratch_directory))
+        Self {
+            transient: DiskMap::with_buffer(scratch_directory, TRANSIENT_BUFFER_SIZE),
+            lasting: DiskMap::with_buffer(scratch_directory, LASTING_BUFFER_SIZE),
+        }
     }
 
     fn check(&self) -> io::Result<()> {
-        self.0.check().map_err(io::Error::other)
+        self.check_files().map_err(io::Error::other)
     }
 
     fn fork(&self) -> Option<Self> {
-        Some(Self(self.0.fork()))
+        Some(Self {
+            transient: self.transient.fork(),
+            lasting: self.lasting.fork(),
+        })
     }
 
     fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
         writer.write(Self::STATE_VERSION, &())?;
-        self.0.write_snapshot(writer)
+        self.transient.write_snapshot(writer)?;
+        self.lasting.write_snapshot(writer)
     }
 
     fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
         reader.read(Self::STATE_VERSION, |other| {
             other.unsupported::<Self>().map(drop)
         })?;
-        DiskMap::read_snapshot(reader).map(Self)
+        let mut state = Self::create(reader.scratch_directory());
+        read_entries(reader, |key, value| match key {
+            [0, ..] => state.lasting.insert(key, value),
+            _ => state.transient.insert(key, value),
+        })?;
+        let result = state.check_files().map(|()| state);
+        result.map_err(|error| CodecError::new(error.to_string()))
     }
 
     fn apply(&mut self, command: EntityStoreCommand) -> Self::Response {

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::System;
+use greenroom::durable::store::EntityStoreState;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{TestCluster, run_cluster};
 use greenroom_protocols::backup::{self, BackupError, Restore, force_new_cluster};
-use greenroom_protocols::event_sourcing::EventStoreState;
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::journal::{Storage, WriteOp};
 use greenroom_protocols::lock::LockCommand;
@@ -28,8 +28,8 @@ const NEW: &[&str] = &["dan", "eve", "fay"];
 struct Hosts {
     disks: RefCell<BTreeMap<&'static str, MemoryDisk>>,
     services: RefCell<BTreeMap<&'static str, Service>>,
-    /// An event store that is not part of the cluster, and is never rolled back.
-    external: Option<ReplicatedLog<EventStoreState>>,
+    /// An entity store that is not part of the cluster, and is never rolled back.
+    external: Option<ReplicatedLog<EntityStoreState>>,
 }
 
 /// One of each kind of number that must never be issued twice.
@@ -50,7 +50,7 @@ impl Tokens {
 }
 
 impl Hosts {
-    async fn with_external_events() -> Self {
+    async fn with_external_store() -> Self {
         let system = System::new("database");
         let journals = JournalStore::open(&system, "journals", MemoryStorage::default());
         let journal = journals.await.expect("the store opens").journal("events");
@@ -115,12 +115,14 @@ impl Hosts {
         let node = self.node(nodes[0]);
         let ticket = retry(async || node.locks.propose(&LockCommand::TakeTicket).await);
         let ticket = ticket.await.expect("a ticket is issued");
+        // Makes the entity store record the current epoch.
+        node.top_up(0).await;
         Tokens {
             others: [
                 ("lock ticket", ticket),
                 ("key version", node.put(0).await),
                 ("lock token", node.lock_token().await),
-                ("shard epoch", node.top_up(0).await.1),
+                ("shard epoch", node.shard_epoch().await),
             ],
             leader: self.leader(nodes).await.1,
         }
@@ -189,20 +191,20 @@ fn backup_is_restored_on_new_members_and_tokens_keep_rising() {
         // A majority suffices.
         hosts.start(cluster, &NEW[..2], NEW).await;
         assert_eq!(hosts.node("dan").first_missing_key().await, 40);
-        assert_eq!(hosts.node("dan").top_up(30).await.0, 10);
+        assert_eq!(hosts.node("dan").top_up(30).await, 10);
         let after = hosts.tokens(&NEW[..2]).await;
         after.assert_above(&before);
         hosts.start(cluster, NEW, NEW).await;
         hosts.node("fay").wait_for_voters(NEW).await;
-        assert_eq!(hosts.node("fay").top_up(30).await.0, 30);
+        assert_eq!(hosts.node("fay").top_up(30).await, 30);
         hosts.tokens(NEW).await.assert_above(&after);
     });
 }
 
 #[test]
-fn entities_write_to_an_event_store_that_has_seen_later_epochs() {
+fn entities_write_to_a_store_that_has_seen_later_epochs() {
     run_cluster(2, async |cluster| {
-        let hosts = populate(cluster, Hosts::with_external_events().await).await;
+        let hosts = populate(cluster, Hosts::with_external_store().await).await;
         let bytes = hosts.backup("ann").await;
         // The second restore is from the same backup, so only the cluster ID tells them apart.
         for cluster_id in [1, u8::MAX] {
@@ -216,7 +218,7 @@ fn entities_write_to_an_event_store_that_has_seen_later_epochs() {
             hosts.restore(&bytes, cluster_id, "cal", &[]);
             hosts.start(cluster, OLD, OLD).await;
             hosts.node("ann").wait_for_voters(OLD).await;
-            assert_eq!(hosts.node("ann").top_up(balance + 1).await.0, balance);
+            assert_eq!(hosts.node("ann").top_up(balance + 1).await, balance);
             hosts.tokens(OLD).await.assert_above(&before);
             sleep(5 * SECOND).await;
         }
@@ -288,7 +290,7 @@ fn survivor_becomes_a_new_cluster_that_empty_nodes_join() {
         assert!(repeated.to_string().contains(expected), "{repeated}");
         hosts.start(cluster, &["cal"], OLD).await;
         assert_eq!(hosts.node("cal").first_missing_key().await, 40);
-        assert_eq!(hosts.node("cal").top_up(30).await.0, 10);
+        assert_eq!(hosts.node("cal").top_up(30).await, 10);
         let alone = hosts.tokens(&["cal"]).await;
         alone.assert_above(&before);
 
@@ -296,7 +298,7 @@ fn survivor_becomes_a_new_cluster_that_empty_nodes_join() {
         sleep(10 * SECOND).await;
         hosts.node("cal").wait_for_voters(OLD).await;
         cluster.kill("cal");
-        assert_eq!(hosts.node("ann").top_up(40).await.0, 30);
+        assert_eq!(hosts.node("ann").top_up(40).await, 30);
         hosts.tokens(&OLD[..2]).await.assert_above(&alone);
     });
 }

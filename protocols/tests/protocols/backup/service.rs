@@ -1,4 +1,4 @@
-//! [`Service`]: a node with a key-value store, locks and sharded, event-sourced accounts.
+//! [`Service`]: a node with a key-value store, locks and durable accounts.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -6,18 +6,16 @@ use std::time::Duration;
 
 use futures::future::try_join4;
 use greenroom::Entities;
+use greenroom::durable::store::{EntityStoreState, ReplicatedEntityStore};
+use greenroom::durable::{DurableConfig, EntityRuntime};
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::event_sourcing::{
-    EventSourced, EventStoreState, Journaled, ReplicatedEventStore,
-};
 use greenroom_protocols::journal::{JournalStore, Storage};
 use greenroom_protocols::lock::{Locks, with_lock};
 use greenroom_protocols::replicated_log::{
     KeyValue, KvCommand, MemberKind, NodeName, RaftConfig, ReplicatedLog, StateMachine,
 };
 use greenroom_protocols::sharding::{ShardLease, Sharding, ShardingConfig};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -38,34 +36,32 @@ pub(super) async fn retry<T, E: Debug>(attempt: impl AsyncFn() -> Result<T, E>) 
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct Balance(u64);
+struct Account;
 
-impl EventSourced for Balance {
-    type Event = u64;
+#[entity(name = "accounts", state = u64, event = u64)]
+impl Account {
+    fn apply(balance: &mut u64, added: &u64) {
+        *balance += added;
+    }
 
-    fn apply(&mut self, added: &u64) {
-        self.0 += added;
+    /// Raises the balance to `target`, and replies with the previous one.
+    #[message]
+    fn top_up(&self, target: u64, ctx: &mut EntityContext<Self>) -> u64 {
+        let balance = *ctx.state();
+        ctx.persist(target.saturating_sub(balance));
+        balance
     }
 }
 
-struct Account(Journaled<Balance>, ShardLease);
+/// Reveals the epoch of its shard, which a durable entity does not see.
+struct Tenant(ShardLease);
 
-#[actor(remote = "test/recovered-account@1")]
-impl Account {
-    #[started]
-    async fn load(&mut self) -> ActorResult {
-        Ok(self.0.recover().await?)
-    }
-
-    /// Appends an event that raises the balance to `target`. Replies with the previous balance and
-    /// the shard's epoch.
+#[actor(remote = "test/tenant@1")]
+impl Tenant {
     #[message]
-    async fn top_up(&mut self, target: u64, reply: Reply<(u64, u64)>) -> ActorResult {
-        let balance = self.0.state()?.0;
-        let epoch = self.1.epoch().ok_or_else(|| Failure::message("no lease"))?;
-        self.0.append(target.saturating_sub(balance)).await?;
-        reply.send((balance, epoch.number()));
+    fn epoch(&mut self, reply: Reply<u64>) -> ActorResult {
+        let epoch = self.0.epoch().ok_or_else(|| Failure::message("no lease"))?;
+        reply.send(epoch.number());
         Ok(())
     }
 }
@@ -76,7 +72,8 @@ pub(super) struct Service {
     pub(super) journals: JournalStore,
     pub(super) kv: ReplicatedLog<KeyValue>,
     pub(super) locks: ReplicatedLog<Locks>,
-    accounts: Entities<String, AccountMsg>,
+    accounts: DurableEntities<Account>,
+    tenants: Entities<u32, TenantMsg>,
 }
 
 async fn start_log<A: StateMachine>(
@@ -98,13 +95,13 @@ async fn start_log<A: StateMachine>(
 }
 
 impl Service {
-    /// Starts the node. It stores events in `external` if given, and in its own log otherwise.
+    /// Starts the node. It stores entities in `external` if given, and in its own log otherwise.
     pub(super) async fn start(
         system: &System,
         node: &Node,
         storage: impl Storage,
         members: &[&str],
-        external: Option<ReplicatedLog<EventStoreState>>,
+        external: Option<ReplicatedLog<EntityStoreState>>,
         (raft, sharding): (RaftConfig, ShardingConfig),
     ) -> Result<Self, Failure> {
         let journals = JournalStore::open(system, "journals", storage).await?;
@@ -118,17 +115,17 @@ impl Service {
         .await?;
         let sharding = Sharding::builder(node, "bank").config(sharding);
         let sharding = sharding.coordinator_log(&shards).start(system).await?;
-        let events = ReplicatedEventStore::new(&external.unwrap_or(events), "accounts");
-        let events = Arc::new(events);
-        let accounts = sharding.entities("accounts", move |key: &String, lease: ShardLease| {
-            Account(Journaled::new(&events, key, lease.clone()), lease)
-        });
+        let store = ReplicatedEntityStore::new(&external.unwrap_or(events));
+        let runtime = EntityRuntime::new(system, &sharding, Arc::new(store));
+        let accounts = runtime.start(DurableConfig::default(), |_| Account).await?;
+        let tenants = sharding.entities("tenants", |_: &u32, lease| Tenant(lease));
         Ok(Self {
             system: system.clone(),
             journals,
             kv,
             locks,
-            accounts: accounts.await?,
+            accounts,
+            tenants: tenants.await?,
         })
     }
 
@@ -156,10 +153,15 @@ impl Service {
         .await
     }
 
-    /// Raises an account's balance to `target`. Returns the previous balance and the shard's epoch.
-    pub(super) async fn top_up(&self, target: u64) -> (u64, u64) {
-        let key = "savings".to_owned();
-        retry(async || Ok::<_, Failure>(self.accounts.get(&key)?.top_up(target).await?)).await
+    /// Returns the epoch of a shard.
+    pub(super) async fn shard_epoch(&self) -> u64 {
+        retry(async || Ok::<_, Failure>(self.tenants.get(&0)?.epoch().await?)).await
+    }
+
+    /// Raises an account's balance to `target`, and returns the previous balance.
+    pub(super) async fn top_up(&self, target: u64) -> u64 {
+        let (account, id) = (self.accounts.get("savings"), self.system.random());
+        retry(async || account.top_up(target).request_id(id.to_string()).await).await
     }
 
     /// Waits until the members of the key-value log are exactly the voters `nodes`.

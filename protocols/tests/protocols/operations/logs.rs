@@ -2,20 +2,18 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, ready};
+use greenroom::durable::DurableConfig;
 use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::{self, run_cluster};
-use greenroom_protocols::event_sourcing::{
-    AppendRequest, EventError, EventStore, EventStream, OutboxMessage, OutboxMessageId, OutboxRelay,
-};
 use greenroom_protocols::replicated_log::MemberKind;
-use greenroom_protocols::{Epoch, Fenced};
 use tokio::time::sleep;
 use tracing::Level;
 
 use super::deployment::{Deployment, SECOND};
 use super::warnings::Warnings;
+use crate::durable::custom_store::CustomStore;
+use crate::durable::{Sum, start_runtime};
 use crate::replicated_log::support::{Command, NODES, Registers, TestReplicas};
 
 #[test]
@@ -148,41 +146,18 @@ fn lost_user_message_is_logged_with_its_target_and_type() {
     });
 }
 
-#[derive(Debug)]
-struct FailingStore;
-
-impl EventStore for FailingStore {
-    fn load(&self, _: &str, _: Epoch<u32>) -> BoxFuture<'_, Result<EventStream, EventError>> {
-        Box::pin(ready(Err(EventError::RecoveryRequired)))
-    }
-
-    fn append(
-        &self,
-        _: &str,
-        _: Fenced<AppendRequest, u32>,
-    ) -> BoxFuture<'_, Result<(), EventError>> {
-        Box::pin(ready(Err(EventError::RecoveryRequired)))
-    }
-
-    fn pending_messages(
-        &self,
-        _: Option<OutboxMessageId>,
-    ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>> {
-        Box::pin(ready(Err(EventError::RecoveryRequired)))
-    }
-}
-
 #[test]
-fn failing_outbox_poll_warns_every_thirty_seconds() {
+fn failing_entity_store_warns_every_ten_seconds() {
     let warnings = Warnings::default();
     let _guard = warnings.capture();
     testkit::run(1, async |system| {
-        let sinks = system.entities("sinks", |_: &u32| Sink).await.unwrap();
-        let relay = OutboxRelay::new(&Arc::new(FailingStore), &sinks, |_| unreachable!());
-        relay.start(&system, "relay").await.unwrap();
-        sleep(20 * SECOND).await;
-        warnings.assert_count(&["outbox poll failed", "/relay"], 1);
-        sleep(20 * SECOND).await;
-        warnings.assert_count(&["outbox poll failed", "/relay"], 2);
+        let runtime = start_runtime(&system, Arc::new(CustomStore::down())).await;
+        let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
+        let _sums = sums.unwrap();
+        for count in 1..=2 {
+            sleep(9 * SECOND).await;
+            let parts = ["cannot open entities", "sums", "the store is down"];
+            warnings.assert_count(&parts, count);
+        }
     });
 }

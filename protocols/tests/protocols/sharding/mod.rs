@@ -4,6 +4,5 @@ pub(crate) mod bank;
 mod errors;
 mod gossip_placement;
 mod handoff;
-mod payments;
 mod random_faults;
 mod storage_failure;

@@ -6,19 +6,21 @@ mod remote;
 mod stores;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use cases::{New, Old, Plain, Untagged, cases, unstorable};
 use greenroom::codec::{CodecError, Stored};
-use greenroom_protocols::event_sourcing::{EventSourced, Journaled, LocalEventStore};
+use greenroom::durable::store::EntityStoreState;
+use greenroom::durable::{DurableConfig, EntityContext, entity};
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::replicated_log::StateMachine;
 use greenroom_protocols::saga::{
     Choreography, Orchestrator, SagaDefinition, SagaError, SagaOutcome,
 };
 use serde::{Deserialize, Serialize};
-use stores::{Payload, STORES, Store, on_disk, open_log};
+use stores::{Payload, STORES, Store, on_disk, open_log, open_runtime};
+
+use crate::replicated_log::support::{Command, Registers};
 
 impl Payload for Old {}
 impl Payload for New {}
@@ -100,10 +102,7 @@ fn an_event_has_the_same_effect_before_and_after_a_restart() {
 
 #[test]
 fn older_versions_pass_through_the_migration_hook() {
-    for (store, _) in STORES
-        .into_iter()
-        .filter(|(store, _)| *store != Store::Outbox)
-    {
+    for (store, _) in STORES {
         let disk = MemoryDisk::default();
         store.run(&disk, Some(Old::Retired)).unwrap();
         let migrated = store.run::<String>(&disk, None).unwrap();
@@ -147,36 +146,73 @@ impl StateMachine for Refunds {
     }
 }
 
-impl EventSourced for Refunds {
-    type Event = u32;
+struct Shop;
 
-    fn apply(&mut self, total: &u32) {
-        StateMachine::apply(self, *total);
+#[entity(name = "shops", state = Refunds, event = u32)]
+impl Shop {
+    fn apply(refunds: &mut Refunds, total: &u32) {
+        refunds.apply(*total);
+    }
+
+    #[message]
+    fn refund(&self, total: u32, ctx: &mut EntityContext<Self>) {
+        ctx.persist(total);
+    }
+
+    #[message]
+    fn refund_count(&self, ctx: &mut EntityContext<Self>) -> usize {
+        ctx.state().0.len()
     }
 }
 
 #[test]
 fn nothing_is_compacted_behind_an_unreadable_snapshot() {
-    let disk = MemoryDisk::default();
+    let (log_disk, entity_disk) = (MemoryDisk::default(), MemoryDisk::default());
     for writes in [250, 0] {
-        let counts = on_disk(&disk, async |system, journal_store| {
+        let in_log = on_disk(&log_disk, async |system, journal_store| {
             let log = open_log::<Refunds>(system, &journal_store).await?;
-            let mut entity = Journaled::<Refunds>::local(
-                &Arc::new(LocalEventStore::new(&journal_store, "shops")),
-                "ann",
-            );
-            entity.recover().await?;
             for total in 0..writes {
                 log.propose(&total).await?;
-                entity.append(total).await?;
             }
             tokio::time::sleep(Duration::from_secs(5)).await;
-            Ok([
-                log.read(|state| state.0.len()).await?,
-                entity.state()?.0.len(),
-            ])
+            Ok(log.read(|state| state.0.len()).await?)
         });
-        assert_eq!(counts.unwrap(), [100, 100]);
+        let in_entity = on_disk(&entity_disk, async |system, journal_store| {
+            let runtime = open_runtime(system, &journal_store).await?;
+            let shops = runtime.start(DurableConfig::default(), |_| Shop).await?;
+            let shop = shops.get("ann");
+            for total in 0..writes {
+                shop.refund(total).request_id(total.to_string()).await?;
+            }
+            Ok(shop.refund_count().await?)
+        });
+        assert_eq!([in_log.unwrap(), in_entity.unwrap()], [100, 100]);
+    }
+}
+
+#[test]
+fn entity_store_refuses_a_log_of_version_1_and_keeps_its_data() {
+    // Without and with a snapshot.
+    for count in [1, 25] {
+        let disk = MemoryDisk::default();
+        let add = |writes: u64| {
+            on_disk(&disk, async |system, journal_store| {
+                let log = open_log::<Registers>(system, &journal_store).await?;
+                for _ in 0..writes {
+                    log.propose(&Command::Add(0, 1)).await?;
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok(log.read(|registers| registers.value(0)).await?)
+            })
+        };
+        assert_eq!(add(count).unwrap(), count);
+        let opened = on_disk(&disk, async |system, journal_store| {
+            let log = open_log::<EntityStoreState>(system, &journal_store).await?;
+            Ok(log.read(|_| ()).await?)
+        });
+        let error = opened.unwrap_err().to_string();
+        assert!(error.contains("no migration from version 1"), "{error}");
+        assert_eq!(add(0).unwrap(), count);
     }
 }
 

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::codec::{CodecError, Stored};
-use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols::event_sourcing::{
-    EventSourced, EventStore, Journaled, LocalEventStore, OutboxBatch,
+use greenroom::durable::store::ReplicatedEntityStore;
+use greenroom::durable::{
+    CommandTarget, DurableConfig, DurableEntity, EntityContext, EntityRuntime, Output,
 };
+use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, Sessions, StateMachine};
 use greenroom_protocols::saga::{
@@ -19,11 +20,13 @@ use greenroom_protocols::two_phase::{
     Coordinator, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
     TwoPhaseConfig,
 };
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use crate::durable::start_runtime;
 use crate::replicated_log::support::start_sole_node;
 
 pub(super) trait Payload:
@@ -37,7 +40,7 @@ pub(super) trait Payload:
     }
 }
 
-/// The last value that was written. It serves as entity, state machine and table operation.
+/// The last value that was written. It serves as entity state, state machine and table operation.
 #[derive(Serialize, Deserialize)]
 struct Last<T>(Option<T>);
 
@@ -47,21 +50,64 @@ impl<T> Default for Last<T> {
     }
 }
 
-impl<T: Payload> EventSourced for Last<T> {
-    type Event = Option<T>;
-    const VERSION: u32 = T::VERSION;
-    const SNAPSHOT_VERSION: u32 = T::VERSION;
+/// An entity that stores `input` and shows what it reads in `seen`. Neither is in a call or a
+/// reply, so only the store encodes them. `#[entity]` does not take a generic type.
+#[derive(Clone)]
+struct Keeper<T> {
+    store: Store,
+    input: Option<T>,
+    seen: Arc<Mutex<Option<T>>>,
+}
 
-    fn apply(&mut self, event: &Option<T>) {
-        self.0 = event.clone().or_else(|| self.0.take());
+impl<T: Payload> DurableEntity for Keeper<T> {
+    const NAME: &'static str = "shops";
+    const STATE_VERSION: u32 = T::VERSION;
+    const EVENT_VERSION: u32 = T::VERSION;
+    const COMMAND_VERSION: u32 = T::VERSION;
+    type Key = String;
+    type State = Last<T>;
+    type Event = Option<T>;
+    /// The value of a message, or `None` for a call.
+    type Command = Option<T>;
+
+    fn apply(state: &mut Last<T>, event: &Option<T>) {
+        state.0.clone_from(event);
     }
 
-    fn migrate(event: Stored<'_>) -> Result<Option<T>, CodecError> {
+    fn migrate_state(state: Stored<'_>) -> Result<Last<T>, CodecError> {
+        T::load(state).map(Last)
+    }
+
+    fn migrate_event(event: Stored<'_>) -> Result<Option<T>, CodecError> {
         T::load(event)
     }
 
-    fn migrate_snapshot(snapshot: Stored<'_>) -> Result<Self, CodecError> {
-        T::load(snapshot).map(Self)
+    fn migrate_command(command: Stored<'_>) -> Result<Option<T>, CodecError> {
+        T::load(command)
+    }
+
+    async fn dispatch(
+        &mut self,
+        command: Option<T>,
+        ctx: &mut EntityContext<Self>,
+    ) -> Result<Output, Failure> {
+        if command.is_some() {
+            *self.seen.lock() = command;
+            return Err(Failure::message("the message stays for the next run"));
+        }
+        match self.input.clone() {
+            None => {}
+            value if self.store == Store::Message => {
+                ctx.send::<Self>("bob").call_command::<()>(value);
+            }
+            value => {
+                ctx.persist(value);
+            }
+        }
+        if let Some(value) = &ctx.state().0 {
+            *self.seen.lock() = Some(value.clone());
+        }
+        Output::new(&(), None)
     }
 }
 
@@ -72,7 +118,7 @@ impl<T: Payload> StateMachine for Last<T> {
     const STATE_VERSION: u32 = T::VERSION;
 
     fn apply(&mut self, command: Option<T>) -> Option<T> {
-        EventSourced::apply(self, &command);
+        self.0 = command.or_else(|| self.0.take());
         self.0.clone()
     }
 
@@ -106,7 +152,8 @@ impl<T: Payload> TableOperation for Last<T> {
 pub(super) enum Store {
     Event,
     EntitySnapshot,
-    Outbox,
+    /// A message between entities that has not been handled.
+    Message,
     Command,
     /// A log snapshot, including the response that the session has cached.
     LogSnapshot,
@@ -119,9 +166,9 @@ pub(super) enum Store {
 
 /// Each store, with the text that identifies the record in its errors.
 pub(super) const STORES: [(Store, &str); 9] = [
-    (Store::Event, r#"event 0 of entity "ann""#),
-    (Store::EntitySnapshot, r#"snapshot of entity "ann""#),
-    (Store::Outbox, "outbox message accounts/ann"),
+    (Store::Event, "entity shops/ann: event 1"),
+    (Store::EntitySnapshot, "entity shops/ann: the snapshot"),
+    (Store::Message, "from shops/ann to shops/bob"),
     (Store::Command, "halted: log \"log\": entry "),
     (Store::LogSnapshot, "snapshot at entry "),
     (Store::SagaInput, r#"input of saga "ann""#),
@@ -159,12 +206,20 @@ pub(super) async fn open_log<A: StateMachine>(
         .await?)
 }
 
+pub(super) async fn open_runtime(
+    system: &System,
+    journal_store: &JournalStore,
+) -> Result<EntityRuntime, Failure> {
+    let store = ReplicatedEntityStore::new(&open_log(system, journal_store).await?);
+    Ok(start_runtime(system, Arc::new(store)).await)
+}
+
 impl Store {
     /// Starts a system on `disk`, writes `value` if there is one, and returns what is stored.
     pub(super) fn run<T: Payload>(self, disk: &MemoryDisk, value: Option<T>) -> Outcome<T> {
         on_disk(disk, async |system, journal_store| match self {
-            Self::Event | Self::EntitySnapshot | Self::Outbox => {
-                self.entity(&journal_store, value).await
+            Self::Event | Self::EntitySnapshot | Self::Message => {
+                self.entity(system, &journal_store, value).await
             }
             Self::Command | Self::LogSnapshot => self.log(system, &journal_store, value).await,
             Self::Row => table(system, &journal_store, value).await,
@@ -174,35 +229,43 @@ impl Store {
 
     async fn entity<T: Payload>(
         self,
+        system: &System,
         journal_store: &JournalStore,
         value: Option<T>,
     ) -> Outcome<T> {
-        let store = Arc::new(LocalEventStore::new(journal_store, "accounts"));
-        let mut entity = Journaled::<Last<T>>::local(&store, "ann");
-        entity.recover().await?;
-        if self == Self::Outbox {
-            if let Some(value) = value {
-                entity
-                    .append_with_outbox(
-                        None,
-                        OutboxBatch::default().send("accounts", "bob", &value),
-                    )
-                    .await?;
-            }
-            return Ok(store
-                .pending_messages(None)
-                .await?
-                .pop()
-                .map(|message| message.decode())
-                .transpose()?);
+        // Each run has the same seed, so it would repeat the generated ID of the write.
+        let request_id = if value.is_some() { "write" } else { "read" };
+        let seen = Arc::new(Mutex::new(None));
+        let keeper = Keeper {
+            store: self,
+            input: value,
+            seen: Arc::clone(&seen),
+        };
+        let config = DurableConfig {
+            snapshot_interval: if self == Self::EntitySnapshot { 1 } else { 100 },
+            max_attempts: 1,
+            ..DurableConfig::default()
+        };
+        let runtime = open_runtime(system, journal_store).await?;
+        let ann = runtime
+            .start(config, move |_| keeper.clone())
+            .await?
+            .get("ann");
+        let call = CommandTarget::<Keeper<T>>::call_command::<()>(&ann, None);
+        call.request_id(request_id).await?;
+        for message in runtime.parked(1).await? {
+            runtime.retry_parked(&message.id).await?;
         }
-        if value.is_some() {
-            entity.append(value).await?;
-            for _ in 0..if self == Self::Event { 0 } else { 100 } {
-                entity.append(None).await?;
+        sleep(Duration::from_secs(1)).await;
+        let parked = runtime.parked(1).await?.pop();
+        let read = seen.lock().take();
+        match parked {
+            Some(it) if read.is_none() => {
+                let text = format!("from {} to {}: {}", it.from, it.to, it.error);
+                Err(Failure::message(text))
             }
+            _ => Ok(read),
         }
-        Ok(entity.state()?.0.clone())
     }
 
     async fn log<T: Payload>(

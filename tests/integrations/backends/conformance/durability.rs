@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all, try_join_all};
-use greenroom::cluster::timers::Schedule;
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::consistency::SessionToken;
 use greenroom::crdt::{Consistency, GCounter, ReplicatorConfig};
+use greenroom::durable::{EntityContext, Schedule, entity};
 use greenroom::journal::WriteBatch;
 use greenroom::pbft::{PbftConfig, SigningKey};
 use greenroom::replicated_log::StateMachine;
@@ -74,6 +74,25 @@ impl TableOperation for Increment {
     }
 }
 
+struct Alarms;
+
+#[entity(name = "alarms", state = bool)]
+impl Alarms {
+    /// Sets a timer for `run`, and returns the number of timers.
+    #[message]
+    fn arm(&self, run: u64, ctx: &mut EntityContext<Self>) -> u64 {
+        let tomorrow = Schedule::after(Duration::from_secs(86_400));
+        ctx.set_timer(&run.to_string(), tomorrow).ring();
+        let timers = (0..=run).filter(|it| ctx.has_timer(&it.to_string()));
+        timers.count() as u64
+    }
+
+    #[message]
+    fn ring(&self, ctx: &mut EntityContext<Self>) {
+        *ctx.state_mut() = true;
+    }
+}
+
 async fn log(nodes: &[Cluster]) -> Result<u64, Failure> {
     let logs = try_join_all(nodes.iter().map(|node| node.log::<Sum>("sum"))).await?;
     let has_leader = async || logs[0].read(|_| ()).await.is_ok();
@@ -95,10 +114,8 @@ async fn lock(nodes: &[Cluster]) -> Result<u64, Failure> {
 }
 
 async fn timers(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
-    let timers = nodes[0].timers::<u8>("alarms").await?;
-    let tomorrow = Schedule::after(Duration::from_secs(86_400));
-    timers.set(&0, &run.to_string(), tomorrow).await?;
-    Ok(timers.list(&0).await?.len() as u64)
+    let alarms = nodes[0].durable(|_| Alarms).await?;
+    Ok(alarms.get("ann").arm(run).timeout(DEADLINE).await?)
 }
 
 async fn journal(nodes: &[Cluster], run: u64) -> Result<u64, Failure> {
@@ -243,7 +260,15 @@ async fn etcd_and_postgres() {
 #[ignore = "requires etcd"]
 async fn etcd_alone() {
     let etcd = greenroom_support::etcd::Server::start();
-    let need_database = ["journal", "entities", "sagas", "2PC", "PBFT", "replicator"];
+    let need_database = [
+        "timers",
+        "journal",
+        "entities",
+        "sagas",
+        "2PC",
+        "PBFT",
+        "replicator",
+    ];
     let refuses = [&need_database[..], &["Paxos"]].concat();
     check(|builder| builder.etcd([etcd.url()]), &refuses).await;
 }

@@ -1,0 +1,211 @@
+//! Benchmarks of durable entities. Each command is stored before it is answered.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use greenroom::durable::{DurableConfig, EntityRef};
+use greenroom_benches::cases::{Summary, measure};
+use greenroom_benches::{BenchRuntime, BoxError, check_eq, clock, rss};
+use greenroom_support::postgres::Server;
+use tokio::time::sleep;
+
+use crate::ledgers::{CALLERS, Ledger, LedgerCalls as _, Ledgers};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The commands that callers send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    /// To 1,000 entities in turn, deduplicated by generated request IDs.
+    Spread,
+    /// Like `Spread`, with request IDs that the callers choose.
+    OwnRequestIds,
+    /// All to one entity.
+    Hot,
+    /// Like `Spread`, and each command sends a message to the next entity.
+    Messages,
+}
+
+/// The throughput of a case, and the CPU time of the whole process per operation.
+pub struct Cost {
+    pub ops_per_sec: f64,
+    pub cpu_us: f64,
+}
+
+impl Cost {
+    fn new(operations: u64, elapsed: Duration, cpu_time: Duration) -> Self {
+        Self {
+            ops_per_sec: operations as f64 / elapsed.as_secs_f64(),
+            cpu_us: cpu_time.as_secs_f64() * 1e6 / operations as f64,
+        }
+    }
+}
+
+/// Returns an entry of 100 bytes.
+fn entry(number: u64) -> String {
+    format!("{number:0100}")
+}
+
+/// The state that the callers of a workload share.
+struct Load {
+    ledgers: Ledgers,
+    workload: Workload,
+    entities: u64,
+    commands: AtomicU64,
+}
+
+impl Load {
+    async fn send(self: Arc<Self>, caller: usize, _iteration: u64) -> Result<(), BoxError> {
+        let number = self.commands.fetch_add(1, Ordering::Relaxed);
+        let ledger = self.ledgers.get(caller, number % self.entities);
+        let call = match self.workload {
+            Workload::Spread | Workload::Hot => ledger.append(entry(number)),
+            Workload::OwnRequestIds => ledger.append(entry(number)).request_id(number.to_string()),
+            Workload::Messages => ledger.share((number + 1) % self.entities, entry(number)),
+        };
+        call.await?;
+        Ok(())
+    }
+
+    /// Checks that each command and each message has added exactly one entry to its ledger.
+    async fn verify(&self) -> Result<(), BoxError> {
+        let (commands, entities) = (self.commands.load(Ordering::Relaxed), self.entities);
+        let has_messages = self.workload == Workload::Messages;
+        let sent_to =
+            move |index: u64| commands / entities + u64::from(index < commands % entities);
+        let check = move |ledger: EntityRef<Ledger>, index: u64| async move {
+            let mut expected = sent_to(index);
+            if has_messages {
+                expected += sent_to((index + entities - 1) % entities);
+            }
+            check_eq("entries", ledger.entries().await?, expected)
+        };
+        self.ledgers.for_each(0..entities, check).await
+    }
+}
+
+/// Runs `workload`. The cost includes the delivery of all of its messages.
+async fn measure_commands(
+    ledgers: Ledgers,
+    workload: Workload,
+    tasks: usize,
+    duration: Duration,
+) -> Result<(Summary, Cost), BoxError> {
+    let load = Arc::new(Load {
+        ledgers,
+        workload,
+        entities: if workload == Workload::Hot { 1 } else { 1_000 },
+        commands: AtomicU64::new(0),
+    });
+    let (started, cpu_before) = (clock::now(), clock::cpu_time()?);
+    let summary = measure(tasks, duration, 1, Arc::clone(&load), Load::send).await?;
+    let commands = load.commands.load(Ordering::Relaxed);
+    if workload == Workload::Messages {
+        load.ledgers.wait_for_deliveries(commands).await?;
+    }
+    let cost = Cost::new(commands, started.elapsed(), clock::cpu_time()? - cpu_before);
+    load.verify().await?;
+    Ok((summary, cost))
+}
+
+pub async fn on_one_node(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let ledgers = Ledgers::start(1).await?;
+    let (summary, _) = measure_commands(ledgers, Workload::Spread, tasks, duration).await?;
+    Ok(summary)
+}
+
+pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let server = Server::start().ok_or("this benchmark requires PostgreSQL")?;
+    let url = Some(server.connection_string());
+    let ledgers = Ledgers::start_with(1, DurableConfig::default(), url).await?;
+    let (summary, _) = measure_commands(ledgers, Workload::Spread, tasks, duration).await?;
+    Ok(summary)
+}
+
+pub async fn on_three_nodes(workload: Workload, duration: Duration) -> Result<Cost, BoxError> {
+    let ledgers = Ledgers::start(3).await?;
+    let (_, cost) = measure_commands(ledgers, workload, CALLERS, duration).await?;
+    Ok(cost)
+}
+
+/// Measures the ticks of `count` timers that are due at once on one node.
+pub fn ticks(count: u64) -> Cost {
+    let mut delay = Duration::from_micros(500_000 + 100 * count);
+    loop {
+        match BenchRuntime::new().run(ticks_after(delay, count)) {
+            Some(cost) => return cost,
+            None => delay *= 2,
+        }
+    }
+}
+
+/// Returns `None` if setting the timers takes longer than their `delay`.
+async fn ticks_after(delay: Duration, count: u64) -> Result<Option<Cost>, BoxError> {
+    let ledgers = Ledgers::start(1).await?;
+    let due = ledgers.wall_time() + delay;
+    set_timers(&ledgers, count, due).await?;
+    let Ok(remaining) = due.duration_since(ledgers.wall_time()) else {
+        return Ok(None);
+    };
+    sleep(remaining).await;
+    let cpu_before = clock::cpu_time()?;
+    ledgers.wait_for_deliveries(count).await?;
+    let elapsed = ledgers.wall_time().duration_since(due)?;
+    let cost = Cost::new(count, elapsed, clock::cpu_time()? - cpu_before);
+    check_timers(&ledgers, count, 0).await?;
+    Ok(Some(cost))
+}
+
+async fn set_timers(ledgers: &Ledgers, count: u64, due: SystemTime) -> Result<(), BoxError> {
+    let arm = move |ledger: EntityRef<Ledger>, _| async move {
+        ledger.arm(due).await.map_err(BoxError::from)
+    };
+    ledgers.for_each(0..count, arm).await
+}
+
+async fn check_timers(ledgers: &Ledgers, count: u64, expected: u64) -> Result<(), BoxError> {
+    let check = move |ledger: EntityRef<Ledger>, _| async move {
+        check_eq("pending timers", ledger.timers().await?, expected)
+    };
+    ledgers.for_each(0..count, check).await
+}
+
+async fn append_first_entries(ledgers: &Ledgers, indexes: Range<u64>) -> Result<(), BoxError> {
+    let append = |ledger: EntityRef<Ledger>, index: u64| async move {
+        check_eq("entries", ledger.append(entry(index)).await?, 1)
+    };
+    ledgers.for_each(indexes, append).await
+}
+
+/// Returns the bytes per active entity, including what the store keeps in memory for its event.
+pub async fn memory(count: u64) -> Result<u64, BoxError> {
+    // Their commands allocate the buffers that do not grow with the number of entities.
+    const WARM_UP: u64 = 1_000;
+    let config = DurableConfig {
+        passivate_after: DAY,
+        max_active: (WARM_UP + count) as usize,
+        ..DurableConfig::default()
+    };
+    let ledgers = Ledgers::start_with(1, config, None).await?;
+    append_first_entries(&ledgers, 0..WARM_UP).await?;
+    let before = rss::bytes()?;
+    append_first_entries(&ledgers, WARM_UP..WARM_UP + count).await?;
+    Ok(rss::bytes()?.saturating_sub(before) / count)
+}
+
+/// Returns the peak RSS of three nodes, of which one sends a command to each of `count` entities.
+pub async fn many_keys(count: u64) -> Result<u64, BoxError> {
+    let ledgers = Ledgers::start(3).await?;
+    append_first_entries(&ledgers, 0..count).await?;
+    rss::peak_bytes()
+}
+
+/// Returns the peak RSS of a node with `count` pending timers.
+pub async fn many_timers(count: u64) -> Result<u64, BoxError> {
+    let ledgers = Ledgers::start(1).await?;
+    set_timers(&ledgers, count, ledgers.wall_time() + DAY).await?;
+    check_timers(&ledgers, count, 1).await?;
+    rss::peak_bytes()
+}

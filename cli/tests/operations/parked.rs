@@ -1,0 +1,120 @@
+//! Listing, retrying and discarding parked messages.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use greenroom::durable::{DurableConfig, ParkedMessage};
+use greenroom::prelude::*;
+
+use crate::in_process;
+use crate::rig::{Cli, DEADLINE, assert_contains, eventually};
+
+/// A key with the separators of an ID and of a URL.
+const ANN: &str = "ann@example.com/1&2+%41#";
+
+/// A key that would clear a terminal, in the 7-bit and the 8-bit form.
+const BOB: &str = "bob\x1b[2J\u{9b}2J";
+
+struct Account {
+    is_open: Arc<AtomicBool>,
+}
+
+#[entity(name = "accounts", state = u64)]
+impl Account {
+    #[message]
+    fn pay(&self, cents: u64, ctx: &mut EntityContext<Self>) {
+        ctx.send::<Self>("shop").deposit(cents);
+    }
+
+    #[message]
+    fn deposit(&self, cents: u64, ctx: &mut EntityContext<Self>) -> ActorResult {
+        if !self.is_open.load(Ordering::Relaxed) {
+            return Err(Failure::message("the shop is closed\x1b[2J"));
+        }
+        *ctx.state_mut() += cents;
+        Ok(())
+    }
+
+    #[message]
+    fn balance(&self, ctx: &mut EntityContext<Self>) -> u64 {
+        *ctx.state()
+    }
+}
+
+/// Returns the parked messages, ordered by sender.
+async fn list(cli: &Cli) -> Vec<ParkedMessage> {
+    let items = cli.json("parked list").await["items"].take();
+    let mut items: Vec<ParkedMessage> = serde_json::from_value(items).expect("parked messages");
+    items.sort_by(|a, b| a.from.cmp(&b.from));
+    items
+}
+
+#[track_caller]
+fn assert_printable(text: &str) {
+    let is_printable = text.chars().all(|c| c == '\n' || !c.is_control());
+    assert!(is_printable, "{text:?}");
+}
+
+/// Checks the output for the three messages that the test parks.
+async fn check_listings(cli: &Cli) {
+    let table = cli.ok("parked list").await;
+    assert_contains(&table, &[ANN, "bob\\u{1b}", "accounts/shop", "is closed"]);
+    assert_printable(&table);
+    assert_printable(&cli.ok("parked list --json").await);
+
+    for (limit, is_truncated) in [(2, true), (3, false)] {
+        let line = format!("parked list --json --limit {limit}");
+        let output = cli.command(&line).output().await.expect("run greenroom");
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| str::from_utf8(it));
+        let (stdout, stderr) = (stdout.expect("UTF-8"), stderr.expect("UTF-8"));
+        assert_eq!(stdout.matches("\"id\"").count(), limit);
+        let warns = [stdout, stderr].map(|text| text.contains("listing only"));
+        assert_eq!(warns, [is_truncated; 2]);
+    }
+}
+
+#[tokio::test]
+async fn parked_messages_are_controlled_through_a_node_without_entities() {
+    let [first, second] = in_process::start_two(|builder| builder).await;
+    let (cli, is_open) = (in_process::cli(&first), Arc::<AtomicBool>::default());
+    assert!(list(&cli).await.is_empty());
+    let config = DurableConfig {
+        max_attempts: 2,
+        retry_delays: Duration::from_millis(1)..=Duration::from_millis(1),
+        ..DurableConfig::default()
+    };
+    let shared = Arc::clone(&is_open);
+    let accounts = second.durable_with(config, move |_| Account {
+        is_open: Arc::clone(&shared),
+    });
+    let accounts = accounts.await.unwrap();
+    // The last payment waits behind the previous one.
+    for (payer, cents) in [(ANN, 1), (BOB, 10), ("eve", 100), ("eve", 1_000)] {
+        let payment = accounts.get(payer).pay(cents);
+        payment.timeout(DEADLINE).await.unwrap();
+    }
+    eventually("three are parked", async || list(&cli).await.len() == 3).await;
+    check_listings(&cli).await;
+    let ids: Vec<_> = list(&cli).await.into_iter().map(|it| it.id).collect();
+    let [ann, bob, eve] = <[String; 3]>::try_from(ids).unwrap();
+
+    is_open.store(true, Ordering::Relaxed);
+    let shop = accounts.get("shop");
+    let has = async |cents: u64| shop.balance().await == Ok(cents);
+    assert_printable(&cli.ok(&format!("parked retry {bob}")).await);
+    eventually("the retried message arrives", async || has(10).await).await;
+
+    // IDs that are not parked fail the command, but do not hold up the others.
+    let line = format!("parked retry {bob} 0-0-1@carts/ann 42 {ann}");
+    let error = cli.run(&line).await.unwrap_err();
+    assert_eq!(error.matches("is not parked").count(), 2, "{error}");
+    assert_contains(&error, &["\"42\" is not the ID", "retried 1 of 4"]);
+    assert_printable(&error);
+    eventually("the last ID is retried", async || has(11).await).await;
+
+    let discarded = cli.json(&format!("parked discard {eve}")).await;
+    assert_eq!(discarded["ids"][0], eve);
+    eventually("the next message arrives", async || has(1_011).await).await;
+    assert!(list(&cli).await.is_empty());
+}

@@ -1,0 +1,77 @@
+//! Lists, retries and discards the parked messages of durable entities. Every node can read the
+//! store and reach the senders, so the endpoint need not host any entities.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use greenroom_protocols::durable::{CommandError, EntityRuntime, ParkedMessage};
+use serde::Deserialize;
+
+use super::error::{ApiError, ApiResult};
+use super::responses::{Listing, MAX_LISTED};
+use crate::cluster::Cluster;
+use crate::error::ClusterError;
+
+#[derive(Deserialize)]
+pub(super) struct ListOptions {
+    limit: Option<usize>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Retry,
+    Discard,
+}
+
+/// It is in the query, so that the audit log has the ID.
+#[derive(Deserialize)]
+pub(super) struct Command {
+    id: String,
+    action: Action,
+}
+
+async fn runtime(cluster: &Cluster) -> Result<EntityRuntime, ApiError> {
+    cluster.entity_runtime().await.map_err(|error| match error {
+        // The backend has no store for entities, so a repeat would fail too.
+        ClusterError::Config { .. } => ApiError::refused(error),
+        _ => ApiError::unavailable(error),
+    })
+}
+
+pub(super) async fn list(
+    State(cluster): State<Cluster>,
+    Query(options): Query<ListOptions>,
+) -> ApiResult<Listing<ParkedMessage>> {
+    let limit = options.limit.unwrap_or(MAX_LISTED).min(MAX_LISTED);
+    let runtime = runtime(&cluster).await?;
+    // The extra one shows whether the listing is complete.
+    let items = runtime.parked(limit + 1).await;
+    let (mut items, mut warnings) = (items.map_err(ApiError::unavailable)?, Vec::new());
+    if items.len() > limit {
+        items.truncate(limit);
+        warnings.push(format!(
+            "listing only {limit} of the parked messages; to see others, retry or discard these, \
+             or use a limit of up to {MAX_LISTED}"
+        ));
+    }
+    Ok(Json(Listing { items, warnings }))
+}
+
+pub(super) async fn control(
+    State(cluster): State<Cluster>,
+    Query(Command { id, action }): Query<Command>,
+) -> ApiResult<()> {
+    let runtime = runtime(&cluster).await?;
+    let result = match action {
+        Action::Retry => runtime.retry_parked(&id).await,
+        Action::Discard => runtime.discard_parked(&id).await,
+    };
+    match result {
+        Ok(true) => Ok(Json(())),
+        Ok(false) => Err(ApiError::not_found(
+            "the message is not parked; it may already have been retried or discarded",
+        )),
+        Err(CommandError::Invalid(error)) => Err(ApiError::not_found(error)),
+        Err(error) => Err(ApiError::unavailable(error)),
+    }
+}
