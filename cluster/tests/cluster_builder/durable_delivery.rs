@@ -111,6 +111,20 @@ impl Peer {
         }
     }
 
+    /// Sends itself `width` messages. Unless `depth` is 1, the first of them does the same.
+    #[message]
+    fn multiply(&self, width: u32, depth: u32, ctx: &mut EntityContext<Self>) {
+        for index in (0..width).filter(|_| depth > 0) {
+            let depth = if index == 0 { depth - 1 } else { 0 };
+            ctx.send::<Self>(ctx.key()).multiply(width, depth);
+        }
+    }
+
+    #[message]
+    fn dump(&self) -> String {
+        "x".repeat(5_000_000)
+    }
+
     #[message]
     fn post_undecodable(&self, to: u32, ctx: &mut EntityContext<Self>) {
         ctx.send::<OtherRelease>(&to).greet("hello".to_owned());
@@ -529,6 +543,82 @@ fn full_backlog_refuses_only_the_channel_or_sender_that_has_filled_it() {
         node.publish(1, &[9]).await;
         let book = book_when(sim, 9, |it| it.received_from(1) == 11).await;
         assert!(book.anomalies.is_empty(), "{book:?}");
+    });
+}
+
+#[test]
+fn message_whose_handler_hangs_is_parked_and_lets_other_senders_through() {
+    let config = DurableConfig {
+        delivery_timeout: ms(500),
+        ..quick()
+    };
+    peers(1, config).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        node.world.lock().work = MINUTE;
+        node.publish(1, &[9]).await;
+        let message = parked(sim, 1).await.remove(0);
+        assert!(message.error.contains("delivery_timeout"), "{message:?}");
+        assert_eq!(node.world.lock().runs, [1; 3]);
+        node.world.lock().work = Duration::ZERO;
+        node.publish(2, &[9]).await;
+        let book = book_when(sim, 9, |it| it.received_from(2) == 1).await;
+        assert_eq!(book.received_from(1), 0);
+        assert!(node.runtime.retry_parked(&message.id).await.unwrap());
+    });
+}
+
+#[test]
+fn message_that_waits_for_room_behind_itself_is_parked() {
+    let config = DurableConfig {
+        max_backlog: 100,
+        max_attempts: 1,
+        ..quick()
+    };
+    peers(1, config).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        node.peer(1).multiply(10, 2).await.unwrap();
+        let message = parked(sim, 1).await.remove(0);
+        assert!(message.error.contains("max_backlog"), "{message:?}");
+        assert!(node.runtime.discard_parked(&message.id).await.unwrap());
+    });
+}
+
+#[test]
+fn parked_messages_and_timers_leave_room_for_the_others() {
+    let config = DurableConfig {
+        max_backlog: 20,
+        ..quick()
+    };
+    peers(1, config).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        for sender in 100..130 {
+            node.world.lock().broken.insert((sender, 9, 0));
+            node.publish(sender, &[9]).await;
+            node.set(sender, &["poison"], node.now()).await.unwrap();
+            sleep(ms(20)).await;
+        }
+        let messages = parked(sim, 60).await;
+        node.publish(1, &[8]).await;
+        node.set(8, &["healthy"], node.now()).await.unwrap();
+        book_when(sim, 8, |it| it.received_from(1) == 1 && it.ticks.len() == 1).await;
+        node.world.lock().broken.clear();
+        for message in messages {
+            let resolved = match message.timer {
+                Some(_) => node.runtime.discard_parked(&message.id).await,
+                None => node.runtime.retry_parked(&message.id).await,
+            };
+            assert_eq!(resolved, Ok(true));
+        }
+        sim.settle().await;
+        assert_eq!(book(sim, 9).await.received.len(), 30);
+    });
+}
+
+#[test]
+fn oversized_reply_fails_with_the_limit() {
+    peers(1, quick()).run(0..1, async |sim| {
+        let error = begin(sim).await.peer(1).dump().await.err().unwrap();
+        assert!(error.to_string().contains("limit is 4000000"), "{error}");
     });
 }
 

@@ -4,11 +4,15 @@ use std::future::poll_fn;
 use std::mem::take;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
+use greenroom::Failure;
 use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
+use greenroom_resilience::deadline::Deadline;
 use siphasher::sip128::SipHasher13;
+use tokio::time::timeout;
 
 use super::dispatcher::Route;
 use super::entity::Output;
@@ -31,9 +35,10 @@ const PAGE_LENS: [usize; 2] = [16, 512];
 #[derive(Clone, Copy)]
 pub(super) enum Origin<'a> {
     Call,
-    Message,
-    /// A timer, and its command.
-    Timer(&'a Timer, &'a Bytes),
+    /// A message, and the timeout of its handler.
+    Message(Duration),
+    /// A timer, its command, and the timeout of its handler.
+    Timer(&'a Timer, &'a Bytes, Duration),
 }
 
 pub(super) struct Activation {
@@ -146,7 +151,7 @@ impl Activation {
         (scope.now, scope.tick) = (host.0.wall_time(), None);
         scope.host = Some(host);
         // First, so that the handler can replace or cancel the next tick.
-        if let Origin::Timer(timer, command) = origin {
+        if let Origin::Timer(timer, command, _) = origin {
             let advanced = timer
                 .repeat
                 .as_ref()
@@ -170,11 +175,22 @@ impl Activation {
             Ok(poll) => poll,
             Err(panic) => Poll::Ready(Err(panic)),
         };
-        let result = poll_fn(poll).await;
+        let result = match origin {
+            Origin::Call => Ok(poll_fn(poll).await),
+            // No caller gives up on these, so a handler that hangs would block its entity forever.
+            Origin::Message(limit) | Origin::Timer(.., limit) => {
+                let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
+                result
+                    .map_err(|_| format!("the handler has exceeded `delivery_timeout` ({limit:?})"))
+            }
+        };
         drop(handler);
         let changes = self.instance.scope().changes.get_mut();
-        // A panic may have left the fields of the entity inconsistent.
-        changes.is_dirty |= result.as_ref().is_err_and(|failure| failure.is_panic());
+        // A panic or a cancellation may have left the fields of the entity inconsistent.
+        changes.is_dirty |= result
+            .as_ref()
+            .map_or(true, |it| it.as_ref().is_err_and(Failure::is_panic));
+        let result = result.unwrap_or_else(|late| Err(Failure::message(late)));
         let invalid = changes.error.take().map_or(Ok(()), Err);
         invalid.and(result).map_err(Refusal::failed)
     }

@@ -33,6 +33,9 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 /// The time after which an entity returns the rest of a delivery, to serve its other requests.
 const DELIVERY_TIME_SLICE: Duration = Duration::from_millis(100);
 
+/// Below the limit of a remote message, so that a call works alike from every node.
+const MAX_REPLY_SIZE: usize = 4_000_000;
+
 /// The most events in one response to a subscriber.
 const MAX_UPDATES: usize = 256;
 
@@ -168,6 +171,12 @@ impl EntityActor {
         let result =
             result.inspect_err(|it| self.log_failure("the handler of an entity failed", it));
         let result = match result {
+            Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
+                Err(Refusal::failed(format_args!(
+                    "the reply takes {} bytes, but the limit is {MAX_REPLY_SIZE}; reply with a part",
+                    output.reply.len()
+                )))
+            }
             Ok(output) => match (output.rejection, origin) {
                 (None, _) => self.commit(&mut activation, output.reply, origin, finish),
                 (Some(_), Origin::Call) => Ok(output.reply),
@@ -191,7 +200,7 @@ impl EntityActor {
     ) -> Result<Vec<u8>, Refusal> {
         let (host, mut commit) = (&self.host, Commit::default());
         let mut prepared = activation.prepare(host, self.ownership, &self.key, &mut commit)?;
-        if commit.size > 0 || matches!(origin, Origin::Message) {
+        if commit.size > 0 || matches!(origin, Origin::Message(_)) {
             finish(self, &mut commit, &reply);
             let limit = host.max_commit_size();
             if commit.size > limit {
@@ -202,7 +211,7 @@ impl EntityActor {
                 )));
             }
             activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
-            let backlog_factor = 1 + usize::from(matches!(origin, Origin::Message));
+            let backlog_factor = 1 + usize::from(matches!(origin, Origin::Message(_)));
             self.last_write = host.commit(self.ownership, commit, backlog_factor)?;
         }
         for (follower, updates) in activation.finish(prepared) {
@@ -301,7 +310,8 @@ impl EntityActor {
 
     async fn on_delivery(&mut self, delivery: &Delivery) -> Result<Vec<Receipt>, Refusal> {
         self.enter().await?;
-        let Delivery(sender_type, channels) = delivery;
+        let Delivery(sender_type, channels, limit) = delivery;
+        let limit = Duration::from_millis(*limit);
         let mut inboxes = Vec::new();
         for (sender, messages) in channels {
             let is_timer = messages.iter().all(|(position, _)| position.is_timer());
@@ -322,7 +332,7 @@ impl EntityActor {
                 }
                 if Some(position.id) > last {
                     slice_end.get_or_insert_with(|| Instant::now() + DELIVERY_TIME_SLICE);
-                    receipt.1 = self.on_message(*position, body, &inbox).await.err();
+                    receipt.1 = self.on_message(*position, body, &inbox, limit).await.err();
                 }
                 match receipt.1 {
                     None => receipt.0 += 1,
@@ -340,13 +350,14 @@ impl EntityActor {
         position: Position,
         body: &Body,
         inbox: &[u8],
+        limit: Duration,
     ) -> Result<(), Refusal> {
         if !position.is_timer() {
             let consume = |_: &Self, commit: &mut Commit, _: &[u8]| {
                 commit.put(inbox.to_vec(), encode(&position.id));
             };
             return self
-                .execute(&body.0, Origin::Message, consume)
+                .execute(&body.0, Origin::Message(limit), consume)
                 .await
                 .map(drop);
         }
@@ -358,7 +369,7 @@ impl EntityActor {
             .filter(|it| timers.get(&it.name) == Some(&position))
         {
             Some(timer) => {
-                let origin = Origin::Timer(timer, &body.0);
+                let origin = Origin::Timer(timer, &body.0, limit);
                 self.execute(&body.0, origin, |_, _, _| ()).await.map(drop)
             }
             // The timer has fired already, or was cancelled or replaced.

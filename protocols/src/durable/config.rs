@@ -31,18 +31,23 @@ pub struct DurableConfig {
     pub max_timers: usize,
     /// The most undelivered messages. One sender can have a tenth of them, and half of those for
     /// one recipient. Beyond that, a command that sends a message is refused as overloaded. The
-    /// handler of a message is refused only at twice the limits, so that entities that send to each
-    /// other can drain. Messages count once they are durable. Default: 500,000.
+    /// handler of a message is refused only at twice the limits. Messages count once they are
+    /// durable. It also limits the due timers in memory. Default: 500,000.
+    ///
+    /// Parked messages, and those behind them, count separately, and so do parked timers. Only at
+    /// four times the limit do they stop the others.
     pub max_backlog: usize,
     /// The most messages that are on their way to one recipient. Default: 32.
     pub max_in_flight: usize,
-    /// The most recipients of one type to which messages are on their way. Default: 1,024.
+    /// The most recipients of one type to which messages and timers are on their way. That many
+    /// slow ones hold up the others. Default: 1,024.
     pub max_concurrent_recipients: usize,
-    /// How long a recipient can take before its messages are sent again. It is also the deadline
-    /// of their handlers. Default: 30 s.
+    /// The time after which the handler of one of this type's messages or timers is cancelled,
+    /// which counts as a failure. It is also the handler's deadline. Default: 30 s.
     pub delivery_timeout: Duration,
     /// The number of failures of a message after which it is parked. A recipient that is
-    /// unavailable or overloaded causes none. Default: 15, which take about 5 min.
+    /// unavailable causes none, and one whose own backlog stays full causes one per 20 s.
+    /// Default: 15, which take about 5 min.
     pub max_attempts: u32,
     /// The first and the longest delay after a failure of a message. Each delay doubles the
     /// previous one. Default: 100 ms to 1 min.

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -11,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::dispatcher::{Batch, Effect, Pending, Route};
 use super::host::{Host, State, not_owned};
 use super::records::{Body, Destination, Queued, ShardKey, StoredParked, decode, encode};
+use super::schedule::millis;
 use super::shard::Commit;
 use super::wire::{Delivery, Messages, Receipt, Refusal, Request};
 
@@ -20,6 +22,10 @@ const QUIET_ATTEMPTS: u32 = 5;
 
 /// The same for a recipient that is unavailable. Its attempts are more frequent.
 const QUIET_OUTAGES: u32 = 10;
+
+/// How many times `delivery_timeout` the sender waits for receipts. The recipient may first have to
+/// time out the handlers of other nodes, and only a receipt counts as a failure.
+const PATIENCE: u32 = 4;
 
 type Sent = (Batch, Result<Vec<Receipt>, Refusal>);
 
@@ -58,9 +64,14 @@ impl Host {
         }
     }
 
+    const fn receipt_timeout(&self) -> Duration {
+        self.config.delivery_timeout.saturating_mul(PATIENCE)
+    }
+
     async fn send(&self, mut batch: Batch) -> Sent {
-        let send = timeout(self.config.delivery_timeout, self.try_send(&mut batch));
-        let late = || Refusal::Unavailable("no answer within `delivery_timeout`".to_owned());
+        let send = timeout(self.receipt_timeout(), self.try_send(&mut batch));
+        let late =
+            || Refusal::Unavailable(format!("no answer within {:?}", self.receipt_timeout()));
         let receipts = match send.await.unwrap_or_else(|_| Err(late())) {
             Err(failed @ Refusal::Failed(_)) => {
                 Ok(vec![Receipt(0, Some(failed)); batch.channels.len()])
@@ -97,9 +108,10 @@ impl Host {
                 )))
             }
             Destination::Entities(name) => {
-                let delivery = Box::new(Delivery(Arc::clone(&self.name), channels));
+                let limit = millis(self.config.delivery_timeout).max(1);
+                let delivery = Box::new(Delivery(Arc::clone(&self.name), channels, limit));
                 let request = |reply| Request::Deliver(delivery, reply);
-                let receipts = runtime.ask(name, key, self.config.delivery_timeout, request);
+                let receipts = runtime.ask(name, key, self.receipt_timeout(), request);
                 receipts.await.map_err(|unanswered| unanswered.refusal)
             }
         }

@@ -29,6 +29,13 @@ const UNAVAILABLE_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::
 /// The delay of a channel whose recipient is at its own backlog limit.
 const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
 
+/// The number of such delays in a row that count as one failure. Entities that wait for room in
+/// each other's backlogs would otherwise wait forever.
+const OVERLOADS_PER_FAILURE: u32 = 40;
+
+/// How many times `max_backlog` can be parked. It only bounds the memory.
+const PARKED_FACTOR: usize = 4;
+
 /// The identity of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
@@ -53,6 +60,8 @@ struct Channel {
     ticket: u64,
     /// The failures of the first message.
     failures: u32,
+    /// How often the first message has found no room in its recipient's backlog.
+    overloads: u32,
     is_parked: bool,
 }
 
@@ -122,6 +131,9 @@ pub(super) struct Dispatcher {
     counter: u64,
     messages: usize,
     timers: usize,
+    /// Of `messages`, those in parked channels.
+    parked_messages: usize,
+    parked_timers: usize,
     /// The turns of timers in the lanes.
     ready_timers: usize,
     cached_size: usize,
@@ -144,6 +156,11 @@ impl Dispatcher {
             Some(_) => self.timers += 1,
             None => (self.messages, sender.messages) = (self.messages + 1, sender.messages + 1),
         }
+        let is_parked = channel.as_ref().map_or(is_parked, |it| it.is_parked);
+        match route.timer {
+            Some(_) => self.parked_timers += usize::from(is_parked),
+            None => self.parked_messages += usize::from(is_parked),
+        }
         if is_parked || self.cached_size + pending.size > CACHE_SIZE {
             pending.body = None;
         }
@@ -157,6 +174,7 @@ impl Dispatcher {
             queue: VecDeque::from([pending]),
             ticket,
             failures: 0,
+            overloads: 0,
             is_parked,
         };
         self.channels.insert(Arc::clone(&route), channel);
@@ -170,11 +188,17 @@ impl Dispatcher {
         let channel = self.channels.get_mut(route)?;
         let pending = channel.queue.pop_front()?;
         let sender = self.senders.get_mut(&route.sender)?;
-        channel.failures = 0;
+        (channel.failures, channel.overloads) = (0, 0);
         self.cached_size -= cached_size(&pending);
         match route.timer {
-            Some(_) => self.timers -= 1,
-            None => (self.messages, sender.messages) = (self.messages - 1, sender.messages - 1),
+            Some(_) => {
+                self.timers -= 1;
+                self.parked_timers -= usize::from(channel.is_parked);
+            }
+            None => {
+                (self.messages, sender.messages) = (self.messages - 1, sender.messages - 1);
+                self.parked_messages -= usize::from(channel.is_parked);
+            }
         }
         if channel.queue.is_empty() {
             self.channels.remove(route);
@@ -201,26 +225,42 @@ impl Dispatcher {
         }
         if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
             (channel.is_parked, channel.failures) = (false, 0);
+            match route.timer {
+                Some(_) => self.parked_timers -= 1,
+                None => self.parked_messages -= channel.queue.len(),
+            }
             let (route, ticket) = (Arc::new(route), channel.ticket);
             self.make_ready(Ready::Channel(Turn { route, ticket }));
         }
     }
 
     /// Returns whether a message may be added to `route`, with the limits multiplied by `factor`.
+    ///
     /// A channel has half of its sender's share, so one that is parked leaves room for the others.
+    /// Parked channels have a backlog of their own, so they hold up no other sender.
     pub(super) fn has_room(&self, route: &Route, factor: usize) -> bool {
         let limit = self.config.max_backlog.saturating_mul(factor);
+        let channel = self.channels.get(route);
+        let total = match channel.is_some_and(|it| it.is_parked) {
+            true => self.parked_messages,
+            false => self.messages - self.parked_messages,
+        };
         let of_sender = self.senders.get(&route.sender).map_or(0, |it| it.messages);
-        let of_channel = self.channels.get(route).map_or(0, |it| it.queue.len());
-        self.messages < limit && of_sender < limit.div_ceil(10) && of_channel < limit.div_ceil(20)
+        let of_channel = channel.map_or(0, |it| it.queue.len());
+        total < limit
+            && self.parked_messages < limit.saturating_mul(PARKED_FACTOR)
+            && of_sender < limit.div_ceil(10)
+            && of_channel < limit.div_ceil(20)
     }
 
     /// Returns how many due timers to read from the store. Those that wait for a slow entity or
     /// for a retry do not count as ready, so they hold up no others.
     pub(super) fn timers_wanted(&self) -> usize {
         let window = self.config.max_concurrent_recipients.saturating_mul(2);
-        let room = self.config.max_backlog.saturating_sub(self.timers);
-        match self.ready_timers > window / 2 {
+        let limit = self.config.max_backlog;
+        let room = limit.saturating_sub(self.timers - self.parked_timers);
+        let is_full = self.parked_timers >= limit.saturating_mul(PARKED_FACTOR);
+        match is_full || self.ready_timers > window / 2 {
             true => 0,
             false => room.min(window - self.ready_timers),
         }
@@ -357,6 +397,16 @@ impl Dispatcher {
         let Some(channel) = self.channels.get_mut(&turn.route) else {
             return;
         };
+        let refusal = match refusal {
+            Some(Refusal::Overloaded(error)) if turn.route.timer.is_none() => {
+                channel.overloads += 1;
+                Some(match channel.overloads % OVERLOADS_PER_FAILURE {
+                    0 => Refusal::Failed(error),
+                    _ => Refusal::Overloaded(error),
+                })
+            }
+            refusal => refusal,
+        };
         let delay = match (refusal, sent.into_iter().nth(handled)) {
             (Some(Refusal::Failed(error)), Some(message)) => {
                 channel.failures += 1;
@@ -369,6 +419,10 @@ impl Dispatcher {
                     is_parked: channel.is_parked,
                 });
                 if channel.is_parked {
+                    match turn.route.timer {
+                        Some(_) => self.parked_timers += 1,
+                        None => self.parked_messages += channel.queue.len(),
+                    }
                     return;
                 }
                 let delays = &self.config.retry_delays;

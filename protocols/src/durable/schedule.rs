@@ -76,6 +76,7 @@ impl Schedule {
     }
 
     /// Fires again at the first time plus each multiple of `period`, which must be at least 1 ms.
+    /// It replaces an earlier period or cron expression.
     pub fn every(mut self, period: Duration) -> Self {
         self.repeat = Some(Repeat::Every(millis(period)));
         self

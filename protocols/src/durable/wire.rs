@@ -47,9 +47,14 @@ pub(super) struct Command {
     pub(super) payload: Bytes,
 }
 
-/// Messages for one recipient: the senders' entity type, and the next messages of each channel.
+/// Messages for one recipient: the senders' entity type, the next messages of each channel, and the
+/// timeout of each handler in milliseconds.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Delivery(pub(super) Arc<str>, pub(super) Vec<Messages>);
+pub(super) struct Delivery(
+    pub(super) Arc<str>,
+    pub(super) Vec<Messages>,
+    pub(super) u64,
+);
 
 /// A sender, and its messages in order.
 pub(super) type Messages = (Arc<str>, Vec<(Position, Arc<Body>)>);

@@ -104,7 +104,6 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
         let mut model = Records::new();
         for number in 1..=200 {
             let mut write = put(number);
-            model.insert(key(number), value(number));
             // The later deletions hit records that are already in the file.
             if number % 25 == 0 {
                 let (keys, single) = (key(number / 2)..key(number / 2 + 3), key(number / 25));
@@ -112,6 +111,7 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
                 write.deleted_ranges.push(keys);
                 write.changes.insert(single, None);
             }
+            model.insert(key(number), value(number));
             let written = store.write("a", &[Arc::new(write)]).await;
             assert_eq!(written.unwrap(), [Ok(())]);
         }
