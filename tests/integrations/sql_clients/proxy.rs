@@ -12,6 +12,7 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio::time::sleep;
 
 const CANCEL_REQUEST_CODE: [u8; 4] = 80_877_102_u32.to_be_bytes();
+const TERMINATE: &[u8] = b"X\0\0\0\x04";
 
 pub(crate) struct Proxy {
     pub(crate) port: u16,
@@ -74,8 +75,14 @@ async fn forward(mut client: TcpStream, socket: PathBuf, state: Arc<State>) -> i
             }
             length = server.read(&mut reply) => {
                 let reply = &reply[..length?];
-                if reply.is_empty() || is_cut {
+                if reply.is_empty() {
                     return Ok(());
+                }
+                if is_cut {
+                    // This may answer an earlier request, such as closing a statement. The server
+                    // closes the connection only after it has run the commit.
+                    server.write_all(TERMINATE).await?;
+                    return server.read_to_end(&mut Vec::new()).await.map(drop);
                 }
                 client.write_all(reply).await?;
             }
