@@ -173,7 +173,7 @@ impl EntityActor {
         let result = match result {
             Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
                 Err(Refusal::failed(format_args!(
-                    "the reply takes {} bytes, but the limit is {MAX_REPLY_SIZE}; reply with a part",
+                    "the reply takes {} bytes, but the limit is {MAX_REPLY_SIZE}; send less",
                     output.reply.len()
                 )))
             }

@@ -81,6 +81,7 @@ pub enum WriteOp {
 
 impl WriteOp {
     /// Returns the ID of the journal that this operation changes.
+    #[cfg(feature = "postgres")]
     pub(super) const fn journal(&self) -> u64 {
         match self {
             Self::Put(key, _) => key.journal,
