@@ -32,9 +32,9 @@ const OWNER: Owner = Owner { epoch: 2, token: 0 };
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The buffer of the entities holds 85 of these.
+/// The buffer of the entities holds 42 of these.
 fn value(number: u64) -> Vec<u8> {
-    record(number).repeat(3)
+    record(number).repeat(6)
 }
 
 /// Each key is a prefix of later ones. Every tenth is in the range of the short-lived records.
@@ -151,7 +151,7 @@ fn file_error_halts_the_replica_and_loses_no_write() {
         let mut count = 1;
         while store.write("a", &[Arc::new(put(count))]).await.is_ok() {
             count += 1;
-            assert!(count < 200, "the replica should have halted");
+            assert!(count < 100, "the replica should have halted");
         }
         let failure = format!("{:#}", system.failed().await);
         let expected = format!("file of the state machine in {}", directory.display());
