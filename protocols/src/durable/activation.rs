@@ -18,7 +18,6 @@ use super::dispatcher::Route;
 use super::entity::Output;
 use super::host::Host;
 use super::instance::AnyInstance;
-use super::opener::dispatchable;
 use super::records::{
     Address, Body, Destination, EntityKeys, Position, Queued, ShardKey, StateKey, StoredEvent,
     StoredSnapshot, Timer, decode, encode, successor,
@@ -220,23 +219,15 @@ impl Activation {
         let (events, messages) = (take(&mut changes.events), take(&mut changes.messages));
         let (timers, is_dirty) = (take(&mut changes.timers), changes.is_dirty);
         let enqueue = |commit: &mut Commit, due, to, body| {
+            let id = host.next_id(ownership);
             let (sender, body, since) = (Arc::clone(key), Arc::new(body), now.max(due));
-            let position = Position {
-                due,
-                id: host.next_id(ownership),
-            };
             let entry = Queued::Message {
                 sender,
                 to,
                 since,
                 body,
             };
-            commit.enqueue(position, encode(&entry));
-            let message = (!position.is_timer()).then_some(entry);
-            commit
-                .messages
-                .extend(message.and_then(|it| dispatchable(ownership.shard, position, it)));
-            position
+            commit.enqueue_message(ownership.shard, Position { due, id }, entry)
         };
         for (to, body) in messages {
             enqueue(commit, 0, to, body);

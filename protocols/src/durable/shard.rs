@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::dispatcher::{Pending, Route};
-use super::records::{CallId, Position, ShardKey};
+use super::opener::dispatchable;
+use super::records::{CallId, Position, Queued, ShardKey, encode};
 use super::store::{Owner, ShardWrite};
 use super::wire::Refusal;
 
@@ -55,6 +56,21 @@ impl Commit {
         if position.is_timer() {
             lower(&mut self.first_due, position);
         }
+    }
+
+    /// Adds a message or a timer to the queue of `shard`, and returns its position. A timer is
+    /// dispatched only when it is due.
+    pub(super) fn enqueue_message(
+        &mut self,
+        shard: u32,
+        position: Position,
+        entry: Queued,
+    ) -> Position {
+        self.enqueue(position, encode(&entry));
+        if !position.is_timer() {
+            self.messages.extend(dispatchable(shard, position, entry));
+        }
+        position
     }
 
     pub(super) fn delete(&mut self, key: Vec<u8>) {

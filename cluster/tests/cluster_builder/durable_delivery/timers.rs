@@ -1,0 +1,148 @@
+//! The timers of durable entities: replacement, periods, order, limits and faults.
+
+use futures::future::join_all;
+use greenroom::durable::CommandError;
+use greenroom::durable::DurableConfig;
+use greenroom::testkit::ClusterFault::Crash;
+use tokio::time::sleep;
+
+use super::{
+    MINUTE, PeerCalls as _, begin, book, book_when, ms, parked, peers, quick, two_recipients,
+};
+
+#[test]
+fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {
+    peers(1, quick()).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let now = node.now();
+        let names = ["later", "cancelled", "kept", "earlier"];
+        node.set(1, &names, now + ms(500)).await.unwrap();
+        node.set(1, &["later"], now + ms(900)).await.unwrap();
+        node.set(1, &["earlier"], now + ms(300)).await.unwrap();
+        assert!(node.cancel(1, "cancelled").await);
+        book_when(sim, 1, |it| it.tick_names().contains(&"later")).await;
+        assert!(node.now() >= now + ms(899), "the timer fired early");
+        assert!(node.now() < now + ms(1_200), "the timer fired late");
+        assert_eq!(
+            book(sim, 1).await.tick_names(),
+            ["earlier", "kept", "later"]
+        );
+        assert!(!node.cancel(1, "kept").await, "a fired timer is still set");
+    });
+}
+
+#[test]
+fn periodic_timer_fires_once_for_missed_ticks_and_keeps_its_phase() {
+    peers(1, quick()).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let call = node
+            .peer(1)
+            .arm(vec!["beat".to_owned()], node.now(), Some(10 * MINUTE));
+        call.await.unwrap();
+        let first = book_when(sim, 1, |it| it.ticks.len() == 1).await.ticks[0].1;
+        sim.fast_forward(45 * MINUTE).await;
+        book_when(sim, 1, |it| it.ticks.len() >= 2).await;
+        sim.fast_forward(10 * MINUTE).await;
+        let book = book_when(sim, 1, |it| it.ticks.len() >= 3).await;
+        let tick = |after: u32, missed: u64| ("beat".to_owned(), first + after * MINUTE, missed);
+        assert_eq!(book.ticks, [tick(0, 0), tick(10, 3), tick(50, 0)]);
+    });
+}
+
+#[test]
+fn timers_with_equal_due_times_fire_in_the_order_of_their_creation() {
+    peers(1, quick()).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let at = node.now() + ms(300);
+        node.set(1, &["d", "a", "f"], at).await.unwrap();
+        node.set(1, &["c", "e", "b"], at).await.unwrap();
+        let book = book_when(sim, 1, |it| it.ticks.len() >= 6).await;
+        assert_eq!(book.tick_names(), ["d", "a", "f", "c", "e", "b"]);
+    });
+}
+
+#[test]
+fn timers_survive_a_crash_and_fire_once() {
+    peers(1, quick()).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let now = node.now();
+        node.set(1, &["before"], now).await.unwrap();
+        node.set(1, &["after", "cancelled"], now + 10 * MINUTE)
+            .await
+            .unwrap();
+        assert!(node.cancel(1, "cancelled").await);
+        book_when(sim, 1, |it| it.ticks.len() == 1).await;
+        node.set(1, &["during"], node.now() + ms(300))
+            .await
+            .unwrap();
+        drop(node);
+        sim.inject_for(Crash(0), ms(500)).await;
+        sim.settle().await;
+        sim.fast_forward(11 * MINUTE).await;
+        sim.settle().await;
+        let book = book_when(sim, 1, |it| it.ticks.len() >= 3).await;
+        assert_eq!(book.tick_names(), ["before", "during", "after"]);
+    });
+}
+
+#[test]
+fn more_timers_than_are_read_at_once_all_fire() {
+    peers(1, two_recipients()).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let (names, at) = (["c", "b", "a"], node.now() + ms(300));
+        for result in join_all((0..20).map(|key| node.set(key, &names, at))).await {
+            result.unwrap();
+        }
+        // No request may wake the entities or the task that reads the timers.
+        sleep(ms(1_500)).await;
+        let books = join_all((0..20).map(|key| book(sim, key))).await;
+        for (key, book) in books.iter().enumerate() {
+            assert_eq!(book.tick_names(), names, "peer {key}");
+        }
+    });
+}
+
+#[test]
+fn failing_timer_is_parked_and_holds_up_no_other() {
+    peers(1, quick()).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        node.set(1, &["poison", "beside"], node.now())
+            .await
+            .unwrap();
+        let timer = parked(sim, 1).await.remove(0);
+        assert_eq!(timer.timer.as_deref(), Some("poison"));
+        assert!(timer.error.contains("the timer is poison"), "{timer:?}");
+        node.set(1, &["after"], node.now()).await.unwrap();
+        let book = book_when(sim, 1, |it| it.ticks.len() >= 2).await;
+        assert_eq!(book.tick_names(), ["beside", "after"]);
+        assert!(node.runtime.discard_parked(&timer.id).await.unwrap());
+        assert!(!node.cancel(1, "poison").await, "it is still set");
+
+        node.set(1, &["poison"], node.now()).await.unwrap();
+        parked(sim, 1).await;
+        assert!(node.cancel(1, "poison").await);
+        assert!(node.runtime.parked(100).await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn command_that_exceeds_max_timers_fails_as_a_whole() {
+    let config = DurableConfig {
+        max_timers: 2,
+        ..quick()
+    };
+    peers(1, config).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let at = node.now() + 60 * MINUTE;
+        node.set(1, &["a"], at).await.unwrap();
+        let error = node.set(1, &["b", "c"], at).await.unwrap_err();
+        let names_it = matches!(&error, CommandError::Failed(it) if it.contains("max_timers"));
+        assert!(names_it, "{error}");
+        assert_eq!(book(sim, 1).await.armed, 1);
+        assert!(!node.cancel(1, "b").await);
+        // Neither a replaced nor a cancelled timer counts.
+        node.set(1, &["a", "b"], at).await.unwrap();
+        assert!(node.cancel(1, "a").await);
+        node.set(1, &["c"], at).await.unwrap();
+    });
+}
