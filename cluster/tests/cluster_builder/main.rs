@@ -17,6 +17,7 @@ mod data_dir;
 mod deadlines;
 mod durable_commands;
 mod durable_delivery;
+mod durable_tracing;
 mod failover;
 mod health;
 mod idle;
