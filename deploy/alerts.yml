@@ -132,6 +132,37 @@ groups:
           summary: "The entities {{ $labels.name }} refuse commands, because too many of their messages are undelivered."
           description: Look for parked messages with "greenroom parked list", and for slow recipients.
 
+      - alert: GreenroomProjectionFailing
+        expr: sum by (job, name) (greenroom_projection_failing_shards) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The projection {{ $labels.name }} keeps failing."
+          description: Its failing shards make no progress. "greenroom projections list" shows the error.
+
+      # Each node is checked alone, so that a pause that has reached only some shards hides less.
+      - alert: GreenroomProjectionLagging
+        expr: >
+          max by (job, name)
+          (greenroom_projection_lag_seconds unless greenroom_projection_paused_shards > 0) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The projection {{ $labels.name }} is over five minutes behind."
+          description: Check with "greenroom projections list" whether it is catching up.
+
+      # A rolling upgrade that adds or drops a projection causes this for a while.
+      - alert: GreenroomProjectionAbsent
+        expr: max by (job, name) (greenroom_entity_absent_projections) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A projection of the entities {{ $labels.name }} is registered, but some or all nodes do not run it."
+          description: Events are kept for it. Start it on each node, or use "greenroom projections remove".
+
       # Relative to the lifetime, which may be an hour or a year. By default, SPIRE renews a
       # certificate when half of it is left, and cert-manager when a third is left.
       - alert: GreenroomCertificateExpiring

@@ -8,6 +8,10 @@ tests:
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 7x30 }
+      - { series: 'greenroom_projection_failing_shards{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_projection_lag_seconds{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_projection_paused_shards{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_entity_absent_projections{job="shop"}', values: 0x30 }
       - { series: 'greenroom_raft_has_leader{job="shop"}', values: 1x30 }
       - { series: 'greenroom_raft_elections_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_raft_max_follower_lag_entries{job="shop"}', values: 3x30 }
@@ -42,6 +46,10 @@ tests:
       - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 0+1x30 }
+      - { series: 'greenroom_projection_failing_shards{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_projection_lag_seconds{job="shop"}', values: 400x30 }
+      - { series: 'greenroom_projection_paused_shards{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_entity_absent_projections{job="shop"}', values: 1x30 }
       - { series: 'greenroom_certificate_not_before_timestamp_seconds{job="shop"}', values: 0x30 }
       - { series: 'greenroom_certificate_expiry_timestamp_seconds{job="shop"}', values: 900x30 }
       - { series: 'greenroom_members{job="shop",instance="alone",state="alive"}', values: 1x30 }
@@ -63,6 +71,9 @@ tests:
           - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
           - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
           - { labels: '{alertname="GreenroomCommandsRefused"}', value: 1 }
+          - { labels: '{alertname="GreenroomProjectionFailing"}', value: 1 }
+          - { labels: '{alertname="GreenroomProjectionLagging"}', value: 1 }
+          - { labels: '{alertname="GreenroomProjectionAbsent"}', value: 1 }
           - { labels: '{alertname="GreenroomCertificateExpiring"}', value: 1 }
           - { labels: '{alertname="GreenroomCertificateExpired"}', value: 1 }
 
@@ -81,3 +92,24 @@ tests:
         exp_samples:
           - { labels: '{alertname="GreenroomCommandsRefused",name="carts"}', value: 1 }
       - { expr: ALERTS, eval_time: 16m, exp_samples: [] }
+
+  - name: a projection alerts for its lag, but not for a pause, a brief failure or an upgrade
+    interval: 1m
+    input_series:
+      - series: 'greenroom_projection_lag_seconds{job="shop",instance="a",name="carts/paused"}'
+        values: 400x20
+      - series: 'greenroom_projection_paused_shards{job="shop",instance="a",name="carts/paused"}'
+        values: 8x20
+      - series: 'greenroom_projection_lag_seconds{job="shop",instance="a",name="carts/slow"}'
+        values: 400x20
+      - series: 'greenroom_projection_paused_shards{job="shop",instance="a",name="carts/slow"}'
+        values: 0x20
+      - series: 'greenroom_projection_failing_shards{job="shop",instance="a",name="carts/slow"}'
+        values: 0x7 1x12
+      - series: 'greenroom_entity_absent_projections{job="shop",instance="a",name="carts"}'
+        values: 1x20
+    promql_expr_test:
+      - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="GreenroomProjectionLagging",name="carts/slow"}', value: 1 }

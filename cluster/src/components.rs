@@ -15,7 +15,9 @@ use greenroom_protocols::cache::{CacheConfig, DistributedCache};
 use greenroom_protocols::consistency::{ConsistencyError, ConsistentLog};
 #[cfg(feature = "crdt")]
 use greenroom_protocols::crdt::{Crdt, Data, Replicator, ReplicatorConfig};
-use greenroom_protocols::durable::{DurableConfig, DurableEntities, DurableEntity, EntityRuntime};
+use greenroom_protocols::durable::{
+    DurableConfig, DurableEntities, DurableEntity, EntityRuntime, Projection, ProjectionRef,
+};
 #[cfg(feature = "paxos")]
 use greenroom_protocols::paxos::PaxosRegister;
 #[cfg(feature = "pbft")]
@@ -441,8 +443,31 @@ impl Cluster {
         Ok(self.entity_runtime().await?.entities())
     }
 
-    /// Returns the runtime of all durable entities, which lists, retries and discards parked
-    /// messages. The first call opens the store.
+    /// Runs a [projection](greenroom_protocols::durable#projections) for the shards that this node
+    /// owns. Call it on each node that hosts the entities, after [`durable`](Self::durable).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if this node does not host `E` or already runs the projection, `E`
+    /// has no events, or a setting is invalid.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the projection is not started.
+    pub async fn project<E: DurableEntity>(
+        &self,
+        projection: Projection<E>,
+    ) -> Result<ProjectionRef<E>, ClusterError> {
+        let name = format!("{}/{}", E::NAME, projection.name());
+        let started = self.entity_runtime().await?.project(projection);
+        let started = started.map_err(|error| ClusterError::start("a projection", error))?;
+        self.registry()
+            .inspect(|inspector| inspector.statistics(&name, &started));
+        Ok(started)
+    }
+
+    /// Returns the runtime of all durable entities, which handles parked messages and controls
+    /// projections. The first call opens the store.
     ///
     /// # Errors
     ///

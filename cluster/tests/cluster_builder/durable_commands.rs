@@ -612,9 +612,10 @@ fn subscriber_sees_each_event_once_across_passivation_and_a_kill() {
 }
 
 #[test]
-fn subscriber_that_is_far_behind_gets_the_state() {
+fn subscriber_whose_next_event_is_deleted_gets_the_state() {
     let config = DurableConfig {
         snapshot_interval: 4,
+        event_retention: Some(ms(100)),
         ..DurableConfig::default()
     };
     hosts(1, config).run(0..1, async |sim| {
@@ -622,14 +623,15 @@ fn subscriber_that_is_far_behind_gets_the_state() {
         let (mut far, mut near) = (journal.subscribe(), journal.subscribe());
         record_all(&journal, 1..=7).await;
         assert_eq!(far.next().await, Ok(Update::State(up_to(7))));
-        record_all(&journal, [8]).await;
-        assert_eq!(near.next().await, Ok(Update::State(up_to(8))));
-        // The snapshot at 12 deletes the events up to 8.
-        record_all(&journal, 9..=14).await;
+        record_all(&journal, 8..=12).await;
+        assert_eq!(near.next().await, Ok(Update::State(up_to(12))));
+        record_all(&journal, 13..=14).await;
+        // The retention deletes the events in the snapshot at 12.
+        sleep(ms(500)).await;
         assert_eq!(far.next().await, Ok(Update::State(up_to(14))));
         record_all(&journal, [15]).await;
         assert_eq!(far.next().await, Ok(Update::Event(15)));
-        for event in 9..=15 {
+        for event in 13..=15 {
             assert_eq!(near.next().await, Ok(Update::Event(event)));
         }
     });

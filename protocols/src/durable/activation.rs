@@ -19,8 +19,8 @@ use super::entity::Output;
 use super::host::Host;
 use super::instance::AnyInstance;
 use super::records::{
-    Address, Body, Destination, EntityKeys, Position, Queued, ShardKey, StateKey, StoredEvent,
-    StoredSnapshot, Timer, decode, encode, successor,
+    Address, Body, Destination, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey,
+    StoredEvent, StoredSnapshot, Timer, Trim, decode, encode, successor,
 };
 use super::schedule::{Tick, system_time};
 use super::shard::{Commit, Ownership};
@@ -42,10 +42,9 @@ pub(super) enum Origin<'a> {
 
 pub(super) struct Activation {
     pub(super) instance: Box<dyn AnyInstance>,
-    /// The number of events, or of changes to a state without events.
+    /// The number of events, or of changes to a state without events. A deletion counts as one.
     pub(super) revision: u64,
-    /// The revision of the stored snapshot.
-    snapshot_revision: u64,
+    pub(super) marks: Marks,
     /// The hash of the stored state, if it has no events.
     digest: [u64; 2],
     /// The subscribers that wait for the next change.
@@ -55,7 +54,7 @@ pub(super) struct Activation {
 /// What changes in memory once a commit has been accepted.
 pub(super) struct Prepared {
     revision: u64,
-    snapshot_revision: u64,
+    marks: Marks,
     digest: [u64; 2],
     timers: Vec<(String, Option<Position>)>,
     updates: Option<Updates>,
@@ -80,7 +79,7 @@ impl Activation {
         let mut this = Box::new(Self {
             instance: run_user_code(|| (host.factory)(key))?,
             revision: 0,
-            snapshot_revision: 0,
+            marks: Marks::default(),
             digest: [0; 2],
             followers: Vec::new(),
         });
@@ -89,15 +88,20 @@ impl Activation {
         loop {
             let page = host.scan(ownership, range.clone(), limit).await?;
             for (record, value) in &page.records {
+                let record = keys.decode(record)?;
+                let joined = match record {
+                    StateKey::Snapshot => host.join_parts(ownership, keys, value).await?,
+                    _ => None,
+                };
                 let describe = format_args!("entity {}/{key}", host.name);
-                let mut restore = || this.restore(keys.decode(record)?, value);
+                let mut restore = || this.restore(record, joined.as_ref().unwrap_or(value));
                 run_user_code(|| restore().map_err(|error| error.in_record(describe)))?;
             }
             match page.records.last() {
                 Some((last, _)) if page.has_more => range.start = successor(last),
                 _ => break,
             }
-            if this.revision > 0 {
+            if range.start > keys.snapshot() {
                 range.start = range.start.max(keys.event(this.revision + 1));
             }
             limit = PAGE_LENS[1];
@@ -116,9 +120,15 @@ impl Activation {
                     .timers
                     .insert(name.to_owned(), decode(value)?);
             }
+            StateKey::Marks => {
+                self.marks = decode(value)?;
+                self.revision = self.marks.deleted;
+            }
             StateKey::Snapshot => {
-                let StoredSnapshot { revision, state } = decode(value)?;
-                (self.revision, self.snapshot_revision) = (revision, revision);
+                let StoredSnapshot {
+                    revision, state, ..
+                } = decode(value)?;
+                self.revision = revision;
                 self.instance
                     .restore(state)
                     .map_err(|it| it.in_record("the snapshot"))?;
@@ -209,7 +219,7 @@ impl Activation {
     ) -> Result<Prepared, Refusal> {
         let mut prepared = Prepared {
             revision: self.revision,
-            snapshot_revision: self.snapshot_revision,
+            marks: self.marks,
             digest: self.digest,
             timers: Vec::new(),
             updates: None,
@@ -265,94 +275,124 @@ impl Activation {
             )));
         }
         if is_dirty {
-            self.prepare_state(keys, events, &mut prepared, commit)?;
+            self.prepare_state(key, events, &mut prepared, commit)?;
         }
         Ok(prepared)
     }
 
     fn prepare_state(
         &mut self,
-        keys: EntityKeys<'_>,
+        key: &Arc<str>,
         events: Vec<Vec<u8>>,
         prepared: &mut Prepared,
         commit: &mut Commit,
     ) -> Result<(), Refusal> {
-        if self.instance.has_events() {
-            let time = self.instance.scope().now;
-            for event in &events {
+        let (keys, scope) = (EntityKeys(key), self.instance.scope());
+        let existed = self.revision > self.marks.deleted;
+        let is_deleted = scope.changes.get_mut().is_deleted;
+        let entry = FeedEntry {
+            entity: key,
+            first: self.revision + 1,
+            events: events.len() as u64,
+            is_deletion: is_deleted && (existed || !events.is_empty()),
+            time: scope.now,
+        };
+        for event in &events {
+            prepared.revision += 1;
+            let (number, time) = (prepared.revision, entry.time);
+            commit.put(keys.event(number), encode(&StoredEvent { time, event }));
+        }
+        let (has_events, has_followers) = (self.instance.has_events(), !self.followers.is_empty());
+        if has_events && entry.len() > 0 {
+            commit.add_to_feed(&entry);
+        }
+        if has_events && !is_deleted {
+            let events = || Updates::Events(events.into_iter().map(Bytes::from).collect());
+            prepared.updates = has_followers.then(events);
+        } else {
+            let state = run_user_code(|| self.instance.encode_state())?;
+            prepared.digest = digest(&state);
+            if entry.is_deletion {
+                prepared.delete(key, has_events.then_some(entry.time), commit);
+            } else if !is_deleted && prepared.digest != self.digest {
                 prepared.revision += 1;
                 commit.put(
-                    keys.event(prepared.revision),
-                    encode(&StoredEvent { time, event }),
+                    keys.snapshot(),
+                    snapshot_record(prepared.revision, 0, &state),
                 );
             }
-            let events = || Updates::Events(events.into_iter().map(Bytes::from).collect());
-            prepared.updates = (!self.followers.is_empty()).then(events);
-            return Ok(());
+            let is_awaited = has_followers && prepared.revision > self.revision;
+            prepared.updates = is_awaited.then(|| Updates::State(prepared.revision, state.into()));
         }
-        let state = run_user_code(|| self.instance.encode_state())?;
-        prepared.digest = digest(&state);
-        if prepared.digest != self.digest {
-            prepared.revision += 1;
-            let snapshot = StoredSnapshot {
-                revision: prepared.revision,
-                state: &state,
-            };
-            commit.put(keys.snapshot(), encode(&snapshot));
-            let updates = || Updates::State(prepared.revision, state.into());
-            prepared.updates = (!self.followers.is_empty()).then(updates);
+        if !existed && prepared.revision > prepared.marks.deleted {
+            commit.put(keys.listing(), Vec::new());
         }
         Ok(())
     }
 
-    /// Adds a snapshot to `commit` if one is due. Without it, loading is only slower.
+    /// Adds a snapshot to `commit` if one is due. If it does not fit, returns the commits that
+    /// store it afterward. Without a snapshot, loading is only slower.
     pub(super) fn add_snapshot(
         &mut self,
         host: &Host,
-        key: &str,
+        key: &Arc<str>,
         prepared: &mut Prepared,
         commit: &mut Commit,
-    ) {
+    ) -> Vec<Commit> {
         let (interval, revision) = (host.config.snapshot_interval, prepared.revision);
-        if !self.instance.has_events() || revision / interval == self.revision / interval {
-            return;
+        let is_due = revision / interval > self.revision / interval;
+        if !is_due || !self.instance.has_events() || revision == prepared.marks.deleted {
+            return Vec::new();
         }
-        let (keys, mut snapshot) = (EntityKeys(key), Commit::default());
-        let error = match run_user_code(|| self.instance.encode_state()) {
-            Ok(state) => {
-                snapshot.put(
-                    keys.snapshot(),
-                    encode(&StoredSnapshot {
-                        revision,
-                        state: &state,
-                    }),
-                );
-                // The events since the previous snapshot stay for subscribers that are behind.
-                snapshot.delete_range(keys.event(0)..keys.event(self.snapshot_revision + 1));
-                if commit.size + snapshot.size <= host.max_commit_size() {
-                    prepared.snapshot_revision = revision;
-                    return commit.append(snapshot);
+        let state = match run_user_code(|| self.instance.encode_state()) {
+            Ok(state) => state,
+            Err(refusal) => {
+                if let Some(suppressed) = host.admit_warning("snapshot") {
+                    let (entity_type, key, error) = (&*host.name, &**key, refusal.text());
+                    tracing::warn!(
+                        entity_type,
+                        key,
+                        error,
+                        suppressed,
+                        "snapshot failed; the events are kept"
+                    );
                 }
-                format!("its {} bytes exceed the size of a commit", state.len())
+                return Vec::new();
             }
-            Err(refusal) => refusal.text().to_owned(),
         };
-        if let Some(suppressed) = host.admit_warning("snapshot") {
-            let entity_type = &*host.name;
-            tracing::warn!(
-                entity_type,
-                key,
-                error,
-                suppressed,
-                "snapshot failed; the events are kept"
-            );
+        let (keys, mut last, mut commits) = (EntityKeys(key), Commit::default(), Vec::new());
+        // Half, which leaves room for the keys.
+        let part_size = (host.max_commit_size() / 2).max(1);
+        let (inline, parts): (&[u8], &[u8]) = match state.len() <= part_size {
+            true => (&state, &[]),
+            false => (&[], &state),
+        };
+        for (index, part) in (0..).zip(parts.chunks(part_size)) {
+            let mut commit = Commit::default();
+            commit.put(keys.part(revision, index), part.to_vec());
+            commits.push(commit);
         }
+        // The writes of a shard are applied in order, so the parts are there before this record.
+        last.put(
+            keys.snapshot(),
+            snapshot_record(revision, commits.len() as u32, inline),
+        );
+        last.delete_range(keys.part(0, 0)..keys.part(revision, 0));
+        if host.config.event_retention.is_some() {
+            let first = prepared.marks.trimmed + 1;
+            prepared.trim(key, first, self.instance.scope().now, &mut last);
+        }
+        match commits.is_empty() && commit.size + last.size <= host.max_commit_size() {
+            true => commit.append(last),
+            false => commits.push(last),
+        }
+        commits
     }
 
     /// Makes an accepted commit part of the state. Returns the responses to subscribers.
     pub(super) fn finish(&mut self, prepared: Prepared) -> Vec<(Response<Updates>, Updates)> {
         (self.revision, self.digest) = (prepared.revision, prepared.digest);
-        self.snapshot_revision = prepared.snapshot_revision;
+        self.marks = prepared.marks;
         let scope = self.instance.scope();
         scope.changes.get_mut().is_dirty = false;
         for (name, position) in prepared.timers {
@@ -379,5 +419,67 @@ impl Activation {
             self.followers.retain(Response::is_awaited);
         }
         self.followers.push(follower);
+    }
+}
+
+impl Prepared {
+    /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
+    fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
+        let (keys, first) = (EntityKeys(key), self.marks.deleted + 1);
+        self.revision += 1;
+        self.marks.deleted = self.revision;
+        commit.delete(keys.listing());
+        commit.delete(keys.snapshot());
+        commit.delete_range(keys.part(0, 0)..keys.part(u64::MAX, 0));
+        match time {
+            Some(time) => self.trim(key, first, time, commit),
+            None => commit.put(keys.marks(), encode(&self.marks)),
+        }
+    }
+
+    /// Schedules the deletion of the events from `first` on.
+    fn trim(&mut self, key: &Arc<str>, first: u64, time: u64, commit: &mut Commit) {
+        self.marks.trimmed = self.revision;
+        commit.put(EntityKeys(key).marks(), encode(&self.marks));
+        commit.schedule_trim(Trim {
+            entity: Arc::clone(key),
+            events: first..self.revision + 1,
+            offset: 0,
+            time,
+            is_deletion: self.revision == self.marks.deleted,
+        });
+    }
+}
+
+fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
+    encode(&StoredSnapshot {
+        revision,
+        parts,
+        state,
+    })
+}
+
+impl Host {
+    /// Returns the record `snapshot` with the state from its parts, if it has any.
+    async fn join_parts(
+        &self,
+        ownership: Ownership,
+        keys: EntityKeys<'_>,
+        snapshot: &[u8],
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let StoredSnapshot {
+            revision, parts, ..
+        } = decode(snapshot)?;
+        let mut state = Vec::new();
+        for index in 0..parts {
+            let part = self.get(ownership, keys.part(revision, index)).await?;
+            state.extend(part.ok_or_else(|| {
+                let entity = format_args!("{}/{}", self.name, keys.0);
+                Refusal::failed(format_args!(
+                    "part {index} of the snapshot of {entity} is missing"
+                ))
+            })?);
+        }
+        Ok((parts > 0).then(|| snapshot_record(revision, 0, &state)))
     }
 }

@@ -17,7 +17,7 @@ use super::activation::{Activation, Origin};
 use super::host::Host;
 use super::records::{
     Body, EntityKeys, MessageId, Position, Queued, ShardKey, StoredCall, StoredEvent, StoredParked,
-    StoredRequest, decode, encode,
+    StoredRequest, decode, encode, last_number,
 };
 use super::schedule::{MAX_MILLIS, millis};
 use super::shard::{Commit, Ownership};
@@ -76,6 +76,12 @@ impl Actor for EntityActor {
                     let result = Box::pin(self.on_resolve(request.0, request.1)).await;
                     self.respond(reply, result);
                 }
+                Request::Project(request, reply) => match self.enter().await {
+                    Ok(()) => self
+                        .host
+                        .control(self.ownership, &request.0, request.1, reply),
+                    Err(refusal) => reply.send(Err(refusal)),
+                },
             }
             Ok(())
         })
@@ -93,6 +99,7 @@ impl Actor for EntityActor {
             Request::Deliver(..) => "Deliver",
             Request::Follow(..) => "Follow",
             Request::Resolve(..) => "Resolve",
+            Request::Project(..) => "Project",
         }
     }
 }
@@ -210,9 +217,12 @@ impl EntityActor {
                     commit.size
                 )));
             }
-            activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
+            let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
             let backlog_factor = 1 + usize::from(matches!(origin, Origin::Message(_)));
             self.last_write = host.commit(self.ownership, commit, backlog_factor)?;
+            for part in snapshot {
+                self.last_write = host.push(&mut host.state.lock(), self.ownership, part)?;
+            }
         }
         for (follower, updates) in activation.finish(prepared) {
             self.respond(follower, Ok(updates));
@@ -396,7 +406,10 @@ impl EntityActor {
         let updates = match after {
             Some(after) if after == revision && waits => return activation.add_follower(reply),
             Some(after) if after == revision => Ok(Updates::Events(Vec::new())),
-            Some(after) if after < revision && activation.instance.has_events() => {
+            Some(after)
+                if (activation.marks.deleted..revision).contains(&after)
+                    && activation.instance.has_events() =>
+            {
                 let (host, key) = (Arc::clone(&self.host), Arc::clone(&self.key));
                 let (ownership, last_write) = (self.ownership, self.last_write);
                 // If no task can start, the subscriber gets no reply and asks again.
@@ -459,13 +472,17 @@ impl Host {
     ) -> Result<Updates, Refusal> {
         /// Well below the limit of a remote message.
         const MAX_SIZE: usize = 1 << 20;
-        let keys = EntityKeys(key).event(after + 1)..EntityKeys(key).event(last + 1);
+        let keys = EntityKeys(key).events(after + 1..last + 1);
         let page = self.scan(ownership, keys.clone(), MAX_UPDATES).await?;
         if page.records.first().is_none_or(|it| it.0 != keys.start) {
             return Ok(Updates::Missed);
         }
         let (mut events, mut size) = (Vec::new(), 0);
-        for (_, value) in page.records {
+        for (number, (record, value)) in (after + 1..).zip(page.records) {
+            // A later trim can run before an earlier one.
+            if last_number(&record)? != number {
+                break;
+            }
             events.push(Bytes::copy_from_slice(
                 decode::<StoredEvent<'_>>(&value)?.event,
             ));

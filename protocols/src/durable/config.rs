@@ -24,6 +24,9 @@ pub struct DurableConfig {
     pub mailbox_capacity: usize,
     /// The number of events between two snapshots. Default: 100.
     pub snapshot_interval: u64,
+    /// For how long events are [kept](super#history) after a snapshot has included them. They are
+    /// also kept until all projections have handled them. Default: `None`, or forever.
+    pub event_retention: Option<Duration>,
     /// For how long the reply to a caller's own [request ID](super::Call::request_id) is kept, by
     /// the wall clock. Default: 24 h.
     pub request_retention: Duration,
@@ -61,6 +64,7 @@ impl Default for DurableConfig {
             max_active: 100_000,
             mailbox_capacity: 1_024,
             snapshot_interval: 100,
+            event_retention: None,
             request_retention: Duration::from_secs(24 * 60 * 60),
             max_timers: 100,
             max_backlog: 500_000,

@@ -55,6 +55,8 @@ pub(super) struct Changes {
     pub(super) events: Vec<Vec<u8>>,
     /// Whether the state in memory may differ from the committed one.
     pub(super) is_dirty: bool,
+    /// Whether the entity is deleted after `events`.
+    pub(super) is_deleted: bool,
     pub(super) messages: Vec<(Address, Body)>,
     /// The timers that are set or cancelled, in order and each once.
     pub(super) timers: Vec<(String, Option<Body>)>,
@@ -65,6 +67,16 @@ impl Changes {
     pub(super) fn set_timer(&mut self, name: &str, body: Option<Body>) {
         self.timers.retain(|(other, _)| other != name);
         self.timers.push((name.to_owned(), body));
+    }
+
+    /// Notes a change of the state.
+    fn touch(&mut self) {
+        self.is_dirty = true;
+        if self.is_deleted {
+            self.fail(Failure::message(
+                "a command cannot change the state after `delete`",
+            ));
+        }
     }
 
     fn fail(&mut self, error: impl Into<Failure>) {
@@ -104,13 +116,23 @@ impl<E: DurableEntity> EntityContext<E> {
         let changes = self.scope.changes.get_mut();
         match codec::round_trip(E::EVENT_VERSION, &event) {
             Ok((record, event)) => {
-                changes.is_dirty = true;
+                changes.touch();
                 changes.events.push(record);
                 E::apply(&mut self.state, &event);
             }
             Err(error) => changes.fail(error.in_record("an event")),
         }
         &self.state
+    }
+
+    /// [Deletes](super#deletion) the entity with its events and timers. Its next command finds the
+    /// default state. This command can still send messages, but must not change the state again.
+    pub fn delete(&mut self) {
+        let changes = self.scope.changes.get_mut();
+        let cancellations = self.scope.timers.keys().map(|name| (name.clone(), None));
+        changes.timers = cancellations.collect();
+        (changes.is_dirty, changes.is_deleted) = (true, true);
+        self.state = E::State::default();
     }
 
     /// Adds a [message](super#messages) for the entity `key` of type `T` to the commit. Call the
@@ -231,7 +253,7 @@ impl<E: DurableEntity<Event = NoEvents>> EntityContext<E> {
     /// Returns the state of an entity without events, to change it. The commit stores all of it,
     /// unless it is unchanged.
     pub fn state_mut(&mut self) -> &mut E::State {
-        self.scope.changes.get_mut().is_dirty = true;
+        self.scope.changes.get_mut().touch();
         &mut self.state
     }
 }

@@ -470,7 +470,7 @@ fn cached_size(pending: &Pending) -> usize {
 }
 
 /// Returns the delay after a number of `failures`, which is at least 1.
-fn backoff([first, longest]: [Duration; 2], failures: u32) -> Duration {
+pub(super) fn backoff([first, longest]: [Duration; 2], failures: u32) -> Duration {
     first
         .saturating_mul(1 << (failures - 1).min(31))
         .min(longest)

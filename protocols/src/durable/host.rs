@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::config::DurableConfig;
 use super::dispatcher::Dispatcher;
 use super::instance::Factory;
+use super::projection::Running;
 use super::reader::Read;
 use super::records::{CallId, MessageId, ShardKey};
 use super::runtime::EntityRuntime;
@@ -54,6 +55,8 @@ pub(super) struct Wakers {
     pub(super) expiry: Notify,
     pub(super) timers: Notify,
     pub(super) delivery: Notify,
+    /// Wakes the tasks of all projections.
+    pub(super) projections: Notify,
 }
 
 pub(super) struct State {
@@ -71,6 +74,8 @@ pub(super) struct State {
     /// The due time that the timer task waits for. An earlier timer must wake it.
     pub(super) timers_wake_at: u64,
     pub(super) timers_need_room: bool,
+    /// The projections that this node runs.
+    pub(super) projections: BTreeMap<Arc<str>, Running>,
     pub(super) counters: Counters,
     warnings: WarningLimiter<&'static str>,
 }
@@ -130,6 +135,7 @@ impl Host {
                 expired_sessions: BTreeMap::new(),
                 timers_wake_at: u64::MAX,
                 timers_need_room: false,
+                projections: BTreeMap::new(),
                 counters: Counters::default(),
                 warnings: WarningLimiter::new(WARNING_INTERVAL),
             }),
@@ -275,6 +281,13 @@ impl Host {
             if shard.parked.remove(&position) {
                 commit.delete(ShardKey::Parked(position).encode());
             }
+        }
+        if let Some(mut trim) = commit.trim.take() {
+            trim.offset = shard.feed.end + commit.feed_entry.as_ref().map_or(0, |it| it.1);
+            let (due, size) = (self.trim_due(&trim).unwrap_or(trim.time), commit.size);
+            self.enqueue_trim(&mut commit, ownership, due, trim);
+            // The size was counted when the trim was scheduled.
+            commit.size = size;
         }
         if let Some(call) = commit.call {
             self.remember_call(shard, call, 0, true);

@@ -10,10 +10,13 @@ mod context;
 mod delivery;
 mod dispatcher;
 mod entity;
+mod feed;
+mod history;
 mod host;
 mod instance;
 mod opener;
 mod parked;
+mod projection;
 mod reader;
 mod records;
 mod runtime;
@@ -36,7 +39,13 @@ pub use entity::{CommandTarget, DurableEntity, NoEvents};
 pub use entity::{DetectRejection, Output, Probe};
 #[doc(inline)]
 pub use greenroom_macros::entity;
+pub use history::RecordedEvent;
 pub use parked::ParkedMessage;
+#[cfg(feature = "postgres")]
+pub use projection::ProjectionTransaction;
+pub use projection::{
+    Change, FeedItem, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
+};
 pub use runtime::EntityRuntime;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
 pub use subscription::{Subscription, Update};

@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures::future::{join_all, select};
 
 use super::dispatcher::{Pending, Route};
+use super::feed::Feed;
 use super::host::{Host, State, not_owned};
+use super::projection::Cursor;
 use super::records::{Position, Queued, ShardKey, StoredCall, decode, successor};
 use super::shard::{Ownership, Shard};
 use super::store::{Owner, Rejection};
@@ -63,6 +65,7 @@ impl Host {
         let claims = closed.into_iter().take(PAGE_LEN).map(claim).collect();
         drop(state);
         self.changed.notify_waiters();
+        self.wake.projections.notify_waiters();
         waiters.into_iter().for_each(|it| it(Err(not_owned())));
         claims
     }
@@ -119,7 +122,7 @@ impl Host {
         }
     }
 
-    /// Reads the calls and the undelivered messages of a claimed shard, and opens it.
+    /// Reads the cursors, calls and undelivered messages of a claimed shard, and opens it.
     async fn load(&self, ownership: Ownership) -> Result<(), Refusal> {
         let mut shard = Shard::new(ownership.shard, ownership.owner);
         (shard.ownership, shard.acknowledged) = (ownership, ownership.first_sequence);
@@ -127,8 +130,17 @@ impl Host {
         let (mut keys, mut messages) = (ShardKey::all(), Vec::new());
         'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
             let page = self.scan(ownership, keys.clone(), limit).await?;
+            if keys == ShardKey::all() && shard.acknowledged > 0 {
+                shard.feed = Feed::from_first_record(page.records.first())?;
+            }
             for (key, value) in &page.records {
                 match ShardKey::decode(key)? {
+                    ShardKey::Head => {}
+                    ShardKey::Cursor(name) => {
+                        shard
+                            .cursors
+                            .insert(name.into(), Cursor::new(decode(value)?));
+                    }
                     ShardKey::Call(id) => {
                         let remaining = decode::<StoredCall<'_>>(value)?.remaining;
                         self.remember_call(
@@ -157,7 +169,14 @@ impl Host {
                 _ => break,
             }
         }
-        self.state.lock().install(shard, messages)?;
+        self.find_feed_end(ownership, &mut shard.feed).await?;
+        self.on_feed_grown(&mut shard);
+        let mut state = self.state.lock();
+        state.install(shard, messages)?;
+        // Before the first trim, which must not overtake them.
+        self.register_projections(&mut state, ownership);
+        drop(state);
+        self.wake.projections.notify_waiters();
         for waker in [&self.wake.expiry, &self.wake.timers, &self.wake.delivery] {
             waker.notify_one();
         }
@@ -183,7 +202,7 @@ impl State {
     }
 }
 
-/// Converts an entry of the queue for the dispatcher, unless it is an expiry.
+/// Converts an entry of the queue for the dispatcher, if it is a message or a timer.
 pub(super) fn dispatchable(
     shard: u32,
     position: Position,

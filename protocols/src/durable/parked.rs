@@ -58,8 +58,7 @@ impl EntityRuntime {
             let mut scans: Vec<_> = (0..self.0.sharding.shard_count()).map(scan).collect();
             while !scans.is_empty() && parked.len() < limit {
                 let next: Vec<_> = scans.drain(..scans.len().min(MAX_SCANS)).collect();
-                let pages = self.0.store.read(&entity_type, &next).await;
-                let pages = pages.map_err(|error| CommandError::Unavailable(error.to_string()))?;
+                let pages = self.read(&entity_type, &next).await?;
                 for (mut scan, page) in next.into_iter().zip(pages) {
                     for (key, value) in &page.records {
                         parked.push(describe(&entity_type, key, value)?);
@@ -102,7 +101,7 @@ impl EntityRuntime {
     }
 
     /// Returns the entity types of the cluster. An outdated list would hide parked messages.
-    async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
+    pub(super) async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
         let (sharding, deadline) = (&self.0.sharding, Instant::now() + DEFAULT_TIMEOUT);
         loop {
             let changed = sharding.routes_changed();

@@ -2,14 +2,20 @@
 //!
 //! | Key | Value |
 //! | --- | --- |
+//! | `HEAD` | [`StoredHead`] |
+//! | `HEAD`, name of a projection | [`StoredCursor`] |
 //! | `CALLS`, [`CallId`] | [`StoredCall`] |
 //! | `PARKED`, [`Position`] | [`StoredParked`] |
 //! | `QUEUE`, [`Position`] | [`Queued`] |
 //! | `ENTITIES`, entity, `TIMER`, name | the timer's [`Position`] |
+//! | `ENTITIES`, entity, `MARKS` | [`Marks`] |
 //! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
 //! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
 //! | `ENTITIES`, entity, `INBOX`, sender's type, sender | the [`MessageId`] handled last |
 //! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
+//! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
+//! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one write |
+//! | `KEYS`, entity | nothing; the entity has a state |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
 //! Values are postcard. The order of the tags lets one scan open a shard, and one load an entity.
@@ -24,19 +30,27 @@ use serde::{Deserialize, Serialize};
 use super::schedule::Repeat;
 pub(super) use crate::disk_map::encode;
 
-const CALLS: u8 = 0;
-const PARKED: u8 = 1;
-const QUEUE: u8 = 2;
-const ENTITIES: u8 = 3;
+/// The version of this format.
+pub(super) const FORMAT: u32 = 1;
 
-/// The keys below this one are those of calls, parked messages and undelivered messages.
+const HEAD: u8 = 0;
+const CALLS: u8 = 1;
+const PARKED: u8 = 2;
+const QUEUE: u8 = 3;
+const ENTITIES: u8 = 4;
+const FEED: u8 = 5;
+const KEYS: u8 = 6;
+
+/// The keys below this one are those of the head, cursors, calls and undelivered messages.
 pub(super) const FIRST_LASTING_KEY: &[u8] = &[QUEUE, 0, 0, 0, 0, 0, 0, 0, 1];
 
 const TIMER: u8 = 0;
-const SNAPSHOT: u8 = 1;
-const EVENT: u8 = 2;
-const INBOX: u8 = 3;
-const REQUEST: u8 = 4;
+const MARKS: u8 = 1;
+const SNAPSHOT: u8 = 2;
+const EVENT: u8 = 3;
+const INBOX: u8 = 4;
+const REQUEST: u8 = 5;
+const PART: u8 = 6;
 
 const END: u8 = 0xff;
 
@@ -87,6 +101,70 @@ pub(super) enum Queued {
     },
     /// The record with this key is deleted when it is due.
     Expiry(Bytes),
+    Trim(Trim),
+}
+
+/// A pending deletion of events.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Trim {
+    pub(super) entity: Arc<str>,
+    pub(super) events: Range<u64>,
+    /// The offset in the feed that all projections must reach first.
+    pub(super) offset: u64,
+    /// When the snapshot was taken or the entity deleted, in milliseconds since the Unix epoch.
+    pub(super) time: u64,
+    /// Whether the entity was deleted. Otherwise, the retention applies.
+    pub(super) is_deletion: bool,
+}
+
+/// The first record of each shard that has been written.
+#[derive(Serialize, Deserialize)]
+pub(super) struct StoredHead {
+    pub(super) format: u32,
+    /// The offset of the oldest item that the feed still has.
+    pub(super) feed_start: u64,
+    /// An offset near the end of the feed, from which the end is searched.
+    pub(super) feed_near_end: u64,
+}
+
+/// The progress of a projection in one shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredCursor {
+    /// Increases with each rebuild.
+    pub(super) generation: u64,
+    /// The number of the feed's items that have been handled.
+    pub(super) offset: u64,
+    pub(super) is_paused: bool,
+    /// Why the last attempt failed.
+    pub(super) error: Option<String>,
+}
+
+/// Consecutive items of one entity in the feed. The events themselves are stored with the entity.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct FeedEntry<'a> {
+    pub(super) entity: &'a str,
+    /// The number of the first item.
+    pub(super) first: u64,
+    pub(super) events: u64,
+    /// Whether the deletion of the entity follows the events, as one more item.
+    pub(super) is_deletion: bool,
+    /// In milliseconds since the Unix epoch.
+    pub(super) time: u64,
+}
+
+impl FeedEntry<'_> {
+    pub(super) fn len(&self) -> u64 {
+        self.events + u64::from(self.is_deletion)
+    }
+}
+
+/// How much of an entity's history is gone. It outlives the entity, so that numbers never repeat.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Marks {
+    /// The revision at which the entity was last deleted.
+    pub(super) deleted: u64,
+    /// The last event for which there has been a [`Trim`].
+    pub(super) trimmed: u64,
 }
 
 /// The encoded command of a message or a timer, or the input of a saga.
@@ -121,6 +199,8 @@ pub(super) struct StoredRequest<'a> {
 pub(super) struct StoredSnapshot<'a> {
     /// The number of events or changes that the state includes.
     pub(super) revision: u64,
+    /// The number of records that hold the state instead of `state`.
+    pub(super) parts: u32,
     #[serde(with = "serde_bytes")]
     pub(super) state: &'a [u8],
 }
@@ -159,30 +239,93 @@ fn numbers_key(tag: u8, numbers: [u64; 3]) -> Vec<u8> {
     [&[tag], numbers.map(u64::to_be_bytes).as_flattened()].concat()
 }
 
-/// A key that does not belong to an entity.
-pub(super) enum ShardKey {
+fn corrupt(key: &[u8]) -> CodecError {
+    CodecError::new(format!("the stored key {key:?} is corrupt"))
+}
+
+fn decode_text<'a>(key: &[u8], text: &'a [u8]) -> Result<&'a str, CodecError> {
+    str::from_utf8(text).map_err(|_| corrupt(key))
+}
+
+/// Returns the number at the end of the key of an event or a row of the feed.
+pub(super) fn last_number(key: &[u8]) -> Result<u64, CodecError> {
+    let number = key.last_chunk().ok_or_else(|| corrupt(key))?;
+    Ok(u64::from_be_bytes(*number))
+}
+
+/// Returns the key of the row of the feed that ends at `offset`.
+pub(super) fn feed_row(offset: u64) -> Vec<u8> {
+    [&[FEED][..], &offset.to_be_bytes()].concat()
+}
+
+/// Returns the keys of the rows with the items from `offset` on.
+pub(super) fn feed_from(offset: u64) -> Range<Vec<u8>> {
+    successor(&feed_row(offset))..vec![KEYS]
+}
+
+/// Returns the entries of a row of the feed, each with the offset of its first item.
+pub(super) fn decode_feed_row<'a>(
+    key: &[u8],
+    mut value: &'a [u8],
+) -> Result<Vec<(u64, FeedEntry<'a>)>, CodecError> {
+    let mut entries = Vec::new();
+    while !value.is_empty() {
+        let (entry, rest) = postcard::take_from_bytes(value)
+            .map_err(|error| CodecError::new(format!("a row of the feed is corrupt: {error}")))?;
+        entries.push((0, entry));
+        value = rest;
+    }
+    let mut end = last_number(key)?;
+    for (offset, entry) in entries.iter_mut().rev() {
+        end = end
+            .checked_sub(FeedEntry::len(entry))
+            .ok_or_else(|| corrupt(key))?;
+        *offset = end;
+    }
+    Ok(entries)
+}
+
+/// Returns the keys that list the entities after `entity`. No entity has the empty key.
+pub(super) fn listed_after(entity: &str) -> Range<Vec<u8>> {
+    successor(&EntityKeys(entity).listing())..vec![KEYS + 1]
+}
+
+/// Returns the entity that a key in the range of [`listed_after`] lists.
+pub(super) fn decode_listing(key: &[u8]) -> Result<&str, CodecError> {
+    decode_text(key, key.get(1..).unwrap_or_default())
+}
+
+/// A key that is read when a shard is opened.
+pub(super) enum ShardKey<'a> {
+    Head,
+    Cursor(&'a str),
     Call(CallId),
     Parked(Position),
     Queue(Position),
 }
 
-impl ShardKey {
+impl<'a> ShardKey<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
         match *self {
+            Self::Head => vec![HEAD],
+            Self::Cursor(name) => [&[HEAD], name.as_bytes()].concat(),
             Self::Call(id) => numbers_key(CALLS, id.into()),
             Self::Parked(position) => numbers_key(PARKED, position.into()),
             Self::Queue(position) => numbers_key(QUEUE, position.into()),
         }
     }
 
-    pub(super) fn decode(key: &[u8]) -> Result<Self, CodecError> {
+    pub(super) fn decode(key: &'a [u8]) -> Result<Self, CodecError> {
+        match key {
+            [HEAD] => return Ok(Self::Head),
+            [HEAD, name @ ..] => return decode_text(key, name).map(Self::Cursor),
+            _ => {}
+        }
         let parts = key
             .split_first()
             .map(|(tag, rest)| (*tag, rest.as_chunks()));
         let Some((tag @ CALLS..=QUEUE, (&[a, b, c], []))) = parts else {
-            return Err(CodecError::new(format!(
-                "the stored key {key:?} is corrupt"
-            )));
+            return Err(corrupt(key));
         };
         let numbers = [a, b, c].map(u64::from_be_bytes);
         Ok(match tag {
@@ -193,7 +336,12 @@ impl ShardKey {
     }
 
     pub(super) fn all() -> Range<Vec<u8>> {
-        vec![CALLS]..vec![ENTITIES]
+        vec![HEAD]..vec![ENTITIES]
+    }
+
+    /// Returns the keys of the head and the cursors.
+    pub(super) fn head_and_cursors() -> Range<Vec<u8>> {
+        vec![HEAD]..vec![CALLS]
     }
 
     pub(super) fn parked() -> Range<Vec<u8>> {
@@ -218,6 +366,7 @@ pub(super) struct EntityKeys<'a>(pub(super) &'a str);
 #[derive(Clone, Copy)]
 pub(super) enum StateKey<'a> {
     Timer(&'a str),
+    Marks,
     Snapshot,
     Event(u64),
 }
@@ -229,6 +378,25 @@ impl EntityKeys<'_> {
 
     pub(super) fn timer(self, name: &str) -> Vec<u8> {
         self.key(TIMER, name.as_bytes())
+    }
+
+    pub(super) fn listing(self) -> Vec<u8> {
+        [&[KEYS], self.0.as_bytes()].concat()
+    }
+
+    pub(super) fn marks(self) -> Vec<u8> {
+        self.key(MARKS, &[])
+    }
+
+    pub(super) fn part(self, revision: u64, index: u32) -> Vec<u8> {
+        self.key(
+            PART,
+            &[&revision.to_be_bytes()[..], &index.to_be_bytes()].concat(),
+        )
+    }
+
+    pub(super) fn events(self, numbers: Range<u64>) -> Range<Vec<u8>> {
+        self.event(numbers.start)..self.event(numbers.end)
     }
 
     pub(super) fn snapshot(self) -> Vec<u8> {
@@ -248,7 +416,7 @@ impl EntityKeys<'_> {
         self.key(REQUEST, id)
     }
 
-    /// Returns the keys of the timers, the snapshot and the events.
+    /// Returns the keys of the timers, the marks, the snapshot and the events.
     pub(super) fn state(self) -> Range<Vec<u8>> {
         self.key(TIMER, &[])..self.key(INBOX, &[])
     }
@@ -257,13 +425,14 @@ impl EntityKeys<'_> {
     pub(super) fn decode(self, key: &[u8]) -> Result<StateKey<'_>, CodecError> {
         let decoded = match key.get(self.0.len() + 2..) {
             Some([TIMER, name @ ..]) => str::from_utf8(name).ok().map(StateKey::Timer),
+            Some([MARKS]) => Some(StateKey::Marks),
             Some([SNAPSHOT]) => Some(StateKey::Snapshot),
             Some([EVENT, number @ ..]) => {
                 (number.try_into().ok()).map(|it| StateKey::Event(u64::from_be_bytes(it)))
             }
             _ => None,
         };
-        decoded.ok_or_else(|| CodecError::new(format!("the stored key {key:?} is corrupt")))
+        decoded.ok_or_else(|| corrupt(key))
     }
 }
 

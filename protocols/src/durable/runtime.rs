@@ -170,8 +170,6 @@ impl EntityRuntime {
         })
     }
 
-    /// Runs the tasks of `host` as long as its entities. Without one of them, the node would look
-    /// healthy but store or deliver nothing, so a panic fails it.
     fn spawn_tasks(&self, host: &Arc<Host>, entities: &Entities<String, Request>) {
         let host = || Arc::clone(host);
         let tasks: [BoxFuture<'static, Infallible>; 6] = [
@@ -182,22 +180,32 @@ impl EntityRuntime {
             host().run_timers().boxed(),
             host().run_delivery().boxed(),
         ];
-        for mut task in tasks {
-            let (system, entities) = (self.0.system.clone(), entities.clone());
-            self.0.system.spawn_task(async move {
-                let panic = poll_fn(|cx| match catch_panic(|| task.as_mut().poll(cx)) {
-                    Ok(_) => Poll::Pending,
-                    Err(panic) => Poll::Ready(panic),
-                });
-                if let Either::Left((panic, _)) = select(panic, pin!(entities.terminated())).await {
-                    let text = format!(
-                        "a task of the entities {:?} panicked: {panic}",
-                        entities.name()
-                    );
-                    system.fail(Failure::message(text));
-                }
-            });
+        for task in tasks {
+            self.spawn_task(entities, task);
         }
+    }
+
+    /// Runs `task` as long as `entities`. Without it, the node would look healthy but store or
+    /// deliver nothing, so a panic fails the node.
+    pub(super) fn spawn_task(
+        &self,
+        entities: &Entities<String, Request>,
+        mut task: BoxFuture<'static, Infallible>,
+    ) {
+        let (system, entities) = (self.0.system.clone(), entities.clone());
+        self.0.system.spawn_task(async move {
+            let panic = poll_fn(|cx| match catch_panic(|| task.as_mut().poll(cx)) {
+                Ok(_) => Poll::Pending,
+                Err(panic) => Poll::Ready(panic),
+            });
+            if let Either::Left((panic, _)) = select(panic, pin!(entities.terminated())).await {
+                let text = format!(
+                    "a task of the entities {:?} panicked: {panic}",
+                    entities.name()
+                );
+                system.fail(Failure::message(text));
+            }
+        });
     }
 
     /// Returns a handle to the entities of type `E`, whether or not this node hosts them.
@@ -235,6 +243,10 @@ impl EntityRuntime {
 
     pub(super) fn host(&self, name: &str) -> Option<Arc<Host>> {
         self.0.registry.read().hosts.get(name).cloned()
+    }
+
+    pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<String, Request>> {
+        self.0.registry.read().entities.get(name).cloned()
     }
 
     pub(super) fn hosts(&self) -> Vec<Arc<Host>> {

@@ -6,16 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::dispatcher::{Pending, Route};
+use super::feed::Feed;
 use super::opener::dispatchable;
-use super::records::{CallId, Position, Queued, ShardKey, encode};
+use super::projection::Cursor;
+use super::records::{CallId, FeedEntry, Position, Queued, ShardKey, Trim, encode, feed_row};
 use super::store::{Owner, ShardWrite};
 use super::wire::Refusal;
 
 /// The bytes that a change takes in a write, besides its key and value.
 const CHANGE_OVERHEAD: usize = 16;
 
-/// The bytes that each shard takes in a write, besides its changes.
-pub(super) const WRITE_OVERHEAD: usize = 64;
+/// The bytes that each shard takes in a write, besides its commits. They include its head, and
+/// the key of its row of the feed.
+pub(super) const WRITE_OVERHEAD: usize = 144;
+
+/// The bytes that the entry of a [`Trim`] takes, besides the key of its entity.
+const TRIM_SIZE: usize = 96;
 
 /// A function that is called once a write is durable, or may have failed.
 pub(super) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
@@ -42,6 +48,10 @@ pub(super) struct Commit {
     pub(super) removed_timers: Vec<Route>,
     /// The call whose reply is stored, and for how long it can be resent.
     pub(super) call: Option<(CallId, Duration)>,
+    /// The encoded entry for the feed, and the number of its items.
+    pub(super) feed_entry: Option<(Vec<u8>, u64)>,
+    /// It is enqueued once the commit has its place in the feed.
+    pub(super) trim: Option<Trim>,
 }
 
 impl Commit {
@@ -78,11 +88,23 @@ impl Commit {
         self.changes.push((key, None));
     }
 
-    /// Adds the records of `other`.
+    pub(super) fn add_to_feed(&mut self, entry: &FeedEntry<'_>) {
+        let encoded = encode(entry);
+        self.size += encoded.len();
+        self.feed_entry = Some((encoded, entry.len()));
+    }
+
+    pub(super) fn schedule_trim(&mut self, trim: Trim) {
+        self.size += TRIM_SIZE + trim.entity.len();
+        self.trim = Some(trim);
+    }
+
+    /// Adds the records and the trim of `other`.
     pub(super) fn append(&mut self, other: Self) {
         self.size += other.size;
         self.changes.extend(other.changes);
         self.deleted_ranges.extend(other.deleted_ranges);
+        self.trim = other.trim;
     }
 
     /// Deletes `keys`, except those that this commit puts.
@@ -97,10 +119,28 @@ pub(super) struct Batch {
     pub(super) write: Arc<ShardWrite>,
     pub(super) size: usize,
     /// Whether the store may have seen the write, so that it must not change.
-    pub(super) is_sealed: bool,
+    is_sealed: bool,
+    /// The entries for the feed, which become one record when the write is sealed.
+    feed_row: Vec<u8>,
+    /// The end of the feed after this write.
+    pub(super) feed_end: u64,
     pub(super) waiters: Vec<Waiter>,
     pub(super) messages: Vec<(Route, Pending)>,
     pub(super) first_due: Option<Position>,
+}
+
+impl Batch {
+    /// Returns the write, to which nothing is added afterward.
+    pub(super) fn seal(&mut self) -> Arc<ShardWrite> {
+        self.is_sealed = true;
+        if !self.feed_row.is_empty() {
+            let (key, row) = (feed_row(self.feed_end), std::mem::take(&mut self.feed_row));
+            Arc::make_mut(&mut self.write)
+                .changes
+                .insert(key, Some(row));
+        }
+        Arc::clone(&self.write)
+    }
 }
 
 /// A call that can still be resent.
@@ -123,10 +163,13 @@ pub(super) struct Shard {
     pub(super) parked: BTreeSet<Position>,
     /// The timers before this position have been passed to the dispatcher.
     pub(super) next_due: Option<Position>,
+    pub(super) feed: Feed,
+    /// The projections that are registered in the shard, by name.
+    pub(super) cursors: BTreeMap<Arc<str>, Cursor>,
 }
 
 impl Shard {
-    pub(super) const fn new(shard: u32, owner: Owner) -> Self {
+    pub(super) fn new(shard: u32, owner: Owner) -> Self {
         Self {
             ownership: Ownership {
                 shard,
@@ -140,6 +183,8 @@ impl Shard {
             calls: BTreeMap::new(),
             parked: BTreeSet::new(),
             next_due: None,
+            feed: Feed::default(),
+            cursors: BTreeMap::new(),
         }
     }
 
@@ -164,6 +209,8 @@ impl Shard {
                 }),
                 size: 0,
                 is_sealed: false,
+                feed_row: Vec::new(),
+                feed_end: self.feed.end,
                 waiters: Vec::new(),
                 messages: Vec::new(),
                 first_due: None,
@@ -177,6 +224,16 @@ impl Shard {
             write.deleted_ranges.push(keys);
         }
         write.changes.extend(commit.changes);
+        if let Some((entry, len)) = commit.feed_entry {
+            batch.feed_row.extend(entry);
+            self.feed.end += len;
+            batch.feed_end = self.feed.end;
+        }
+        if let Some(head) = self.feed.take_head() {
+            write
+                .changes
+                .insert(ShardKey::Head.encode(), Some(encode(&head)));
+        }
         batch.size += growth;
         batch.messages.extend(commit.messages);
         if let Some(position) = commit.first_due {

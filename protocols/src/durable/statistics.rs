@@ -1,10 +1,12 @@
 //! The metrics of an entity type on one node, and its unfinished work.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use super::client::DurableEntities;
 use super::entity::DurableEntity;
 use super::host::Host;
+use super::projection::ProjectionRef;
 use super::runtime::EntityRuntime;
 use super::schedule::unix_millis;
 use crate::inspect::{Sample, Statistics, samples};
@@ -17,7 +19,41 @@ impl<E: DurableEntity> Statistics for DurableEntities<E> {
     }
 }
 
+impl<E: DurableEntity> Statistics for ProjectionRef<E> {
+    const KIND: &'static str = "projections";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        self.runtime.host(E::NAME)?.projection_samples(&self.name)
+    }
+}
+
 impl Host {
+    fn projection_samples(&self, name: &str) -> Option<Vec<Sample>> {
+        let (now, state) = (self.wall_time(), self.state.lock());
+        let shards = state.shards.values();
+        let cursors = || {
+            shards
+                .clone()
+                .filter_map(|it| Some((it.cursors.get(name)?, &it.feed)))
+        };
+        let behind = cursors().map(|(it, feed)| feed.durable.saturating_sub(it.stored.offset));
+        let since = cursors().filter_map(|(it, _)| it.behind_since).min();
+        let failing = cursors().filter(|(it, _)| it.stored.error.is_some());
+        let paused = cursors().filter(|(it, _)| it.stored.is_paused);
+        Some(samples! {
+            /// The items in this node's shards that the projection has not handled.
+            "greenroom_projection_lag" => behind.sum::<u64>(),
+            /// The age of the oldest of those items.
+            "greenroom_projection_lag_seconds" => now.saturating_sub(since.unwrap_or(now)) / 1_000,
+            /// Shards of this node in which the projection is paused.
+            "greenroom_projection_paused_shards" => paused.count(),
+            /// Shards of this node in which the projection's last attempt failed.
+            "greenroom_projection_failing_shards" => failing.count(),
+            /// Failed attempts of the projection.
+            "greenroom_projection_failures_total" => state.projections.get(name)?.failures,
+        })
+    }
+
     fn samples(&self) -> Vec<Sample> {
         let (now, state) = (self.wall_time(), self.state.lock());
         let waiting = state
@@ -31,6 +67,10 @@ impl Host {
         let oldest = waiting.map(|(_, it, _)| it.since).chain(unread).min();
         let age = now.saturating_sub(oldest.unwrap_or(now));
         let parked: usize = state.shards.values().map(|it| it.parked.len()).sum();
+        let cursors = state.shards.values().flat_map(|it| it.cursors.keys());
+        let absent: BTreeSet<_> = cursors
+            .filter(|it| !state.projections.contains_key(*it))
+            .collect();
         samples! {
             /// Undelivered messages and due timers in memory, including parked ones.
             "greenroom_entity_backlog" => state.dispatcher.len(),
@@ -40,6 +80,8 @@ impl Host {
             "greenroom_entity_backlog_age_seconds" => age / 1_000,
             /// Messages and timers that failed too often, and wait for an operator.
             "greenroom_entity_parked" => parked,
+            /// Projections that are registered in this node's shards, but that it does not run.
+            "greenroom_entity_absent_projections" => absent.len(),
             /// The size of the commits that are not durable yet.
             "greenroom_entity_unwritten_bytes" => state.unwritten_size,
             /// Commits of commands, messages and timers.
@@ -68,6 +110,19 @@ impl EntityRuntime {
                 let is_due = shard.next_due.is_some_and(|it| it.due <= due_by);
                 if !shard.is_open || !shard.batches.is_empty() || is_due {
                     unfinished.push(format!("shard {number} of {name} is opening or busy"));
+                }
+                for (projection, cursor) in &shard.cursors {
+                    let is_behind = cursor.behind_since.is_some_and(|it| it <= due_by);
+                    if is_behind
+                        && !cursor.stored.is_paused
+                        && state.projections.contains_key(projection)
+                    {
+                        let error = cursor.stored.error.as_deref().unwrap_or("no error");
+                        unfinished.push(format!(
+                            "the projection {projection} is behind in shard {number} of {name}: \
+                             {error}"
+                        ));
+                    }
                 }
             }
             let heads = state

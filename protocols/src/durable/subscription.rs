@@ -32,8 +32,8 @@ pub struct Subscription<E> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Update<State, Event> {
     /// The whole state, which replaces all earlier updates. It is the first update, and follows
-    /// again if the subscriber is more than one snapshot behind. An entity without events sends its
-    /// latest state after each change, and may skip states in between.
+    /// again if the entity or the subscriber's next event has been deleted. An entity without
+    /// events sends its latest state after each change, and may skip states in between.
     State(State),
     /// The event that follows the previous update.
     Event(Event),

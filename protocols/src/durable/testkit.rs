@@ -68,6 +68,11 @@ impl<E: DurableEntity> EntityContext<E> {
             .collect()
     }
 
+    /// Returns whether a handler has deleted the entity, and lets the next one create it again.
+    pub fn take_deletion(&mut self) -> bool {
+        take(&mut self.valid_changes().is_deleted)
+    }
+
     /// Removes and returns the messages for entities of type `T`, with their recipients.
     pub fn take_messages<T: DurableEntity>(&mut self) -> Vec<(T::Key, T::Command)> {
         let messages = self.take_sent(&Destination::Entities(T::NAME.into()));

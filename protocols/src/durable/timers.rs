@@ -109,14 +109,19 @@ impl Host {
             if shard.unwritten(key) == Some(&None) {
                 continue;
             }
-            if let Queued::Expiry(expired) = entry {
-                let mut commit = Commit::default();
-                commit.delete(expired.into());
-                commit.delete(key.clone());
-                self.push(&mut state, ownership, commit)?;
-            } else if let Some((route, pending)) = dispatchable(ownership.shard, position, entry) {
-                state.dispatcher.insert(route, pending, is_parked);
+            let mut commit = Commit::default();
+            match entry {
+                Queued::Expiry(expired) => commit.delete(expired.into()),
+                Queued::Trim(trim) => self.trim(shard, trim, &mut commit),
+                Queued::Message { .. } => {
+                    if let Some((route, pending)) = dispatchable(ownership.shard, position, entry) {
+                        state.dispatcher.insert(route, pending, is_parked);
+                    }
+                    continue;
+                }
             }
+            commit.delete(key.clone());
+            self.push(&mut state, ownership, commit)?;
         }
         if let Some(next) = next {
             // A timer that was set during the read may be earlier.

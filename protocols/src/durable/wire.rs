@@ -22,6 +22,24 @@ pub(super) enum Request {
     /// Asks for the changes after a revision, and whether to wait if there are none.
     Follow(Option<u64>, bool, Response<Updates>),
     Resolve(Box<(Position, Resolution)>, Response<bool>),
+    /// Concerns a projection in the entity's shard, and not the entity itself.
+    Project(Box<(String, Control)>, Response<()>),
+}
+
+/// What a caller wants from a projection in one shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Control {
+    /// Replies once the projection has handled all that the shard has committed so far.
+    Wait,
+    /// Replies once no handler runs.
+    Pause,
+    Resume,
+    /// Starts again as this generation, unless that has been done.
+    Rebuild(u64),
+    Remove,
+    /// These change nothing, so that no shard is changed if one would refuse.
+    CheckRebuild,
+    CheckRemove,
 }
 
 impl RemoteMessage for Request {

@@ -109,6 +109,10 @@ impl Host {
             return;
         };
         shard.acknowledged = write.sequence;
+        if shard.feed.durable < batch.feed_end {
+            shard.feed.durable = batch.feed_end;
+            self.on_feed_grown(shard);
+        }
         if let Some(position) = batch.first_due {
             lower(&mut shard.next_due, position);
             if position.due < state.timers_wake_at {
@@ -195,8 +199,7 @@ impl State {
             if size > max_size && !writes.is_empty() {
                 break;
             }
-            batch.is_sealed = true;
-            writes.push(Arc::clone(&batch.write));
+            writes.push(batch.seal());
         }
         writes
     }

@@ -25,6 +25,8 @@ mod manifest;
 mod orders;
 #[cfg(unix)]
 mod postgres;
+#[cfg(unix)]
+mod projections;
 mod settings;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../../../cluster/tests/cluster_builder/shop.rs"]

@@ -9,13 +9,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 /// A server in a temporary directory. It listens only on a Unix socket in that directory.
 pub struct Server {
     dir: TempDir,
     bin_dir: PathBuf,
     options: String,
+}
+
+/// The tables of one schema at one moment, from [`Server::dump`].
+pub struct Dump {
+    schema: String,
+    file: NamedTempFile,
 }
 
 /// The directory in which Debian installs each PostgreSQL version.
@@ -72,6 +78,28 @@ impl Server {
         self.run("pg_ctl", &["-m", "immediate", "stop"]);
     }
 
+    /// Dumps `schema`, whose name must need no quotes.
+    pub fn dump(&self, schema: &str) -> Dump {
+        let file = NamedTempFile::new().expect("create a temporary file");
+        self.run_client("pg_dump", &["--schema", schema], file.path());
+        let schema = schema.to_owned();
+        Dump { schema, file }
+    }
+
+    /// Replaces a schema with `dump`, which can be from another server.
+    pub fn restore(&self, dump: &Dump) {
+        let clear = format!("DROP SCHEMA IF EXISTS {} CASCADE", dump.schema);
+        let arguments = [
+            "--no-psqlrc",
+            "--single-transaction",
+            "--set=ON_ERROR_STOP=1",
+            "--command=SET lock_timeout = 0",
+            "--command",
+            &clear,
+        ];
+        self.run_client("psql", &arguments, dump.file.path());
+    }
+
     /// Restarts the server with TLS. Both arguments are PEM.
     pub fn enable_tls(&self, certificate: &str, key: &str) {
         let data = self.dir.path().join("data");
@@ -124,6 +152,17 @@ impl Server {
         );
         thread::spawn(move || log.for_each(drop));
         pooler
+    }
+
+    fn run_client(&self, program: &str, arguments: &[&str], file: &Path) {
+        let output = Command::new(self.bin_dir.join(program))
+            .args(["--dbname", &self.connection_string()])
+            .args(arguments)
+            .arg("--file")
+            .arg(file)
+            .output()
+            .expect(program);
+        assert!(output.status.success(), "{program} failed: {output:?}");
     }
 
     fn run(&self, program: &str, arguments: &[&str]) {

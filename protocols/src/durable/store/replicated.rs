@@ -230,9 +230,9 @@ impl StateMachine for EntityStoreState {
     /// The rejections by position, or the sequence numbers of the claimed shards.
     type Response = Vec<(u32, Result<u64, Rejection>)>;
 
-    // Version 1 stored event streams, and is refused.
-    const VERSION: u32 = 2;
-    const STATE_VERSION: u32 = 2;
+    // Earlier versions had other records, and are refused.
+    const VERSION: u32 = 3;
+    const STATE_VERSION: u32 = 3;
 
     fn create(scratch_directory: &Path) -> Self {
         Self {

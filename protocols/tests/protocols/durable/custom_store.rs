@@ -5,12 +5,12 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::DurableConfig;
 use greenroom::durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture, run_conformance_suite,
 };
+use greenroom::durable::{DurableConfig, EntityRuntime, FeedItem, Projection};
 use greenroom::journal::StorageError;
-use greenroom::testkit;
+use greenroom::{System, testkit};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -134,26 +134,105 @@ fn custom_store_passes_conformance_suite() {
     });
 }
 
+/// Stores five events of the entity `ann`, and waits until it is passivated.
+async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime {
+    let runtime = start_runtime(system, store).await;
+    let config = DurableConfig {
+        passivate_after: Duration::from_secs(1),
+        ..DurableConfig::default()
+    };
+    let sums = runtime.start(config, |_| Sum).await;
+    let sum = sums.expect("the name is free").get("ann");
+    for _ in 0..5 {
+        sum.add(1).await.expect("the event is stored");
+    }
+    sleep(Duration::from_secs(10)).await;
+    runtime
+}
+
+/// Removes the third event of `ann`, or else its row of the feed. Both keys end with its number.
+fn lose_third(store: &CustomStore, is_event: bool) {
+    let mut types = store.types.lock();
+    let shard = types.get_mut("sums").and_then(|it| it.shards.get_mut(&0));
+    let records = &mut shard.expect("the shard is written").records;
+    records.retain(|key, _| {
+        !key.ends_with(&3_u64.to_be_bytes()) || key[1..].starts_with(b"ann") != is_event
+    });
+}
+
 #[test]
 fn missing_event_is_reported_with_its_number() {
     testkit::run(1, async |system| {
         let store = Arc::new(CustomStore::default());
-        let runtime = start_runtime(&system, store.clone()).await;
-        let config = DurableConfig {
-            passivate_after: Duration::from_secs(1),
-            ..DurableConfig::default()
-        };
-        let sum = runtime.start(config, |_| Sum).await.unwrap().get("ann");
-        for _ in 0..5 {
-            sum.add(1).await.unwrap();
-        }
-        sleep(Duration::from_secs(10)).await;
-        // The key of an event ends with its number.
-        for stored in store.types.lock().values_mut() {
-            let records = &mut stored.shards.get_mut(&0).unwrap().records;
-            records.retain(|key, _| !key.ends_with(&3_u64.to_be_bytes()));
-        }
-        let error = sum.add(1).await.unwrap_err().to_string();
+        let sums = five_events(&system, store.clone()).await.entities::<Sum>();
+        lose_third(&store, true);
+        let error = sums.get("ann").add(1).await.unwrap_err().to_string();
         assert!(error.contains("sums/ann: event 3 is missing"), "{error}");
     });
+}
+
+#[test]
+fn projection_does_not_skip_a_missing_record() {
+    for (is_event, reason) in [
+        (true, "event 3 of sums/ann is missing"),
+        (false, "item 2 of the feed is missing"),
+    ] {
+        testkit::run(1, async |system| {
+            let store = Arc::new(CustomStore::default());
+            let runtime = five_events(&system, store.clone()).await;
+            lose_third(&store, is_event);
+            let audit = Projection::at_least_once("audit", |_: FeedItem<Sum>| ready(Ok(())));
+            let audit = runtime.project(audit).unwrap();
+            sleep(Duration::from_secs(1)).await;
+            let status = audit.status().await.unwrap().unwrap();
+            assert_eq!((status.handled, status.remaining), (2, 3));
+            let error = status.error.unwrap();
+            assert!(error.contains(reason), "{error}");
+        });
+    }
+}
+
+#[test]
+fn shard_in_another_format_is_refused_and_keeps_its_records() {
+    // A first record that is not the head, and a head with an unknown format.
+    for (key, value) in [
+        (vec![3, b'a', 0xff, 1], vec![1, 0, 0]),
+        (vec![0], vec![99, 0, 0]),
+    ] {
+        testkit::run(1, async |system| {
+            let store = Arc::new(CustomStore::default());
+            let claims = [(0, Owner::default())];
+            assert_eq!(store.claim("sums", 1, &claims).await.unwrap(), [Ok(0)]);
+            let writes = [Arc::new(ShardWrite {
+                sequence: 1,
+                changes: BTreeMap::from([(key.clone(), Some(value.clone()))]),
+                ..ShardWrite::default()
+            })];
+            assert_eq!(store.write("sums", &writes).await.unwrap(), [Ok(())]);
+
+            let runtime = start_runtime(&system, store.clone()).await;
+            let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
+            let audit = Projection::at_least_once("audit", |_: FeedItem<Sum>| ready(Ok(())));
+            runtime.project(audit).unwrap();
+            let error = sums
+                .unwrap()
+                .get("ann")
+                .add(1)
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains("format that this release cannot read"),
+                "{error}"
+            );
+
+            let types = store.types.lock();
+            let shard = &types["sums"].shards[&0];
+            assert_eq!(shard.sequence, 1);
+            assert_eq!(
+                shard.records,
+                BTreeMap::from([(key.clone(), value.clone())])
+            );
+        });
+    }
 }

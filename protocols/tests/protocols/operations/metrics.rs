@@ -303,6 +303,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "global_rate_limit",
             "paxos",
             "pbft",
+            "projection_",
             "sagas_concurrency_limit",
             "sagas_queued",
             "sagas_refused_total",

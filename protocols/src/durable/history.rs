@@ -1,0 +1,217 @@
+//! Reads the history of an entity and the keys of a type from the store, on any node.
+
+use std::collections::VecDeque;
+use std::time::SystemTime;
+
+use greenroom::codec::{self, CodecError};
+
+use super::client::{CommandError, DurableEntities, key_text};
+use super::entity::DurableEntity;
+use super::reader::MAX_SCANS;
+use super::records::{
+    EntityKeys, Marks, StoredEvent, decode, decode_listing, last_number, listed_after, successor,
+};
+use super::runtime::EntityRuntime;
+use super::schedule::system_time;
+use super::store::{Page, Scan};
+
+/// The most shards whose keys are read at once.
+const MAX_SHARDS: usize = 64;
+
+/// An event in the [history](DurableEntities::history) of an entity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordedEvent<Event> {
+    /// Counts from 1, and continues if the entity is deleted and created again.
+    pub number: u64,
+    /// When its command started, by the wall clock of the entity's node.
+    pub time: SystemTime,
+    /// The event, migrated to the current version.
+    pub event: Event,
+}
+
+impl<E: DurableEntity> DurableEntities<E> {
+    /// Returns the next `limit` events of the entity `key` whose numbers are greater than `after`,
+    /// or fewer at the end. Start with 0, and continue with the last number.
+    ///
+    /// It includes the events of all commands that have replied, and does not activate the entity.
+    /// Numbers are missing where the [retention](super#history) has deleted events.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key is invalid, the store is unavailable, or an event cannot be decoded.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn history(
+        &self,
+        key: &(impl ToOwned<Owned = E::Key> + ?Sized),
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<RecordedEvent<E::Event>>, CommandError> {
+        let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
+        let records = self
+            .runtime
+            .event_records(E::NAME, &key, after, limit)
+            .await?;
+        let convert = |(number, value): (u64, Vec<u8>)| {
+            let StoredEvent { time, event } = decode(&value)?;
+            let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)
+                .map_err(|it| it.in_record(format_args!("event {number} of {}/{key}", E::NAME)))?;
+            let time = system_time(time);
+            Ok(RecordedEvent {
+                number,
+                time,
+                event,
+            })
+        };
+        let events: Result<_, CodecError> = records.into_iter().map(convert).collect();
+        events.map_err(CommandError::Response)
+    }
+
+    /// Returns the next `limit` keys of entities that have a stored state, or fewer at the end.
+    /// Start with `None`, and continue `after` the last key.
+    ///
+    /// The order is arbitrary but fixed, so an entity that exists throughout is listed once.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `after` is invalid, the store is unavailable, or a key cannot be parsed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn keys(
+        &self,
+        after: Option<&E::Key>,
+        limit: usize,
+    ) -> Result<Vec<E::Key>, CommandError> {
+        let after = after
+            .map(key_text)
+            .transpose()
+            .map_err(CommandError::Invalid)?;
+        let records = self
+            .runtime
+            .listings(E::NAME, after.as_deref(), limit)
+            .await?;
+        let keys = records
+            .iter()
+            .map(|it| codec::decode_key(decode_listing(it)?));
+        keys.collect::<Result<_, _>>()
+            .map_err(CommandError::Response)
+    }
+}
+
+impl EntityRuntime {
+    /// Reads from the store, including all acknowledged writes.
+    pub(super) async fn read(&self, name: &str, scans: &[Scan]) -> Result<Vec<Page>, CommandError> {
+        let pages = self.0.store.read(name, scans).await;
+        pages.map_err(|error| CommandError::Unavailable(error.to_string()))
+    }
+
+    /// Returns the records of each of `scans`, until it is complete or has at least `limit`.
+    pub(super) async fn read_all(
+        &self,
+        name: &str,
+        scans: Vec<Scan>,
+        limit: usize,
+    ) -> Result<Vec<Vec<(Vec<u8>, Vec<u8>)>>, CommandError> {
+        let mut records = vec![Vec::new(); scans.len()];
+        let mut open: VecDeque<_> = scans.into_iter().enumerate().collect();
+        while !open.is_empty() {
+            let (indexes, scans): (Vec<_>, Vec<_>) =
+                open.drain(..open.len().min(MAX_SCANS)).unzip();
+            let pages = self.read(name, &scans).await?;
+            for ((index, mut scan), page) in indexes.into_iter().zip(scans).zip(pages) {
+                if let Some((last, _)) = page.records.last() {
+                    scan.keys.start = successor(last);
+                }
+                records[index].extend(page.records);
+                if page.has_more && records[index].len() < limit {
+                    open.push_back((index, scan));
+                }
+            }
+        }
+        Ok(records)
+    }
+
+    async fn event_records(
+        &self,
+        name: &str,
+        key: &str,
+        mut after: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, Vec<u8>)>, CommandError> {
+        let (keys, shard) = (EntityKeys(key), self.0.sharding.shard_of(key));
+        let scan = |keys, limit| Scan {
+            shard,
+            keys,
+            limit,
+            sequence: None,
+        };
+        let (mut records, mut has_more) = (Vec::<(u64, Vec<u8>)>::new(), true);
+        while has_more && records.len() < limit {
+            let marks = scan(keys.marks()..successor(&keys.marks()), 1);
+            let events = scan(
+                keys.events(after.saturating_add(1)..u64::MAX),
+                limit - records.len(),
+            );
+            let mut pages = self.read(name, &[marks, events]).await?.into_iter();
+            let [marks, events] = [(); 2].map(|()| pages.next().unwrap_or_default());
+            let marks = marks
+                .records
+                .first()
+                .map(|(_, value)| decode::<Marks>(value));
+            let marks = marks.transpose().map_err(CommandError::Response)?;
+            has_more = events.has_more;
+            for (key, value) in events.records {
+                after = last_number(&key).map_err(CommandError::Response)?;
+                records.push((after, value));
+            }
+            // The events of a deleted entity stay until the projections have handled them.
+            let deleted = marks.unwrap_or_default().deleted;
+            records.retain(|(number, _)| *number > deleted);
+            after = after.max(deleted);
+        }
+        Ok(records)
+    }
+
+    async fn listings(
+        &self,
+        name: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, CommandError> {
+        let mut shard = after.map_or(0, |key| self.0.sharding.shard_of(key));
+        let (mut keys, mut width) = (listed_after(after.unwrap_or_default()), 1);
+        let (mut listings, shard_count) = (Vec::new(), self.0.sharding.shard_count());
+        while shard < shard_count && listings.len() < limit {
+            let scan = |next| Scan {
+                shard: next,
+                keys: if next == shard {
+                    keys.clone()
+                } else {
+                    listed_after("")
+                },
+                limit: limit - listings.len(),
+                sequence: None,
+            };
+            let scans: Vec<_> = (shard..shard_count).take(width).map(scan).collect();
+            for page in self.read(name, &scans).await? {
+                if let Some((last, _)) = page.records.last() {
+                    keys.start = successor(last);
+                }
+                listings.extend(page.records.into_iter().map(|(key, _)| key));
+                if page.has_more {
+                    break;
+                }
+                (shard, keys) = (shard + 1, listed_after(""));
+            }
+            // One shard fills the page of a large type, and a small type needs all of them.
+            width = MAX_SHARDS.min(width * 4);
+        }
+        listings.truncate(limit);
+        Ok(listings)
+    }
+}

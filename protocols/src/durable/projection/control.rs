@@ -1,0 +1,376 @@
+//! [`ProjectionRef`], and how any node waits for a projection, inspects it and controls it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt, TryStreamExt};
+use greenroom::codec::CodecError;
+use serde::{Deserialize, Serialize};
+
+use crate::durable::client::{CommandError, DurableEntities, Target, key_text};
+use crate::durable::entity::DurableEntity;
+use crate::durable::feed::{Feed, HEAD_INTERVAL};
+use crate::durable::records::{
+    ShardKey, StoredCursor, decode, decode_feed_row, feed_from, last_number,
+};
+use crate::durable::runtime::EntityRuntime;
+use crate::durable::schedule::unix_millis;
+use crate::durable::store::Scan;
+use crate::durable::wire::{Control, Request};
+
+/// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The most shards that are asked at once.
+const CONCURRENT_SHARDS: usize = 64;
+
+/// The most cursors that are read from a shard at once.
+const PAGE_LEN: usize = 64;
+
+/// A reference to a projection of the entity type `E`, on any node. Cheap to clone.
+pub struct ProjectionRef<E> {
+    pub(in crate::durable) runtime: EntityRuntime,
+    pub(in crate::durable) name: Arc<str>,
+    entity: PhantomData<fn(E)>,
+}
+
+/// The stored progress of a projection in all shards. An item is an event or a deletion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ProjectionStatus {
+    /// The name of the entity type.
+    pub entity_type: String,
+    /// The name of the projection.
+    pub name: String,
+    /// The number of items that have been handled, or that the retention had deleted at the start.
+    pub handled: u64,
+    /// The number of items that have not been handled.
+    pub remaining: u64,
+    /// The age of the oldest of those, in milliseconds.
+    pub lag_ms: u64,
+    /// The number of shards of the entity type.
+    pub shards: u32,
+    /// The number of shards in which the projection is paused.
+    pub paused_shards: u32,
+    /// The number of shards in which its last attempt failed.
+    pub failing_shards: u32,
+    /// Why one of those attempts failed.
+    pub error: Option<String>,
+}
+
+/// What an operator does with a projection, in all shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProjectionAction {
+    /// Stops the handler until the projection is resumed or rebuilt, even across restarts. It is
+    /// complete once the running handlers have returned.
+    Pause,
+    /// Continues a paused projection, and retries a failing one at once. In exactly-once mode, it
+    /// also reads the offsets again, which is needed after the read model has been restored.
+    Resume,
+    /// Starts again from the first event. Pause the projection and clear its read model first. If
+    /// the retention has deleted events, it is refused without
+    /// [`start_at_oldest`](super::Projection::start_at_oldest).
+    Rebuild,
+    /// Forgets the progress, so that the retention no longer waits for it. No node may run it. In
+    /// exactly-once mode, delete its rows in `greenroom_projection_offsets` before reusing the
+    /// name.
+    Remove,
+}
+
+impl<E: DurableEntity> DurableEntities<E> {
+    /// Returns a reference to the projection `name`, whether or not this node runs it.
+    #[must_use]
+    pub fn projection(&self, name: &str) -> ProjectionRef<E> {
+        let (runtime, name, entity) = (self.runtime.clone(), name.into(), PhantomData);
+        ProjectionRef {
+            runtime,
+            name,
+            entity,
+        }
+    }
+}
+
+impl<E: DurableEntity> ProjectionRef<E> {
+    /// Waits up to `timeout` until the projection has handled the events of all commands to the
+    /// entity `key` that have replied. Call it after a command to read your own write.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`CommandError::Unavailable`] if the time is up. The text tells if the projection
+    /// is paused, failing or not running.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn wait_for(
+        &self,
+        key: &(impl ToOwned<Owned = E::Key> + ?Sized),
+        timeout: Duration,
+    ) -> Result<(), CommandError> {
+        let (names, key) = ([E::NAME, &self.name], key_text(&key.to_owned()));
+        let waited = self.runtime.ask_shard(names, key, Control::Wait, timeout);
+        waited.await.map_err(|error| match error {
+            CommandError::Unknown(cause) => CommandError::Unavailable(format!(
+                "the projection {:?} has not caught up: {cause}",
+                self.name
+            )),
+            error => error,
+        })
+    }
+
+    /// Returns the stored progress, or `None` if no node has run the projection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn status(&self) -> Result<Option<ProjectionStatus>, CommandError> {
+        let statuses = self.runtime.statuses(E::NAME).await?;
+        Ok(statuses.into_iter().find(|it| *it.name == *self.name))
+    }
+
+    /// Pauses, resumes, rebuilds or removes the projection.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`EntityRuntime::control_projection`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`EntityRuntime::control_projection`].
+    pub async fn control(&self, action: ProjectionAction) -> Result<(), CommandError> {
+        self.runtime
+            .control_projection(E::NAME, &self.name, action)
+            .await
+    }
+}
+
+/// What the store has about the projections of one shard.
+struct Progress {
+    shard: u32,
+    /// Near the end of the feed.
+    feed: Feed,
+    cursors: BTreeMap<String, StoredCursor>,
+}
+
+impl EntityRuntime {
+    /// Returns the stored progress of the projections of all entity types.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store or the shard coordinator is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn projections(&self) -> Result<Vec<ProjectionStatus>, CommandError> {
+        let mut statuses = Vec::new();
+        for entity_type in self.entity_types().await? {
+            statuses.extend(self.statuses(&entity_type).await?);
+        }
+        Ok(statuses)
+    }
+
+    /// Applies `action` to the projection `name` of `entity_type` in all shards.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`CommandError::Invalid`] if no node has run the projection, and otherwise if a
+    /// shard is unavailable or refuses. The action may then have been applied to some shards, so
+    /// repeat it. Before repeating a rebuild, pause the projection and clear its read model again.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the action may have been applied to some shards.
+    pub async fn control_projection(
+        &self,
+        entity_type: &str,
+        name: &str,
+        action: ProjectionAction,
+    ) -> Result<(), CommandError> {
+        let shards = self.read_progress(entity_type).await?;
+        let cursors = shards.iter().filter_map(|it| it.cursors.get(name));
+        // The cursors of a projection that has just started are not stored yet.
+        let host = self.host(entity_type);
+        let is_new = host.is_some_and(|it| it.state.lock().projections.contains_key(name));
+        let generation = cursors
+            .map(|it| it.generation)
+            .max()
+            .or_else(|| is_new.then_some(0));
+        let generation = generation.ok_or_else(|| {
+            let text = format!("the entity type {entity_type:?} has no projection {name:?}");
+            CommandError::Invalid(CodecError::new(text))
+        })?;
+        // The user's database may have a generation that a restore has made the shards forget.
+        let generation = unix_millis(self.0.system.wall_time()).max(generation + 1);
+        let controls = match action {
+            ProjectionAction::Pause => vec![Control::Pause],
+            ProjectionAction::Resume => vec![Control::Resume],
+            ProjectionAction::Rebuild => vec![Control::CheckRebuild, Control::Rebuild(generation)],
+            ProjectionAction::Remove => vec![Control::CheckRemove, Control::Remove],
+        };
+        for control in controls {
+            let ask = |key| self.ask_shard([entity_type, name], Ok(key), control, CONTROL_TIMEOUT);
+            let asks: Vec<_> = self.shard_keys().map(ask).collect();
+            let answers = stream::iter(asks).buffer_unordered(CONCURRENT_SHARDS);
+            answers.try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a key in each shard, because only entities can be addressed.
+    fn shard_keys(&self) -> impl Iterator<Item = String> + use<> {
+        let (sharding, mut keys) = (&self.0.sharding, BTreeMap::new());
+        for number in 0_u64.. {
+            let key = format!("greenroom.projection.{number}");
+            keys.entry(sharding.shard_of(&key)).or_insert(key);
+            if keys.len() == sharding.shard_count() as usize {
+                break;
+            }
+        }
+        keys.into_values()
+    }
+
+    async fn ask_shard(
+        &self,
+        [entity_type, name]: [&str; 2],
+        key: Result<String, CodecError>,
+        control: Control,
+        timeout: Duration,
+    ) -> Result<(), CommandError> {
+        let target = Target {
+            runtime: Some(self.clone()),
+            key,
+        };
+        let request =
+            |_: &_, _, reply| Request::Project(Box::new((name.to_owned(), control)), reply);
+        target.call(entity_type, timeout, request).await
+    }
+
+    /// Returns the shards that have been written.
+    async fn read_progress(&self, entity_type: &str) -> Result<Vec<Progress>, CommandError> {
+        let scan = |shard| Scan {
+            shard,
+            keys: ShardKey::head_and_cursors(),
+            limit: PAGE_LEN,
+            sequence: None,
+        };
+        let scans = (0..self.0.sharding.shard_count()).map(scan).collect();
+        let mut shards = Vec::new();
+        for (shard, records) in (0..).zip(self.read_all(entity_type, scans, usize::MAX).await?) {
+            if records.is_empty() {
+                continue;
+            }
+            let (feed, mut cursors) = (Feed::from_first_record(records.first())?, BTreeMap::new());
+            for (key, value) in &records {
+                if let Ok(ShardKey::Cursor(name)) = ShardKey::decode(key) {
+                    cursors.insert(
+                        name.to_owned(),
+                        decode(value).map_err(CommandError::Response)?,
+                    );
+                }
+            }
+            shards.push(Progress {
+                shard,
+                feed,
+                cursors,
+            });
+        }
+        Ok(shards)
+    }
+
+    async fn statuses(&self, entity_type: &str) -> Result<Vec<ProjectionStatus>, CommandError> {
+        let mut shards = self.read_progress(entity_type).await?;
+        let names = shards.iter().flat_map(|it| it.cursors.keys().cloned());
+        let names: std::collections::BTreeSet<_> = names.collect();
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rows = |shard: &Progress, offset, limit| Scan {
+            shard: shard.shard,
+            keys: feed_from(offset),
+            limit,
+            sequence: None,
+        };
+        let limit = HEAD_INTERVAL as usize;
+        let scans = shards
+            .iter()
+            .map(|it| rows(it, it.feed.end, limit))
+            .collect();
+        let last_rows = self.read_all(entity_type, scans, limit).await?;
+        for (shard, rows) in shards.iter_mut().zip(last_rows) {
+            if let Some((key, _)) = rows.last() {
+                shard.feed.end = last_number(key).map_err(CommandError::Response)?;
+            }
+        }
+        let mut statuses = Vec::new();
+        for name in names {
+            let offset = |it: &Progress| it.cursors.get(&name).map_or(0, |it| it.offset);
+            let scans = shards.iter().map(|it| rows(it, offset(it), 1)).collect();
+            let next_rows = self.read_all(entity_type, scans, 1).await?;
+            let mut status = ProjectionStatus {
+                entity_type: entity_type.to_owned(),
+                name: name.clone(),
+                shards: self.0.sharding.shard_count(),
+                ..ProjectionStatus::default()
+            };
+            let now = unix_millis(self.0.system.wall_time());
+            for (shard, next) in shards.iter().zip(next_rows) {
+                status
+                    .add(shard, next.first(), now)
+                    .map_err(CommandError::Response)?;
+            }
+            statuses.push(status);
+        }
+        Ok(statuses)
+    }
+}
+
+impl ProjectionStatus {
+    /// Adds a shard, given the row of its feed with the next item.
+    fn add(
+        &mut self,
+        shard: &Progress,
+        next_row: Option<&(Vec<u8>, Vec<u8>)>,
+        now: u64,
+    ) -> Result<(), CodecError> {
+        let cursor = shard.cursors.get(&self.name).cloned().unwrap_or_default();
+        self.handled += cursor.offset;
+        self.remaining += shard.feed.end.saturating_sub(cursor.offset);
+        self.paused_shards += u32::from(cursor.is_paused);
+        self.failing_shards += u32::from(cursor.error.is_some());
+        self.error = self.error.take().or(cursor.error);
+        if let Some((key, value)) = next_row.filter(|_| cursor.offset < shard.feed.end) {
+            let oldest = decode_feed_row(key, value)?
+                .iter()
+                .map(|it| it.1.time)
+                .min();
+            self.lag_ms = self.lag_ms.max(now.saturating_sub(oldest.unwrap_or(now)));
+        }
+        Ok(())
+    }
+}
+
+impl<E> Clone for ProjectionRef<E> {
+    fn clone(&self) -> Self {
+        let (runtime, name, entity) = (self.runtime.clone(), Arc::clone(&self.name), PhantomData);
+        Self {
+            runtime,
+            name,
+            entity,
+        }
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for ProjectionRef<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ProjectionRef({}/{})", E::NAME, self.name)
+    }
+}

@@ -1,0 +1,259 @@
+//! [`Cursor`]: the progress of a projection in one shard, and the requests that concern it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::definition::Definition;
+use crate::durable::host::{Host, State};
+use crate::durable::records::{ShardKey, StoredCursor, encode};
+use crate::durable::shard::{Commit, Ownership, Shard};
+use crate::durable::wire::{Control, Refusal, Response};
+
+/// The number of items that are read first. It is small, because their size is not known yet.
+const FIRST_PAGE_LEN: usize = 4;
+
+/// What a node knows about a projection that it runs.
+pub(in crate::durable) struct Running {
+    pub(in crate::durable) failures: u64,
+    starts_at_oldest: bool,
+}
+
+pub(in crate::durable) struct Cursor {
+    pub(in crate::durable) stored: StoredCursor,
+    /// The time of the oldest item that is not handled, or an estimate of it.
+    pub(in crate::durable) behind_since: Option<u64>,
+    /// Whether the offset is known to agree with the one in the user's database.
+    pub(super) is_verified: bool,
+    pub(super) is_running: bool,
+    pub(super) page_len: usize,
+    /// The number of attempts in a row that have failed.
+    pub(super) failures: u32,
+    pub(super) retry_at: Duration,
+    /// The callers that wait for an offset.
+    waiters: Vec<(u64, Response<()>)>,
+    /// The callers that wait until the handler has returned.
+    pub(super) stoppers: Vec<Response<()>>,
+}
+
+impl Cursor {
+    pub(in crate::durable) const fn new(stored: StoredCursor) -> Self {
+        Self {
+            stored,
+            behind_since: None,
+            is_verified: false,
+            is_running: false,
+            page_len: FIRST_PAGE_LEN,
+            failures: 0,
+            retry_at: Duration::ZERO,
+            waiters: Vec::new(),
+            stoppers: Vec::new(),
+        }
+    }
+
+    /// Answers the callers whose offsets have been reached. If the projection is stuck, the others
+    /// ask again, and so learn why.
+    pub(super) fn answer_waiters(&mut self) {
+        let reached = self.is_verified.then_some(self.stored.offset);
+        let is_stuck = self.stored.is_paused || self.stored.error.is_some();
+        for (target, reply) in self
+            .waiters
+            .extract_if(.., |it| is_stuck || Some(it.0) <= reached)
+        {
+            reply.send(match Some(target) <= reached {
+                true => Ok(()),
+                false => Err(Refusal::Unavailable("it is paused or failing".to_owned())),
+            });
+        }
+    }
+}
+
+/// Returns the commit that stores the cursor `name`.
+pub(super) fn store(name: &str, cursor: &StoredCursor) -> Commit {
+    let mut commit = Commit::default();
+    commit.put(ShardKey::Cursor(name).encode(), encode(cursor));
+    commit
+}
+
+impl Host {
+    /// Registers a projection in all shards. Returns `false` if this node already runs it.
+    pub(super) fn add_projection(&self, definition: &Definition) -> bool {
+        let (mut state, name) = (self.state.lock(), &definition.name);
+        if state.projections.contains_key(name) {
+            return false;
+        }
+        state.projections.insert(
+            Arc::clone(name),
+            Running {
+                failures: 0,
+                starts_at_oldest: definition.starts_at_oldest,
+            },
+        );
+        let open = state.shards.values().filter(|shard| shard.is_open);
+        for ownership in open.map(|shard| shard.ownership).collect::<Vec<_>>() {
+            self.register_projections(&mut state, ownership);
+        }
+        true
+    }
+
+    /// Gives each projection of this node a cursor in a shard, unless it has one.
+    pub(in crate::durable) fn register_projections(&self, state: &mut State, ownership: Ownership) {
+        for name in state.projections.keys().cloned().collect::<Vec<_>>() {
+            if let Ok(shard) = state.shard(ownership)
+                && !shard.cursors.contains_key(&name)
+            {
+                let commit = store(&name, &StoredCursor::default());
+                shard
+                    .cursors
+                    .insert(name, Cursor::new(StoredCursor::default()));
+                self.on_feed_grown(shard);
+                drop(self.push(state, ownership, commit));
+            }
+        }
+    }
+
+    /// Wakes the projections that are behind in `shard`.
+    pub(in crate::durable) fn on_feed_grown(&self, shard: &mut Shard) {
+        for cursor in shard.cursors.values_mut() {
+            if cursor.stored.offset < shard.feed.durable && cursor.behind_since.is_none() {
+                cursor.behind_since = Some(self.wall_time());
+                self.wake.projections.notify_waiters();
+            }
+        }
+    }
+
+    /// Handles a request about the projection `name` in one shard.
+    pub(in crate::durable) fn control(
+        &self,
+        ownership: Ownership,
+        name: &str,
+        control: Control,
+        reply: Response<()>,
+    ) {
+        let (mut state, mut reply) = (self.state.lock(), Some(reply));
+        let result = match control {
+            Control::Wait => self.wait(&mut state, ownership, name, &mut reply),
+            Control::CheckRebuild => self.check_rebuild(&mut state, ownership, name),
+            Control::CheckRemove => self.check_remove(&state, name),
+            Control::Remove => self.remove(&mut state, ownership, name),
+            _ => self.change(&mut state, ownership, (name, control), &mut reply),
+        };
+        drop(state);
+        match (reply, result) {
+            (Some(reply), Ok(())) if control != Control::Wait => {
+                self.after_write(ownership, u64::MAX, |written| reply.send(written));
+            }
+            (Some(reply), result) => reply.send(result),
+            (None, _) => {}
+        }
+    }
+
+    fn wait(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        name: &str,
+        reply: &mut Option<Response<()>>,
+    ) -> Result<(), Refusal> {
+        let is_running = state.projections.contains_key(name);
+        let shard = state.shard(ownership)?;
+        let cursor = shard.cursors.get_mut(name);
+        let cursor = cursor.filter(|_| is_running);
+        let problem = match cursor {
+            None => "does not run on the entity's node".to_owned(),
+            Some(cursor) if cursor.is_verified && cursor.stored.offset >= shard.feed.end => {
+                return Ok(());
+            }
+            // The caller asks again, and learns the reason if its time runs out.
+            Some(cursor) if cursor.stored.is_paused => "is paused".to_owned(),
+            Some(Cursor {
+                stored: StoredCursor {
+                    error: Some(error), ..
+                },
+                ..
+            }) => {
+                format!("is failing: {error}")
+            }
+            Some(Cursor { waiters, .. }) => {
+                if waiters.len() == waiters.capacity() {
+                    waiters.retain(|(_, reply)| reply.is_awaited());
+                }
+                waiters.extend(reply.take().map(|reply| (shard.feed.end, reply)));
+                return Ok(());
+            }
+        };
+        let text = format!("the projection {name:?} of {:?} {problem}", self.name);
+        Err(Refusal::Unavailable(text))
+    }
+
+    fn check_rebuild(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        name: &str,
+    ) -> Result<(), Refusal> {
+        let needs_all = state
+            .projections
+            .get(name)
+            .is_some_and(|it| !it.starts_at_oldest);
+        if needs_all && state.shard(ownership)?.feed.start > 0 {
+            return Err(Refusal::failed(format_args!(
+                "the retention has deleted events of {:?}; to rebuild the projection {name:?} \
+                 without them, deploy it with `start_at_oldest` first",
+                self.name
+            )));
+        }
+        Ok(())
+    }
+
+    fn check_remove(&self, state: &State, name: &str) -> Result<(), Refusal> {
+        if state.projections.contains_key(name) {
+            return Err(Refusal::failed(format_args!(
+                "a node still runs the projection {name:?} of {:?}; deploy a release \
+                 without it first",
+                self.name
+            )));
+        }
+        Ok(())
+    }
+
+    fn remove(&self, state: &mut State, ownership: Ownership, name: &str) -> Result<(), Refusal> {
+        self.check_remove(state, name)?;
+        state.shard(ownership)?.cursors.remove(name);
+        let mut commit = Commit::default();
+        commit.delete(ShardKey::Cursor(name).encode());
+        self.push(state, ownership, commit).map(drop)
+    }
+
+    fn change(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        (name, control): (&str, Control),
+        reply: &mut Option<Response<()>>,
+    ) -> Result<(), Refusal> {
+        let shard = state.shard(ownership)?;
+        let cursor = shard.cursors.entry(name.into());
+        let cursor = cursor.or_insert_with(|| Cursor::new(StoredCursor::default()));
+        if let Control::Rebuild(generation) = control
+            && generation > cursor.stored.generation
+        {
+            cursor.stored = StoredCursor {
+                generation,
+                ..StoredCursor::default()
+            };
+        }
+        cursor.stored.is_paused = control == Control::Pause;
+        // The user's database may have been restored.
+        cursor.is_verified &= cursor.stored.is_paused;
+        (cursor.failures, cursor.retry_at) = (0, Duration::ZERO);
+        cursor.answer_waiters();
+        if cursor.is_running && cursor.stored.is_paused {
+            cursor.stoppers.retain(Response::is_awaited);
+            cursor.stoppers.extend(reply.take());
+        }
+        let commit = store(name, &cursor.stored);
+        self.on_feed_grown(shard);
+        self.wake.projections.notify_waiters();
+        self.push(state, ownership, commit).map(drop)
+    }
+}

@@ -1,0 +1,282 @@
+//! [`Projection`]: the definition of a projection, and the items that its handler gets.
+
+use std::any::TypeId;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::future::BoxFuture;
+use greenroom::codec::{self, CodecError};
+use greenroom::{ActorResult, Failure, SpawnError};
+
+use super::control::ProjectionRef;
+#[cfg(feature = "postgres")]
+use super::postgres::{Database, ProjectionTransaction};
+use crate::durable::entity::{DurableEntity, NoEvents};
+use crate::durable::feed::{Content, Item};
+use crate::durable::runtime::EntityRuntime;
+use crate::durable::schedule::system_time;
+#[cfg(feature = "postgres")]
+use crate::postgres::Postgres;
+
+const MAX_NAME_LEN: usize = 64;
+
+/// Decodes an item and starts its handler, which also gets a `T`.
+pub(super) type Handler<T> =
+    dyn Fn(T, &Item) -> Result<BoxFuture<'static, ActorResult>, CodecError> + Send + Sync;
+
+/// A handler for all events of the entity type `E`, such as one that builds a read model. See
+/// [projections](crate::durable#projections) for an example and the guarantees.
+#[must_use = "a projection does nothing until it is started"]
+pub struct Projection<E> {
+    definition: Definition,
+    entity: PhantomData<fn(E)>,
+}
+
+pub(super) struct Definition {
+    pub(super) name: Arc<str>,
+    pub(super) mode: Mode,
+    pub(super) concurrency: usize,
+    pub(super) batch_size: usize,
+    pub(super) timeout: Duration,
+    pub(super) retry_delays: RangeInclusive<Duration>,
+    pub(super) starts_at_oldest: bool,
+}
+
+pub(super) enum Mode {
+    AtLeastOnce(Box<Handler<()>>),
+    #[cfg(feature = "postgres")]
+    ExactlyOnce(Box<Database>),
+}
+
+/// An event of an entity, or its deletion.
+#[non_exhaustive]
+pub struct FeedItem<E: DurableEntity> {
+    /// The key of the entity.
+    pub key: E::Key,
+    /// Increases with each item of the entity, and never repeats for a key unless the store is
+    /// restored from a backup. Use it with the key to recognize a repeat.
+    pub number: u64,
+    /// When its command started, by the wall clock of the entity's node.
+    pub time: SystemTime,
+    /// What has happened.
+    pub change: Change<E::Event>,
+}
+
+/// What has happened to an entity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change<Event> {
+    /// It has persisted this event, which has been migrated to the current version.
+    Event(Event),
+    /// It was [deleted](crate::durable#deletion). Later events belong to a new entity.
+    Deleted,
+}
+
+impl<E: DurableEntity> FeedItem<E> {
+    /// Creates an item at the Unix epoch, to test a handler.
+    pub const fn new(key: E::Key, number: u64, change: Change<E::Event>) -> Self {
+        let time = SystemTime::UNIX_EPOCH;
+        Self {
+            key,
+            number,
+            time,
+            change,
+        }
+    }
+
+    fn decode(item: &Item) -> Result<Self, CodecError> {
+        let change = match &item.content {
+            Content::Event(event) => {
+                Change::Event(codec::decode(event, E::EVENT_VERSION, E::migrate_event)?)
+            }
+            Content::Deletion | Content::Absent => Change::Deleted,
+        };
+        Ok(Self {
+            time: system_time(item.time),
+            ..Self::new(codec::decode_key(&item.entity)?, item.number, change)
+        })
+    }
+}
+
+impl<E: DurableEntity> Projection<E> {
+    /// Defines the projection `name`, whose `handler` gets each item at least once. After a crash
+    /// or a move of a shard, it gets the most recent ones again.
+    ///
+    /// The name has 1 to 64 ASCII letters, digits, hyphens, dots or underscores, and identifies the
+    /// stored progress.
+    pub fn at_least_once<F>(
+        name: &str,
+        handler: impl Fn(FeedItem<E>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ActorResult> + Send + 'static,
+    {
+        let handler: Box<Handler<()>> =
+            Box::new(move |(), item| Ok(Box::pin(handler(FeedItem::decode(item)?))));
+        Self::new(name, Mode::AtLeastOnce(handler), 64)
+    }
+
+    /// Defines the projection `name`, whose `handler` runs in a transaction of the database
+    /// `postgres` that also stores the progress. So what it does there takes effect exactly once.
+    ///
+    /// The progress is in the table `greenroom_projection_offsets`, which is created if it is
+    /// missing. The database need not be the one that stores the entities. It is first used when
+    /// the projection runs, so an outage delays only the projection.
+    #[cfg(feature = "postgres")]
+    pub fn exactly_once<F>(
+        name: &str,
+        postgres: &Postgres,
+        handler: impl Fn(ProjectionTransaction, FeedItem<E>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ActorResult> + Send + 'static,
+    {
+        let handler: Box<Handler<_>> = Box::new(move |transaction, item| {
+            Ok(Box::pin(handler(transaction, FeedItem::decode(item)?)))
+        });
+        let database = Box::new(Database::new(postgres, handler));
+        Self::new(name, Mode::ExactlyOnce(database), 2)
+    }
+
+    fn new(name: &str, mode: Mode, concurrency: usize) -> Self {
+        let definition = Definition {
+            name: name.into(),
+            mode,
+            concurrency,
+            batch_size: 256,
+            timeout: Duration::from_secs(30),
+            retry_delays: Duration::from_millis(100)..=Duration::from_secs(10),
+            starts_at_oldest: false,
+        };
+        Self {
+            definition,
+            entity: PhantomData,
+        }
+    }
+
+    /// Returns the name of the projection.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.definition.name
+    }
+
+    /// Sets the most handlers that run at once on one node, each for other shards. In exactly-once
+    /// mode, each has a connection. Default: 64, or 2 in exactly-once mode.
+    pub const fn concurrency(mut self, concurrency: usize) -> Self {
+        self.definition.concurrency = concurrency;
+        self
+    }
+
+    /// Sets the most items after which the progress is stored, which in exactly-once mode are one
+    /// transaction. If several entities update the same rows, use 1 to avoid deadlocks between
+    /// those transactions. Default: 256.
+    pub const fn batch_size(mut self, size: usize) -> Self {
+        self.definition.batch_size = size;
+        self
+    }
+
+    /// Sets the time after which a handler is cancelled and counts as failed. Default: 30 s.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.definition.timeout = timeout;
+        self
+    }
+
+    /// Sets the first and the longest delay after a failure. Each delay doubles the previous one.
+    /// Default: 100 ms to 10 s.
+    pub const fn retry_delays(mut self, delays: RangeInclusive<Duration>) -> Self {
+        self.definition.retry_delays = delays;
+        self
+    }
+
+    /// Lets a new or rebuilt projection start after the events that the
+    /// [retention](crate::durable::DurableConfig::event_retention) has deleted. By default, it
+    /// fails in each shard that has lost any. It also misses the events that other entities of such
+    /// a shard had persisted before.
+    pub const fn start_at_oldest(mut self) -> Self {
+        self.definition.starts_at_oldest = true;
+        self
+    }
+}
+
+impl Definition {
+    fn problem(&self) -> Option<&'static str> {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+        let delays = [
+            *self.retry_delays.start(),
+            *self.retry_delays.end(),
+            self.timeout,
+        ];
+        if !(1..=MAX_NAME_LEN).contains(&self.name.len()) || !self.name.chars().all(is_allowed) {
+            Some("use a name of 1 to 64 ASCII letters, digits, hyphens, dots or underscores")
+        } else if self.concurrency == 0 || self.batch_size == 0 || delays.contains(&Duration::ZERO)
+        {
+            Some("`concurrency`, `batch_size`, `timeout` and `retry_delays` must not be 0")
+        } else {
+            None
+        }
+    }
+}
+
+impl EntityRuntime {
+    /// Runs `projection` for the shards that this node owns, until the node stops. Call it on each
+    /// node that hosts the entities, after [`start`](Self::start).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpawnError`] if this node does not host `E` or already runs the projection, `E`
+    /// has no events, or a setting is invalid.
+    pub fn project<E: DurableEntity>(
+        &self,
+        projection: Projection<E>,
+    ) -> Result<ProjectionRef<E>, SpawnError> {
+        let name = Arc::clone(&projection.definition.name);
+        let started = match TypeId::of::<E::Event>() == TypeId::of::<NoEvents>() {
+            true => Err("the entities have no events; give them an `event` type"),
+            false => self.start_projection(E::NAME, projection.definition),
+        };
+        started.map_err(|problem| {
+            let text = format!(
+                "cannot start the projection {name:?} of {:?}: {problem}",
+                E::NAME
+            );
+            SpawnError::Failed(Failure::message(text))
+        })?;
+        Ok(self.entities::<E>().projection(&name))
+    }
+
+    fn start_projection(
+        &self,
+        entity_type: &str,
+        definition: Definition,
+    ) -> Result<(), &'static str> {
+        definition.problem().map_or(Ok(()), Err)?;
+        let hosted = self
+            .host(entity_type)
+            .zip(self.hosted_entities(entity_type));
+        let (host, entities) = hosted.ok_or("start the entities on this node first")?;
+        if !host.add_projection(&definition) {
+            return Err("this node already runs it");
+        }
+        self.spawn_task(&entities, Box::pin(host.run_projection(definition)));
+        Ok(())
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for Projection<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Projection({}/{})", E::NAME, self.name())
+    }
+}
+
+impl<E: DurableEntity<Event: fmt::Debug>> fmt::Debug for FeedItem<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FeedItem")
+            .field("key", &format_args!("{}", self.key))
+            .field("number", &self.number)
+            .field("time", &self.time)
+            .field("change", &self.change)
+            .finish()
+    }
+}

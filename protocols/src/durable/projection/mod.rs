@@ -1,0 +1,21 @@
+//! Projections: handlers that follow the feed of an entity type.
+//!
+//! # Design
+//!
+//! A projection has a *cursor* in each shard, which the shard's owner advances and stores with its
+//! other writes. So projections are spread and fenced like the entities, and the retention sees
+//! them without coordination. In exactly-once mode the offset in the user's database decides, and
+//! the cursor is a copy that is never ahead of it.
+
+mod control;
+mod cursor;
+mod definition;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod runner;
+
+pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};
+pub(super) use cursor::{Cursor, Running};
+pub use definition::{Change, FeedItem, Projection};
+#[cfg(feature = "postgres")]
+pub use postgres::ProjectionTransaction;

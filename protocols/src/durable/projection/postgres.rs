@@ -1,0 +1,255 @@
+//! The rounds of a projection that stores its offsets in the user's PostgreSQL transaction.
+//!
+//! # Design
+//!
+//! A round first locks the offsets of its shards, and handles the items that follow them. So even
+//! two nodes that both believe that they own a shard handle each item once. With an offset, it
+//! stores a checksum of the last item. If the entities are restored from a backup, their feed
+//! continues with other items, and the offset would otherwise skip them.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use futures::future::{join_all, try_join};
+use greenroom::Failure;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+use tokio_postgres::Client;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::definition::{Definition, Handler};
+use super::runner::Part;
+use crate::durable::host::Host;
+use crate::durable::wire::Refusal;
+use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
+
+const LOCK_TIMEOUT: &str = "10s";
+
+const SCHEMA_SQL: &str = "
+    CREATE TABLE IF NOT EXISTS greenroom_projection_offsets (
+        entity_type text, projection text, shard bigint, generation bigint NOT NULL,
+        handled bigint NOT NULL, checksum bigint NOT NULL,
+        PRIMARY KEY (entity_type, projection, shard)
+    )";
+
+/// Locks the rows in the order of their shards, and creates the missing ones.
+const LOCK_OFFSETS: &str = "
+    INSERT INTO greenroom_projection_offsets AS it
+        SELECT $1, $2, shard, 0, 0, 0 FROM unnest($3) AS shard ORDER BY shard
+    ON CONFLICT (entity_type, projection, shard) DO UPDATE SET handled = it.handled WHERE false";
+
+const SELECT_OFFSETS: &str = "
+    SELECT shard, generation, handled, checksum FROM greenroom_projection_offsets
+        WHERE entity_type = $1 AND projection = $2 AND shard = ANY ($3)";
+
+const UPDATE_OFFSETS: &str = "
+    INSERT INTO greenroom_projection_offsets SELECT $1, $2, * FROM unnest($3, $4, $5, $6)
+    ON CONFLICT (entity_type, projection, shard) DO UPDATE SET
+        generation = excluded.generation, handled = excluded.handled, checksum = excluded.checksum";
+
+/// The transaction in which the handler of an [exactly-once](super::Projection::exactly_once)
+/// projection runs. It dereferences to a client of `tokio-postgres`.
+///
+/// The handler must not end the transaction, or keep it after it has returned.
+#[derive(Debug, Clone)]
+pub struct ProjectionTransaction(Arc<Transaction>);
+
+impl Deref for ProjectionTransaction {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.0
+    }
+}
+
+pub(super) struct Database {
+    postgres: Postgres,
+    pool: OnceCell<Pool>,
+    handler: Box<Handler<ProjectionTransaction>>,
+}
+
+/// A row of `greenroom_projection_offsets`.
+#[derive(Clone, Copy, Default)]
+struct Checkpoint {
+    shard: u64,
+    generation: u64,
+    offset: u64,
+    checksum: u64,
+}
+
+impl Database {
+    pub(super) fn new(postgres: &Postgres, handler: Box<Handler<ProjectionTransaction>>) -> Self {
+        let (postgres, pool) = (postgres.clone(), OnceCell::new());
+        Self {
+            postgres,
+            pool,
+            handler,
+        }
+    }
+
+    pub(super) async fn run_round(&self, host: &Host, definition: &Definition, parts: &mut [Part]) {
+        let result = self.try_round(host, definition, parts).await;
+        if !matches!(result, Ok(true)) {
+            parts.iter_mut().for_each(|part| part.handled = 0);
+        }
+        if let Err(error) = result {
+            for part in parts {
+                // The outcome of the commit may be unknown.
+                part.is_verified = false;
+                part.error.get_or_insert_with(|| Refusal::failed(&error));
+            }
+        }
+    }
+
+    /// Returns whether the transaction has been committed.
+    async fn try_round(
+        &self,
+        host: &Host,
+        definition: &Definition,
+        parts: &mut [Part],
+    ) -> Result<bool, Failure> {
+        let names = [&*host.name, &*definition.name];
+        let begin = self.begin(definition, names, parts);
+        let (transaction, checkpoints) = within(definition, begin).await?;
+        let load = async |part: &mut Part| {
+            let shard = u64::from(part.ownership.shard);
+            let checkpoint = checkpoints.iter().find(|it| it.shard == shard);
+            part.error = match resume(host, part, checkpoint.copied().unwrap_or_default()).await {
+                Ok(()) => host.load_part(definition, part).await.err(),
+                Err(refusal) => Some(refusal),
+            };
+        };
+        join_all(parts.iter_mut().map(load).collect::<Vec<_>>()).await;
+        let (transaction, mut reached) = (ProjectionTransaction(Arc::new(transaction)), Vec::new());
+        let mut has_failed = false;
+        for part in parts.iter_mut().filter(|part| part.error.is_none()) {
+            host.handle_part(definition, &*self.handler, &transaction, part)
+                .await;
+            has_failed = matches!(part.error, Some(Refusal::Failed(_)));
+            if has_failed {
+                break;
+            }
+            reached.extend(part.items[..part.handled].last().map(|last| Checkpoint {
+                shard: part.ownership.shard.into(),
+                generation: part.generation,
+                offset: part.offset + part.handled as u64,
+                checksum: last.checksum(),
+            }));
+        }
+        let transaction = Arc::into_inner(transaction.0);
+        if has_failed {
+            // Dropping it closes the connection, on which a cancelled statement may still run.
+            return Ok(false);
+        }
+        let kept = || Failure::message("the handler has kept its transaction after it returned");
+        within(
+            definition,
+            commit(transaction.ok_or_else(kept)?, names, &reached),
+        )
+        .await?;
+        Ok(true)
+    }
+
+    async fn begin(
+        &self,
+        definition: &Definition,
+        [entity_type, projection]: [&str; 2],
+        parts: &[Part],
+    ) -> Result<(Transaction, Vec<Checkpoint>), PostgresError> {
+        let open = || async {
+            let mut pool = Pool::open(&self.postgres, definition.concurrency, LOCK_TIMEOUT).await?;
+            // The limit releases the locks of a frozen node, but a handler may wait as long.
+            let idle = (definition.timeout.as_millis() + 1_000).min(i32::MAX as u128);
+            pool.on_begin(&format!(
+                "SET LOCAL idle_in_transaction_session_timeout = {idle}"
+            ));
+            // The offsets must be read as they are once their locks are held.
+            pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+            pool.create_table("greenroom_projection_offsets", SCHEMA_SQL)
+                .await?;
+            Ok::<_, PostgresError>(pool)
+        };
+        let transaction = self.pool.get_or_try_init(open).await?.begin().await?;
+        let shards: Vec<i64> = parts.iter().map(|it| it.ownership.shard.into()).collect();
+        let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
+            (&entity_type, Type::TEXT),
+            (&projection, Type::TEXT),
+            (&shards, Type::INT8_ARRAY),
+        ];
+        let lock = transaction.query_typed(LOCK_OFFSETS, &parameters);
+        let (_, rows) =
+            try_join(lock, transaction.query_typed(SELECT_OFFSETS, &parameters)).await?;
+        let mut checkpoints = Vec::new();
+        for row in rows {
+            let column = |index: usize| row.try_get(index).map(i64::cast_unsigned);
+            checkpoints.push(Checkpoint {
+                shard: column(0)?,
+                generation: column(1)?,
+                offset: column(2)?,
+                checksum: column(3)?,
+            });
+        }
+        Ok((transaction, checkpoints))
+    }
+}
+
+/// Sets the offset of `part` to the one in the database, provided that it belongs to this feed.
+async fn resume(host: &Host, part: &mut Part, checkpoint: Checkpoint) -> Result<(), Refusal> {
+    host.leased_epoch(part.ownership.shard)?;
+    let offset = if checkpoint.generation < part.generation {
+        0
+    } else {
+        checkpoint.offset
+    };
+    let mut is_valid = checkpoint.generation <= part.generation && offset <= part.feed.end;
+    if is_valid && offset > part.feed.start && (!part.is_verified || offset != part.offset) {
+        let last = host.read_feed(part.ownership, offset - 1..offset).await?;
+        is_valid = last
+            .iter()
+            .all(|item| item.checksum() == checkpoint.checksum);
+    }
+    part.is_verified = is_valid;
+    if !is_valid {
+        return Err(Refusal::failed(
+            "the offset in `greenroom_projection_offsets` is not from this feed, for example \
+             because the entities were restored from a backup; clear the read model, and rebuild \
+             the projection",
+        ));
+    }
+    part.offset = offset;
+    Ok(())
+}
+
+async fn commit(
+    transaction: Transaction,
+    [entity_type, projection]: [&str; 2],
+    reached: &[Checkpoint],
+) -> Result<(), PostgresError> {
+    let column = |get: fn(&Checkpoint) -> u64| -> Vec<i64> {
+        reached.iter().map(|it| get(it).cast_signed()).collect()
+    };
+    let (shards, generations) = (column(|it| it.shard), column(|it| it.generation));
+    let (offsets, checksums) = (column(|it| it.offset), column(|it| it.checksum));
+    let parameters: [(&(dyn ToSql + Sync), Type); 6] = [
+        (&entity_type, Type::TEXT),
+        (&projection, Type::TEXT),
+        (&shards, Type::INT8_ARRAY),
+        (&generations, Type::INT8_ARRAY),
+        (&offsets, Type::INT8_ARRAY),
+        (&checksums, Type::INT8_ARRAY),
+    ];
+    // This also fails if the handler has ignored an error, after which COMMIT would roll back
+    // without one.
+    transaction.query_typed(UPDATE_OFFSETS, &parameters).await?;
+    Ok(transaction.finish("COMMIT").await?)
+}
+
+/// Fails if `call` takes longer than a handler may. Dropping it closes its connection.
+async fn within<T>(
+    definition: &Definition,
+    call: impl Future<Output = Result<T, PostgresError>>,
+) -> Result<T, PostgresError> {
+    let limit = definition.timeout;
+    let late = |_| PostgresError::Unavailable(format!("no response within {limit:?}"));
+    timeout(limit, call).await.map_err(late)?
+}

@@ -1,0 +1,326 @@
+//! The task of a [`Host`] that runs one projection for all its shards.
+//!
+//! # Design
+//!
+//! A *round* handles the next items of one shard, or in exactly-once mode those of several shards,
+//! because a transaction for each would cost more than their few items. A shard is in one round at
+//! a time. After a failure it has rounds of its own, which start with one item. So it gets exactly
+//! as far as the item that fails, and holds up no other shard.
+
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use greenroom::panic::catch_panic;
+use greenroom::{ActorResult, Failure};
+use tokio::time::{sleep, timeout};
+
+use super::cursor::{Cursor, store};
+use super::definition::{Definition, Handler, Mode};
+use crate::durable::dispatcher::backoff;
+use crate::durable::feed::{Content, Item, MAX_PAGE_SIZE};
+use crate::durable::host::Host;
+use crate::durable::shard::{Ownership, Shard};
+use crate::durable::wire::Refusal;
+
+/// The most shards in one transaction.
+#[cfg(feature = "postgres")]
+const SHARDS_PER_TRANSACTION: usize = 64;
+
+/// The work of one round in one shard.
+pub(super) struct Part {
+    pub(super) ownership: Ownership,
+    pub(super) generation: u64,
+    /// The offset of the first of `items`.
+    pub(super) offset: u64,
+    /// The offsets of the durable items.
+    pub(super) feed: std::ops::Range<u64>,
+    pub(super) is_verified: bool,
+    limit: usize,
+    pub(super) items: Vec<Item>,
+    /// The number of `items` that have taken effect.
+    pub(super) handled: usize,
+    pub(super) error: Option<Refusal>,
+}
+
+impl Mode {
+    const fn shards_per_round(&self) -> usize {
+        match self {
+            Self::AtLeastOnce(_) => 1,
+            #[cfg(feature = "postgres")]
+            Self::ExactlyOnce(_) => SHARDS_PER_TRANSACTION,
+        }
+    }
+}
+
+impl Host {
+    pub(super) async fn run_projection(self: Arc<Self>, definition: Definition) -> Infallible {
+        let (mut running, mut last_shard) = (FuturesUnordered::new(), 0);
+        loop {
+            let (changed, now) = (self.wake.projections.notified(), self.uptime());
+            let room = definition.concurrency - running.len();
+            let (rounds, retry_at) = self.plan(&definition, room, &mut last_shard);
+            running.extend(rounds.into_iter().map(|it| self.run_round(&definition, it)));
+            let delay = async {
+                match retry_at {
+                    Some(retry_at) => sleep(retry_at.saturating_sub(now)).await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                Some(()) = running.next() => {}
+                () = changed, if running.len() < definition.concurrency => {}
+                () = delay => {}
+            }
+        }
+    }
+
+    /// Returns up to `room` rounds, which continue after `last_shard`, and when a retry is due.
+    fn plan(
+        &self,
+        definition: &Definition,
+        room: usize,
+        last_shard: &mut u32,
+    ) -> (Vec<Vec<Part>>, Option<Duration>) {
+        let (mut rounds, mut retry_at, now) = (Vec::<Vec<Part>>::new(), None, self.uptime());
+        let (mut state, mut items_left) = (self.state.lock(), 0);
+        let mut shards: Vec<_> = state.shards.values_mut().collect();
+        let served = shards.partition_point(|it| it.ownership.shard <= *last_shard);
+        shards.rotate_left(served);
+        for Shard {
+            ownership,
+            feed,
+            cursors,
+            ..
+        } in shards
+        {
+            let cursor = cursors.get_mut(&definition.name);
+            let is_idle = |it: &&mut Cursor| !it.is_running && !it.stored.is_paused;
+            let Some(cursor) = cursor.filter(is_idle) else {
+                continue;
+            };
+            let behind = feed.durable.saturating_sub(cursor.stored.offset);
+            if behind == 0 && cursor.is_verified {
+                continue;
+            }
+            if cursor.retry_at > now {
+                retry_at = Some(cursor.retry_at.min(retry_at.unwrap_or(Duration::MAX)));
+                continue;
+            }
+            let has_room = |it: &Vec<Part>| it.len() < definition.mode.shards_per_round();
+            if items_left == 0 || cursor.failures > 0 || !rounds.last().is_some_and(has_room) {
+                if rounds.len() == room {
+                    break;
+                }
+                rounds.push(Vec::new());
+                items_left = definition.batch_size;
+            }
+            let limit = cursor.page_len.min(items_left).min(behind.max(1) as usize);
+            items_left = if cursor.failures > 0 {
+                0
+            } else {
+                items_left - limit
+            };
+            (cursor.is_running, *last_shard) = (true, ownership.shard);
+            rounds
+                .last_mut()
+                .expect("a round was just added")
+                .push(Part {
+                    ownership: *ownership,
+                    generation: cursor.stored.generation,
+                    offset: cursor.stored.offset,
+                    feed: feed.start..feed.durable,
+                    is_verified: cursor.is_verified,
+                    limit,
+                    items: Vec::new(),
+                    handled: 0,
+                    error: None,
+                });
+        }
+        (rounds, retry_at)
+    }
+
+    async fn run_round(&self, definition: &Definition, mut parts: Vec<Part>) {
+        match &definition.mode {
+            Mode::AtLeastOnce(handler) => {
+                for part in &mut parts {
+                    part.is_verified = true;
+                    part.error = self.load_part(definition, part).await.err();
+                    self.handle_part(definition, handler, &(), part).await;
+                }
+            }
+            #[cfg(feature = "postgres")]
+            Mode::ExactlyOnce(database) => database.run_round(self, definition, &mut parts).await,
+        }
+        for part in parts {
+            self.finish_part(definition, &part);
+        }
+    }
+
+    /// Reads the items of `part`.
+    pub(super) async fn load_part(
+        &self,
+        definition: &Definition,
+        part: &mut Part,
+    ) -> Result<(), Refusal> {
+        self.leased_epoch(part.ownership.shard)?;
+        if part.offset == 0 && definition.starts_at_oldest {
+            part.offset = part.feed.start;
+        }
+        if part.offset < part.feed.start {
+            return Err(Refusal::failed(format_args!(
+                "the retention has deleted the first {} items, but only {} have been handled; to \
+                 go without them, use `start_at_oldest` and rebuild the projection",
+                part.feed.start, part.offset
+            )));
+        }
+        let offsets = part.offset..part.feed.end.min(part.offset + part.limit as u64);
+        if !offsets.is_empty() {
+            let mut items = self.read_feed(part.ownership, offsets).await?;
+            self.read_contents(part.ownership, &mut items).await?;
+            part.items = items;
+        }
+        Ok(())
+    }
+
+    /// Passes the items of `part` to `handler`, until one fails or the projection must stop.
+    pub(super) async fn handle_part<T: Clone + Sync>(
+        &self,
+        definition: &Definition,
+        handler: &Handler<T>,
+        argument: &T,
+        part: &mut Part,
+    ) {
+        for item in &part.items {
+            match self.may_continue(&definition.name, part) {
+                Ok(true) => {}
+                stopped => return part.error = stopped.err(),
+            }
+            if item.content != Content::Absent
+                && let Err(error) = call(handler, argument, item, definition.timeout).await
+            {
+                let (number, entity) = (item.number, &item.entity);
+                let text = format_args!("item {number} of {}/{entity}: {error:#}", self.name);
+                return part.error = Some(Refusal::failed(text));
+            }
+            part.handled += 1;
+        }
+    }
+
+    fn may_continue(&self, name: &str, part: &Part) -> Result<bool, Refusal> {
+        self.leased_epoch(part.ownership.shard)?;
+        let mut state = self.state.lock();
+        let cursor = state.shard(part.ownership)?.cursors.get(name);
+        Ok(
+            cursor
+                .is_some_and(|it| !it.stored.is_paused && it.stored.generation == part.generation),
+        )
+    }
+
+    fn finish_part(&self, definition: &Definition, part: &Part) {
+        let (mut state, name) = (self.state.lock(), &definition.name);
+        let Ok(Shard { feed, cursors, .. }) = state.shard(part.ownership) else {
+            return;
+        };
+        let Some(cursor) = cursors.get_mut(name) else {
+            return;
+        };
+        let before = cursor.stored.clone();
+        cursor.is_running = false;
+        if before.generation == part.generation {
+            self.advance(definition, cursor, part, feed.durable);
+        }
+        let commit = (cursor.stored != before).then(|| store(name, &cursor.stored));
+        cursor.answer_waiters();
+        let (stoppers, attempts) = (std::mem::take(&mut cursor.stoppers), cursor.failures);
+        if let Some(commit) = commit {
+            drop(self.push(&mut state, part.ownership, commit));
+        }
+        let error = part
+            .error
+            .as_ref()
+            .filter(|it| matches!(it, Refusal::Failed(_)));
+        if let Some(running) = state.projections.get_mut(name) {
+            running.failures += u64::from(error.is_some());
+        }
+        drop(state);
+        for reply in stoppers {
+            self.after_write(part.ownership, u64::MAX, |written| reply.send(written));
+        }
+        if let Some(error) = error
+            && let Some(suppressed) = self.admit_warning("projection")
+        {
+            let (entity_type, shard, error) = (&*self.name, part.ownership.shard, error.text());
+            tracing::error!(
+                entity_type,
+                projection = &**name,
+                shard,
+                attempts,
+                error,
+                suppressed,
+                "a projection failed; retrying"
+            );
+        }
+    }
+
+    fn advance(&self, definition: &Definition, cursor: &mut Cursor, part: &Part, end: u64) {
+        cursor.stored.offset = part.offset + part.handled as u64;
+        cursor.is_verified = part.is_verified;
+        let next = part.items.get(part.handled).or(part.items.last());
+        let since = next.map(|it| it.time).or(cursor.behind_since);
+        cursor.behind_since =
+            (cursor.stored.offset < end).then(|| since.unwrap_or_else(|| self.wall_time()));
+        match &part.error {
+            None => {
+                let is_large = part.items.iter().map(Item::size).sum::<usize>() > MAX_PAGE_SIZE / 2;
+                cursor.page_len = match is_large {
+                    true => part.items.len().div_ceil(2),
+                    false => cursor.page_len.max(2 * part.handled),
+                };
+                // A round that was undone because of another shard has proved nothing.
+                if part.handled == part.items.len() {
+                    (cursor.failures, cursor.stored.error) = (0, None);
+                }
+            }
+            Some(error) => {
+                cursor.failures = if part.handled > 0 {
+                    1
+                } else {
+                    cursor.failures.saturating_add(1)
+                };
+                let delays = [
+                    *definition.retry_delays.start(),
+                    *definition.retry_delays.end(),
+                ];
+                cursor.retry_at = self
+                    .uptime()
+                    .saturating_add(backoff(delays, cursor.failures));
+                // The entities report an outage of their store or a lost lease.
+                if let Refusal::Failed(text) = error {
+                    (cursor.page_len, cursor.stored.error) = (1, Some(text.clone()));
+                }
+            }
+        }
+    }
+}
+
+/// Runs `handler`, and treats a panic or a timeout as a failure.
+async fn call<T: Clone + Sync>(
+    handler: &Handler<T>,
+    argument: &T,
+    item: &Item,
+    limit: Duration,
+) -> ActorResult {
+    let mut handled = catch_panic(|| handler(argument.clone(), item))??;
+    let handled = poll_fn(|cx| {
+        catch_panic(|| handled.as_mut().poll(cx)).unwrap_or_else(|panic| Poll::Ready(Err(panic)))
+    });
+    let late = |_| Failure::message(format!("the handler has not returned within {limit:?}"));
+    // A handler that never waits must not keep the other tasks from running.
+    tokio::task::coop::consume_budget().await;
+    timeout(limit, handled).await.map_err(late)?
+}

@@ -1,0 +1,7 @@
+//! Exactly-once projections into PostgreSQL.
+
+mod failures;
+mod feed;
+mod fixture;
+mod read_model;
+mod restores;
