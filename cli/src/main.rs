@@ -10,6 +10,7 @@ mod journal;
 mod members;
 mod output;
 mod parked;
+mod projections;
 mod sagas;
 mod status;
 mod transactions;
@@ -54,6 +55,9 @@ enum Command {
     /// List, retry or discard the parked messages of durable entities
     #[command(subcommand)]
     Parked(parked::Parked),
+    /// List, pause, resume, rebuild or remove the projections of durable entities
+    #[command(subcommand)]
+    Projections(projections::Projections),
     /// List, resume or cancel sagas
     #[command(subcommand)]
     Sagas(sagas::Sagas),
@@ -84,6 +88,7 @@ async fn main() -> ExitCode {
         Command::TransferLeader(command) => command.run(connection, &output).await,
         Command::Voter(command) => command.run(connection, &output).await,
         Command::Parked(command) => command.run(connection, &output).await,
+        Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
         Command::Backup(command) => command.run(connection, &output).await,

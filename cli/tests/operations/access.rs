@@ -74,6 +74,7 @@ async fn a_starting_node_answers_reads_that_have_the_token() {
         "drain n1",
         "voter add n2",
         "parked discard 0-0-1@counters/a",
+        "projections rebuild counters totals",
         "transactions resolve a/1/1 abort",
     ] {
         cli.fails(write, &["read-only", "admin.allow_writes"]).await;

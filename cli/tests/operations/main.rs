@@ -14,6 +14,7 @@ mod maintenance;
 mod members;
 mod outages;
 mod parked;
+mod projections;
 mod recovery;
 mod rig;
 mod sagas;

@@ -8,6 +8,7 @@ mod drain;
 mod error;
 mod parked;
 mod peers;
+mod projections;
 mod reconfigure;
 mod responses;
 mod routes;

@@ -5,7 +5,7 @@ use axum::Router;
 use axum::routing::{any, delete, get, post, put};
 
 use super::error::ApiError;
-use super::{backup, drain, parked, peers, reconfigure, sagas, status, transactions};
+use super::{backup, drain, parked, peers, projections, reconfigure, sagas, status, transactions};
 use crate::cluster::Cluster;
 
 /// Returns the routes that `admin.listen` serves.
@@ -22,6 +22,10 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
         )
         .route("/v1/leader/{node}", put(reconfigure::transfer_leader))
         .route("/v1/parked", get(parked::list).post(parked::control))
+        .route(
+            "/v1/projections",
+            get(projections::list).post(projections::control),
+        )
         .route("/v1/sagas", get(sagas::list))
         .route("/v1/sagas/{name}", post(sagas::control))
         .route("/v1/transactions", get(transactions::list))
