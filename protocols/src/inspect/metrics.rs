@@ -175,6 +175,8 @@ fn report_replica(labels: &Labels, replica: &ReplicaInfo) {
         "greenroom_raft_applied_index" => replica.applied_index,
         /// Entries that the slowest follower has not acknowledged. 0 except on the leader.
         "greenroom_raft_max_follower_lag_entries" => max_lag,
+        /// Whether this leader slows proposals down, so that a follower can catch up.
+        "greenroom_raft_throttling" => replica.is_throttling,
         /// Terms in which this replica has been the leader or learned of one.
         "greenroom_raft_elections_total" => replica.elections,
     });

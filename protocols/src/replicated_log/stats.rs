@@ -24,6 +24,8 @@ pub struct ReplicaInfo {
     /// On the leader, the number of entries that each other member has not acknowledged, by node
     /// name. Empty on a follower.
     pub follower_lag: BTreeMap<String, u64>,
+    /// Whether this is a leader that slows proposals down, so that a follower can catch up.
+    pub is_throttling: bool,
     /// The number of terms in which this replica has been the leader or learned of one.
     pub elections: u64,
     /// A histogram of the time from submitting a journal write until it is durable. The keys are
@@ -88,6 +90,7 @@ impl ReplicaStats {
             commit_index: raft.commit_index(),
             applied_index,
             follower_lag: follower_lag.collect(),
+            is_throttling: raft.is_throttling(),
             elections: self.elections,
             fsync_latency: self.fsync_latency.clone(),
         }

@@ -62,6 +62,14 @@ pub struct RaftConfig {
     ///
     /// Default: 64 MiB.
     pub max_uncommitted_size: usize,
+    /// The size of the committed entries that a responsive follower may lack, in bytes. Beyond it,
+    /// the leader pauses between proposals until the follower has caught up. It also does so until
+    /// a staging member is promoted. That cuts the highest rate of proposals to between a half and
+    /// a quarter, however slow the follower is. With `None`, the leader never pauses, and a
+    /// follower may not catch up while clients saturate the log.
+    ///
+    /// Default: 8 MiB.
+    pub max_follower_lag: Option<usize>,
 }
 
 /// The error returned for an invalid [`RaftConfig`].
@@ -137,6 +145,7 @@ impl Default for RaftConfig {
             max_inflight_msgs: 4,
             max_inflight_writes: 1,
             max_uncommitted_size: 64 << 20,
+            max_follower_lag: Some(8 << 20),
         }
     }
 }

@@ -45,6 +45,7 @@ impl<C> Raft<C> {
         }
         self.broadcast_heartbeat(now);
         self.maybe_promote_staging();
+        self.update_throttle();
     }
 
     /// Adds and removes [`Progress`] records to match the current configuration.
@@ -82,21 +83,31 @@ impl<C> Raft<C> {
         id.index
     }
 
-    /// Appends `command` to the log, or refuses request `id`.
-    pub(super) fn propose(&mut self, id: u64, size: u32, command: C) {
-        let leader = match &self.role {
-            Role::Leader(leader) if !leader.lacks_state_machine => leader,
-            _ => return self.refuse_not_leader(id),
-        };
-        if let Some(transfer) = &leader.transfer {
-            let reason = RequestError::TransferInProgress(transfer.to.clone());
-            return self.outputs.refuse(id, reason);
+    /// Returns whether this replica can append a proposal. Otherwise, refuses request `id`.
+    pub(super) fn accepts_proposal(&mut self, id: u64) -> bool {
+        match &self.role {
+            Role::Leader(leader) if !leader.lacks_state_machine => {
+                let Some(transfer) = &leader.transfer else {
+                    return true;
+                };
+                let reason = RequestError::TransferInProgress(transfer.to.clone());
+                self.outputs.refuse(id, reason);
+            }
+            _ => self.refuse_not_leader(id),
         }
+        false
+    }
+
+    /// Appends `command` to the log, possibly after a delay, or refuses request `id`.
+    pub(super) fn propose(&mut self, now: Duration, id: u64, size: u32, command: C) {
+        let (true, Role::Leader(leader)) = (self.accepts_proposal(id), &self.role) else {
+            return;
+        };
         let (limit, max_uncommitted_size) = (
             self.config.max_command_size,
             self.config.max_uncommitted_size,
         );
-        let uncommitted_size = leader.proposals.uncommitted_size;
+        let uncommitted_size = leader.proposals.uncommitted_size + self.throttle.waiting_size;
         if size > limit {
             return self
                 .outputs
@@ -108,6 +119,10 @@ impl<C> Raft<C> {
                 .outputs
                 .refuse(id, RequestError::UncommittedLimit { size, limit });
         }
+        self.admit(now, id, size, command);
+    }
+
+    pub(super) fn append_proposal(&mut self, id: u64, size: u32, command: C) {
         let index = self.append_entry(size, Payload::Command(command));
         let entry_size = self.log.entry_size(index);
         if let Role::Leader(leader) = &mut self.role {
@@ -198,11 +213,11 @@ impl<C> Raft<C> {
         self.outputs.refuse(id, RequestError::NotLeader(leader));
     }
 
-    /// Advances pending reads, membership changes and leadership transfers. Reads that arrive while
+    /// Advances pending requests and leadership transfers. Reads that arrive while
     /// a heartbeat round is in flight are batched into the next round.
     pub(super) fn advance_leader(&mut self, now: Duration) {
         let Role::Leader(leader) = &self.role else {
-            return;
+            return self.advance_throttle(now);
         };
         let awaited_round = leader.reads.last_awaited_round();
         if leader.confirmed_round == leader.heartbeat_round
@@ -213,6 +228,7 @@ impl<C> Raft<C> {
         self.maybe_leave_joint();
         self.maybe_transfer_leader(now);
         self.send_timeout_now(now);
+        self.advance_throttle(now);
     }
 
     /// Sends each follower the entries that it lacks, pipelined (thesis, 10.2.2) and in parallel

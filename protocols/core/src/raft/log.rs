@@ -164,8 +164,14 @@ impl<C> RaftLog<C> {
     /// Returns whether the entries after `index` are all present and total at most `max_size`
     /// bytes.
     pub(super) fn is_lag_within(&self, index: u64, max_size: usize) -> bool {
-        let lag = self.last_entry_id().index.saturating_sub(index) as usize;
-        let entries = self.entries.iter().rev().take(lag);
+        self.is_range_within(index, self.last_entry_id().index, max_size)
+    }
+
+    /// Like [`is_lag_within`](Self::is_lag_within), for the entries up to `last_index`.
+    pub(super) fn is_range_within(&self, index: u64, last_index: u64, max_size: usize) -> bool {
+        let later = self.last_entry_id().index.saturating_sub(last_index) as usize;
+        let count = last_index.saturating_sub(index) as usize;
+        let entries = self.entries.iter().rev().skip(later).take(count);
         let mut sizes = entries.scan(0, |total, entry| {
             *total += entry.size();
             Some(*total)

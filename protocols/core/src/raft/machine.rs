@@ -18,6 +18,7 @@ use super::output::{CommittedEntries, Event, FatalError, Output, OutputQueue, St
 use super::persistent_state::{HardState, LogGapError, PersistentState};
 use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotMeta};
+use super::throttle::Throttle;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
@@ -37,6 +38,8 @@ pub(super) enum Timer {
     CheckQuorum,
     /// The time at which a leadership transfer is aborted.
     Transfer,
+    /// The end of the pause between two windows of throttled proposals.
+    Throttle,
 }
 
 /// One replica of a Raft group, as a sans-I/O state machine. `C` is the command type.
@@ -66,6 +69,7 @@ pub struct Raft<C> {
     /// heartbeat of this term.
     pub(super) revoked_transfer: Option<u64>,
     pub(super) role: Role,
+    pub(super) throttle: Throttle<C>,
     /// The number of pre-votes started. Used to discard stale responses.
     pub(super) pre_vote_round: u64,
     pub(super) timers: Timers<Timer>,
@@ -140,6 +144,7 @@ impl<C> Raft<C> {
             received_index: 0,
             revoked_transfer: None,
             role: Role::Follower,
+            throttle: Throttle::new(),
             pre_vote_round: 0,
             timers: Timers::new(),
         };
@@ -405,7 +410,7 @@ impl<C> Machine for Raft<C> {
             }
             Input::PersistFailed(seq) => self.halt(FatalError::PersistFailed(seq)),
             // A proposal creates no work for `advance_leader`.
-            Input::Propose { id, size, command } => return self.propose(id, size, command),
+            Input::Propose { id, size, command } => return self.propose(now, id, size, command),
             Input::Read(id) => self.handle_read(now, id),
             Input::ChangeMembership { id, members } => self.change_membership(id, members),
             Input::TransferLeader(to) => self.transfer_leader(now, to),
@@ -426,7 +431,10 @@ impl<C> Machine for Raft<C> {
                 Timer::CheckQuorum => self.step_down(now, StepDownReason::QuorumLost),
                 Timer::Transfer => self.abort_transfer(),
                 Timer::LeaderLease => self.reset_election_timer(now),
-                Timer::StartupGrace | Timer::HeartbeatRound(_) | Timer::LeaseExpiry => {}
+                Timer::StartupGrace
+                | Timer::HeartbeatRound(_)
+                | Timer::LeaseExpiry
+                | Timer::Throttle => {}
             }
         }
         self.advance_leader(now);

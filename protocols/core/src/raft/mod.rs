@@ -23,6 +23,7 @@ mod output;
 mod persistent_state;
 mod role;
 mod snapshot;
+mod throttle;
 
 pub use config::{RaftConfig, RaftConfigError};
 pub use entry::{Entry, EntryId, Payload};

@@ -1,5 +1,6 @@
 //! Replicated logs, with real nodes on one thread and injected faults.
 
+mod catch_up;
 mod conformance;
 mod corruption;
 mod durable_storage;

@@ -100,6 +100,8 @@ fn committed_entries_are_never_lost_under_random_faults() {
                 // Even seeds split snapshots into many chunks and send one entry per message.
                 max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
                 max_inflight_writes: if seed % 8 < 4 { 1 } else { 2 },
+                // A third of the seeds throttle whenever a follower is behind.
+                max_follower_lag: Some(if seed % 3 == 0 { 0 } else { 8 << 20 }),
                 ..RaftConfig::default()
             };
             // Every other pair of seeds uses ordered connections instead of datagrams.
