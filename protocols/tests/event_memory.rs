@@ -64,9 +64,11 @@ async fn start(
     let storage = timeout(TIMEOUT, storage).await.expect("the storage opens");
     let store = JournalStore::open(&system, "journals", storage).await;
     let journal = store.expect("the store opens").journal("events");
-    let mut log = ReplicatedLog::<EntityStoreState>::builder(&node, "events")
-        .initial_member("ann".parse().expect("valid name"), MemberKind::Voter, "ann")
-        .scratch_directory(directory);
+    let mut log = ReplicatedLog::<EntityStoreState>::builder(&node, "events").initial_member(
+        "ann".parse().expect("valid name"),
+        MemberKind::Voter,
+        "ann",
+    );
     if name != "ann" {
         log = log.initial_member(name.parse().expect("valid name"), MemberKind::Learner, "");
     }

@@ -151,12 +151,12 @@ async fn open_logs(
         let stores = custom.unwrap_or_else(|| storage::refusing(no_logs()));
         return Ok((Logs::None, Stores::open(system, stores).await?));
     }
-    let (stores, scratch_directory) = match custom {
-        Some(custom) => (custom, std::env::temp_dir()),
-        None => (storage::files(config).await?, config.data_dir.clone()),
+    let stores = match custom {
+        Some(custom) => custom,
+        None => storage::files(config).await?,
     };
     let stores = Stores::open(system, stores).await?;
     stores.claim(local.node.name(), config).await?;
-    let raft = Raft::start(local, config, &stores.replicated, scratch_directory).await?;
+    let raft = Raft::start(local, config, &stores.replicated).await?;
     Ok((Logs::Raft(Box::new(raft)), stores))
 }

@@ -142,7 +142,7 @@ async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, C
     let (directory, mut warnings) = (path.display(), WarningLimiter::default());
     let reason = loop {
         let owned = path.to_owned();
-        // The integrity check reads all files.
+        // The integrity check reads all segments.
         let result = spawn_blocking(move || FileStorage::open(owned)).await;
         match result.unwrap_or_else(|error| Err(StorageError::from_error(error))) {
             Ok(storage) => return Ok(storage),

@@ -11,15 +11,19 @@ use tokio::task::spawn_blocking;
 
 use super::error::BackupError;
 use super::format::{BackupInfo, Encoder};
-use crate::journal::{JournalStore, Page, Scan};
+use crate::journal::{JournalError, JournalStore, Page, Scan, StorageError, WriteOp};
+use crate::replicated_log::SnapshotBackup;
 
 /// A backup in progress, which yields its bytes in chunks.
 struct Chunks<'a> {
     journals: &'a JournalStore,
-    /// `None` after the last chunk.
+    /// `None` once the journals are copied.
     scan: Option<Scan>,
+    /// `None` if the storage has no files besides its journals, or once they are copied.
+    snapshots: Option<SnapshotBackup>,
     encoder: Encoder,
-    current_logs: BTreeSet<String>,
+    /// `None` after the last chunk.
+    current_logs: Option<BTreeSet<String>>,
 }
 
 impl<'a> Chunks<'a> {
@@ -37,27 +41,45 @@ impl<'a> Chunks<'a> {
         Ok(Self {
             journals,
             scan: Some(Scan::default()),
+            snapshots: journals.directory().map(SnapshotBackup::begin),
             encoder: Encoder::new(),
-            current_logs,
+            current_logs: Some(current_logs),
         })
     }
 
     async fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
-        let Some(scan) = &self.scan else {
-            return Ok(None);
-        };
-        let (ops, is_last) = match self.journals.scan(scan).await? {
-            Page::More(ops) => (ops, false),
-            Page::Last(ops) => (ops, true),
-            Page::Overrun => return Err(BackupError::TooSlow),
-        };
-        ops.iter().try_for_each(|op| self.encoder.push(op))?;
-        if is_last {
-            self.scan = None;
-            let current_logs = std::mem::take(&mut self.current_logs);
+        if let Some(ops) = self.next_ops().await? {
+            ops.iter().try_for_each(|op| self.encoder.push(op))?;
+        } else if let Some(current_logs) = self.current_logs.take() {
             self.encoder.push_end(current_logs);
+        } else {
+            return Ok(None);
         }
         Ok(Some(self.encoder.take()))
+    }
+
+    async fn next_ops(&mut self) -> Result<Option<Vec<WriteOp>>, BackupError> {
+        if let Some(scan) = self.scan.take() {
+            let ops;
+            (ops, self.scan) = match self.journals.scan(&scan).await? {
+                Page::More(ops) => (ops, Some(scan)),
+                Page::Last(ops) => (ops, None),
+                Page::Overrun => return Err(BackupError::TooSlow),
+            };
+            if let Some(snapshots) = &mut self.snapshots {
+                ops.iter().for_each(|op| snapshots.observe(op));
+            }
+            return Ok(Some(ops));
+        }
+        let Some(mut snapshots) = self.snapshots.take() else {
+            return Ok(None);
+        };
+        let read = spawn_blocking(move || snapshots.next_page().map(|ops| (ops, snapshots))).await;
+        let read = read.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let (ops, snapshots) =
+            read.map_err(|it| JournalError::from(StorageError::from_error(it)))?;
+        self.snapshots = (!ops.is_empty()).then_some(snapshots);
+        Ok(Some(ops))
     }
 
     fn finish(self) -> BackupInfo {
@@ -78,7 +100,7 @@ impl<'a> Chunks<'a> {
 ///
 /// Returns [`BackupError::LogUnavailable`] if a log has no leader for 5 s or has stopped,
 /// [`BackupError::TooSlow`] if `writer` cannot keep up with the node's writes,
-/// [`BackupError::Journal`] if a record is corrupt, and [`BackupError::Io`] if `writer` fails.
+/// [`BackupError::Journal`] if data is corrupt, and [`BackupError::Io`] if `writer` fails.
 ///
 /// # Cancel safety
 ///

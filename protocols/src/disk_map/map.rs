@@ -1,21 +1,20 @@
 //! [`DiskMap`]: buffers changes, writes them in the background, and records the first error.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::mem::take;
 use std::ops::{Bound, ControlFlow};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
+use std::{io, iter, thread};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::view::{Stored, View};
+use super::scratch::ScratchDirectory;
+use super::tree::{Changes, Checkpoint, Tree, without_panic};
 use crate::journal::StorageError;
-
-/// The default size of the buffer. A larger one changes more entries per page that it writes, but
-/// the replica may have to wait for the whole write.
-const BUFFER_SIZE: usize = 1 << 20;
+use crate::replicated_log::SnapshotFile;
 
 /// The memory that a buffered change needs besides its key and value.
 const CHANGE_OVERHEAD: usize = 96;
@@ -25,74 +24,142 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, Vec::with_capacity(64)).expect("the built-in types are serializable")
 }
 
-/// An ordered map of byte strings. The default one has no file, and keeps all entries in memory.
+/// An ordered map of byte strings. The default one has no files, and keeps all entries in memory.
 ///
 /// Its methods do not return errors, because a state machine could not handle them. After an error
 /// the results are arbitrary, so call [`check`](Self::check) before using any.
 #[derive(Default)]
 pub(crate) struct DiskMap {
-    view: View,
+    /// The newest changes, which override `flushing`.
+    pub(super) buffer: Changes,
+    /// The previous buffer, which may not have been written yet. It overrides the tree.
+    flushing: Arc<Changes>,
+    /// The tree with all changes except `buffer`, once they are written. It is `None` inside if
+    /// that has failed.
+    pub(super) checkpoint: Option<Arc<OnceLock<Option<Checkpoint>>>>,
     buffer_size: usize,
     /// The size of the buffered changes above which they are written.
     buffer_limit: usize,
-    directory: Option<PathBuf>,
-    /// Whether the file belongs to another map, so that changes must stay in memory.
+    /// Whether the tree belongs to another map, which goes on changing it.
     is_fork: bool,
-    /// The thread that writes [`View::flushing`].
-    flush: Option<JoinHandle<Result<Stored, redb::Error>>>,
-    /// Shared with forks, so that an error during a snapshot stops the replica too.
-    error: Arc<OnceLock<StorageError>>,
+    disk: Arc<Disk>,
 }
 
-impl DiskMap {
-    /// Returns an empty map, which creates its file in `directory` once it outgrows its buffer.
-    pub(crate) fn new(directory: &Path) -> Self {
-        Self::with_buffer(directory, BUFFER_SIZE)
-    }
+/// What a map shares with its forks and its threads.
+#[derive(Default)]
+struct Disk {
+    scratch_directory: Option<PathBuf>,
+    tree: OnceLock<Tree>,
+    error: OnceLock<StorageError>,
+}
 
-    /// Like [`new`](Self::new), with a buffer of `size` bytes.
-    pub(crate) fn with_buffer(directory: &Path, size: usize) -> Self {
-        Self {
-            buffer_limit: size,
-            directory: Some(directory.to_owned()),
-            ..Self::default()
-        }
-    }
-
-    /// Returns a copy that shares the file. Until it is dropped, the file keeps the pages that this
-    /// map replaces.
-    pub(crate) fn fork(&self) -> Self {
-        Self {
-            view: self.view.clone(),
-            buffer_size: self.buffer_size,
-            buffer_limit: self.buffer_limit,
-            directory: self.directory.clone(),
-            is_fork: true,
-            flush: None,
-            error: Arc::clone(&self.error),
-        }
-    }
-
-    /// Returns the first error of the file, if there was one.
-    pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.error.get().cloned().map_or(Ok(()), Err)
-    }
-
+impl Disk {
     /// Records `error`, unless there was an earlier one.
     fn fail(&self, error: impl Display) {
-        let directory = self.directory.clone().unwrap_or_default();
+        let directory = self.scratch_directory.clone().unwrap_or_default();
         self.error.get_or_init(|| {
             StorageError::new(format!(
-                "cannot use the temporary file of the state machine in {}: {error}; check the \
-                 disk and its free space, and restart the node to rebuild the file",
+                "cannot use the files of the state machine in {}: {error}; check the disk and its \
+                 free space, and restart the node; if a file is corrupt, start the node with an \
+                 empty journal, so that it copies the state from the other voters",
                 directory.display()
             ))
         });
     }
 
+    fn open(
+        self: &Arc<Self>,
+        directory: ScratchDirectory,
+        tables: BTreeMap<u64, SnapshotFile>,
+    ) -> io::Result<&Tree> {
+        let disk = Arc::downgrade(self);
+        let fail = move |error| disk.upgrade().map_or((), |disk| disk.fail(error));
+        let tree = Tree::open(directory, tables, fail)?;
+        Ok(self.tree.get_or_init(|| tree))
+    }
+
+    fn write(self: &Arc<Self>, parent: &Path, changes: &Changes) -> io::Result<Checkpoint> {
+        let tree = match self.tree.get() {
+            Some(tree) => tree,
+            None => self.open(ScratchDirectory::create(parent)?, BTreeMap::new())?,
+        };
+        tree.write(changes)
+    }
+}
+
+impl DiskMap {
+    /// Returns an empty map, which creates its files in `scratch_directory` once it outgrows a
+    /// buffer of `size` bytes.
+    pub(crate) fn new(scratch_directory: &Path, size: usize) -> Self {
+        let disk = Disk {
+            scratch_directory: Some(scratch_directory.to_owned()),
+            ..Disk::default()
+        };
+        Self {
+            buffer_limit: size,
+            disk: Arc::new(disk),
+            ..Self::default()
+        }
+    }
+
+    /// Makes this empty map use the tree in `directory`, which has these `tables`.
+    pub(super) fn open(
+        &mut self,
+        directory: ScratchDirectory,
+        tables: BTreeMap<u64, SnapshotFile>,
+    ) -> io::Result<()> {
+        let checkpoint = self.disk.open(directory, tables)?.checkpoint()?;
+        self.checkpoint = Some(Arc::new(Some(checkpoint).into()));
+        Ok(())
+    }
+
+    /// Returns a copy from which a snapshot can be written. Until it is dropped, the tables that
+    /// compaction replaces stay on disk.
+    pub(crate) fn fork(&self) -> Self {
+        Self {
+            buffer: self.buffer.clone(),
+            flushing: Arc::default(),
+            checkpoint: self.checkpoint.clone(),
+            is_fork: true,
+            disk: Arc::clone(&self.disk),
+            ..*self
+        }
+    }
+
+    /// Returns the first error of the files, if there was one. It is shared with forks, so that an
+    /// error during a snapshot stops the replica too.
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
+        self.disk.error.get().cloned().map_or(Ok(()), Err)
+    }
+
+    pub(super) fn fail(&self, error: impl Display) {
+        self.disk.fail(error);
+    }
+
+    /// Returns the tree, unless all entries are in the buffers.
+    fn tree(&self) -> io::Result<Option<&Tree>> {
+        match (&self.checkpoint, self.is_fork) {
+            (None, _) => Ok(None),
+            (Some(_), false) => Ok(self.disk.tree.get()),
+            (Some(_), true) => Err(io::Error::other("a fork can only write a snapshot")),
+        }
+    }
+
     fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        let value = self.view.get(key, read);
-        value.map_err(|error| self.fail(error)).ok()?
+        match self.buffer.get(key) {
+            Some(change) => change.as_deref().map(read),
+            None => self.read_written(key, read),
+        }
+    }
+
+    /// Reads the value that `key` has without the changes in the buffer.
+    fn read_written<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        if let Some(change) = self.flushing.get(key) {
+            return change.as_deref().map(read);
+        }
+        let value = self.tree().transpose()?.and_then(|tree| tree.get(key));
+        let value = value.map_err(|error| self.fail(error)).ok()??;
+        Some(read(&value))
     }
 
     /// Returns the [decoded](Self::decode) value of `key`.
@@ -111,21 +178,72 @@ impl DiskMap {
         &self,
         first: &[u8],
         last: Bound<&[u8]>,
-        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) {
-        let is_empty =
-            matches!(last, Bound::Included(last) | Bound::Excluded(last) if last < first);
-        if !is_empty && let Err(error) = self.view.scan(first, last, visit) {
-            self.fail(error);
+        match last {
+            Bound::Included(last) | Bound::Excluded(last) if last < first => {}
+            // For a single key, the filters of the tables save most reads.
+            Bound::Included(last) if last == first => _ = self.read(first, |it| visit(first, it)),
+            Bound::Excluded([key @ .., 0]) if key == first => {
+                _ = self.read(first, |value| visit(first, value));
+            }
+            _ => {
+                let merged = self.merge((Bound::Included(first), last), visit);
+                merged.unwrap_or_else(|error| self.fail(error));
+            }
         }
     }
 
+    /// Calls `visit` with the entries of the buffers and the tree in `keys`, until it breaks.
+    fn merge(
+        &self,
+        keys: (Bound<&[u8]>, Bound<&[u8]>),
+        mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        let mut newer = self.buffer.range::<[u8], _>(keys).peekable();
+        let mut older = self.flushing.range::<[u8], _>(keys).peekable();
+        let mut changes = iter::from_fn(|| {
+            let Some(&(key, _)) = newer.peek() else {
+                return older.next();
+            };
+            older.next_if(|(older, _)| *older == key);
+            let change = older.next_if(|(older, _)| *older < key);
+            change.or_else(|| newer.next())
+        })
+        .peekable();
+        let mut stops_at = |key: &[u8], value: Option<&[u8]>| {
+            value.is_some_and(|value| visit(key, value).is_break())
+        };
+        let stored = self.tree()?.map(|tree| tree.range(keys));
+        for entry in stored.into_iter().flatten() {
+            let (key, value) = entry?;
+            let mut value = Some(&value[..]);
+            while let Some((changed, change)) = changes.next_if(|(next, _)| next[..] <= *key) {
+                if changed[..] == *key {
+                    value = change.as_deref();
+                } else if stops_at(changed, change.as_deref()) {
+                    return Ok(());
+                }
+            }
+            if stops_at(&key, value) {
+                return Ok(());
+            }
+        }
+        changes.any(|(key, change)| stops_at(key, change.as_deref()));
+        Ok(())
+    }
+
     pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) {
-        self.change(key, Some(value.into()));
+        self.change(key, Some(value));
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
-        self.change(key, None);
+        // Scans pass over tombstones, so a record that was never written must not leave one.
+        if self.read_written(key, |_| ()).is_some() {
+            self.change(key, None);
+        } else if let Some(previous) = self.buffer.remove(key) {
+            self.buffer_size -= change_size(key, previous.as_deref());
+        }
     }
 
     /// Removes the entries from `first` to `last`.
@@ -147,21 +265,15 @@ impl DiskMap {
         }
     }
 
-    fn change(&mut self, key: &[u8], value: Option<Arc<[u8]>>) {
-        if self.error.get().is_some() {
+    /// Buffers a new `value` or a tombstone for `key`.
+    pub(super) fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
+        if self.disk.error.get().is_some() {
             return;
         }
-        let size = |value: &Option<Arc<[u8]>>| {
-            CHANGE_OVERHEAD + key.len() + value.as_ref().map_or(0, |value| value.len())
-        };
-        let has_file = !self.view.flushing.is_empty();
-        let previous = if value.is_some() || has_file {
-            self.buffer_size += size(&value);
-            self.view.buffer.insert(key.into(), value)
-        } else {
-            self.view.buffer.remove(key)
-        };
-        self.buffer_size -= previous.as_ref().map_or(0, size);
+        self.buffer_size += change_size(key, value);
+        if let Some(previous) = self.buffer.insert(key.into(), value.map(Arc::from)) {
+            self.buffer_size -= change_size(key, previous.as_deref());
+        }
         if self.buffer_size > self.buffer_limit && !self.is_fork {
             self.flush();
         }
@@ -169,42 +281,48 @@ impl DiskMap {
 
     /// Waits until the previous buffer is written, and starts to write the current one.
     fn flush(&mut self) {
-        let Some(directory) = self.directory.clone() else {
+        let Some(parent) = self.disk.scratch_directory.clone() else {
             return;
         };
-        match self.flush.take().map(JoinHandle::join) {
-            Some(Ok(Ok(stored))) => self.view.stored = Some(Arc::new(stored)),
-            Some(Ok(Err(error))) => return self.fail(error),
-            Some(Err(_)) => return self.fail("the thread that writes it panicked"),
-            None => {}
+        if (self.checkpoint.as_ref()).is_some_and(|previous| previous.wait().is_none()) {
+            return;
         }
-        (self.view.flushing, self.buffer_size) = (Arc::new(take(&mut self.view.buffer)), 0);
-        let (stored, changes) = (self.view.stored.clone(), Arc::clone(&self.view.flushing));
+        (self.flushing, self.buffer_size) = (Arc::new(take(&mut self.buffer)), 0);
+        let (disk, changes) = (Arc::clone(&self.disk), Arc::clone(&self.flushing));
+        let checkpoint = Arc::clone(self.checkpoint.insert(Arc::default()));
+        let result = Arc::clone(&checkpoint);
+        let write = move || {
+            let written = without_panic(|| disk.write(&parent, &changes));
+            _ = result.set(written.map_err(|error| disk.fail(error)).ok());
+        };
         // A blocking task of tokio could be queued behind tasks that wait for the replica.
         let thread = thread::Builder::new().name("greenroom-state".to_owned());
-        match thread.spawn(move || Stored::write(stored.as_deref(), &changes, &directory)) {
-            Ok(flush) => self.flush = Some(flush),
-            Err(error) => self.fail(error),
+        if let Err(error) = thread.spawn(write) {
+            self.fail(error);
+            _ = checkpoint.set(None);
         }
     }
+}
+
+fn change_size(key: &[u8], value: Option<&[u8]>) -> usize {
+    CHANGE_OVERHEAD + key.len() + value.map_or(0, <[u8]>::len)
 }
 
 impl fmt::Debug for DiskMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DiskMap")
-            .field("directory", &self.directory)
+            .field("directory", &self.disk.scratch_directory)
             .finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use rand_chacha::ChaCha8Rng;
     use rand_core::{Rng, SeedableRng};
 
     use super::*;
+    use crate::replicated_log::{SnapshotReader, SnapshotWriter};
 
     type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -221,10 +339,28 @@ mod tests {
         entries
     }
 
+    const BUFFER_SIZE: usize = 512 << 10;
+
+    fn copy_through_snapshot(map: &DiskMap, directory: &Path) -> DiskMap {
+        let mut bytes = Vec::new();
+        let mut sink = |block| {
+            bytes.extend(block);
+            Ok(())
+        };
+        let mut writer = SnapshotWriter::new(&mut sink);
+        DiskMap::write_snapshot(&[map], &mut writer).unwrap();
+        writer.flush().unwrap();
+        let (mut source, mut copy) = (&bytes[..], DiskMap::new(directory, BUFFER_SIZE));
+        let mut reader = SnapshotReader::new(&mut source, bytes.len() as u64, directory);
+        DiskMap::read_snapshot(&mut [&mut copy], &mut reader).unwrap();
+        assert!(reader.is_at_end());
+        copy
+    }
+
     #[test]
-    fn map_and_its_forks_match_a_btree_map() {
+    fn map_and_the_snapshots_of_its_forks_match_a_btree_map() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut map, mut model) = (DiskMap::new(directory.path()), Model::new());
+        let (mut map, mut model) = (DiskMap::new(directory.path(), BUFFER_SIZE), Model::new());
         let (mut rng, mut forks) = (ChaCha8Rng::seed_from_u64(1), Vec::new());
         for step in 0..6_000_u32 {
             let number = rng.next_u32() % 600;
@@ -256,14 +392,27 @@ mod tests {
             );
             if step % 1_000 == 0 {
                 forks.push((map.fork(), model.clone()));
+            } else if step % 1_900 == 0 {
+                map = copy_through_snapshot(&map, directory.path());
             }
         }
-        assert!(map.view.stored.is_some());
+        assert!(map.checkpoint.is_some());
         drop(map);
         for (fork, model) in forks {
-            assert!(entries(&fork, &[], Bound::Unbounded, usize::MAX) == model);
-            assert_eq!(fork.check(), Ok(()));
+            let copy = copy_through_snapshot(&fork, directory.path());
+            assert!(entries(&copy, &[], Bound::Unbounded, usize::MAX) == model);
+            assert_eq!([fork.check(), copy.check()], [Ok(()), Ok(())]);
         }
+    }
+
+    #[test]
+    fn record_that_was_never_written_leaves_no_tombstone() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut map = DiskMap::new(directory.path(), BUFFER_SIZE);
+        map.insert(b"written", &vec![0; BUFFER_SIZE]);
+        map.insert(b"buffered", &[]);
+        map.remove_range(&[], Bound::Unbounded);
+        assert_eq!(map.buffer, Changes::from([(b"written"[..].into(), None)]));
     }
 
     #[test]

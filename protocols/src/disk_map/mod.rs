@@ -2,23 +2,25 @@
 //!
 //! # Design
 //!
-//! The journal already makes the state durable, as a snapshot and the entries after it. The map is
-//! only a working copy that each start rebuilds, so it needs no fsync, no recovery and no stable
-//! format. It is a redb database in a file without a name, which the operating system deletes when
-//! the process ends and which no backup or disk copy can pick up.
+//! Changes collect in a buffer. A thread writes a full buffer as one table of an LSM tree while the
+//! next one fills, and another thread compacts the tables. The Raft journal is the write-ahead log.
 //!
-//! Changes collect in a buffer. A thread writes a full buffer in one transaction while the next one
-//! fills, so the replica waits for a write only if the disk is a whole buffer behind. Reads that
-//! miss the buffers and the cache do block the replica.
+//! Tables never change, so a snapshot consists of the buffer and of hard links to the tables, like
+//! a checkpoint of RocksDB. A start links them back into a scratch directory. Neither copies the
+//! data, and what the tree does after a snapshot cannot damage it, so the tree itself never has to
+//! recover from a crash. A map that has never outgrown its buffer has no files and no threads.
 //!
-//! Both waits are on the replica's actor, so they delay heartbeats, and a stalled disk can cause an
-//! election. A buffer that grew during a slow write would not prevent that: the next write would
-//! take longer, and reads would still wait for the same disk.
+//! The replica waits for a write only if the disk is a whole buffer behind, or compaction is many
+//! buffers behind. Reads that miss the buffers and the cache do block it. Both waits are on the
+//! replica's actor, so they delay heartbeats, and a stalled disk can cause an election. A buffer
+//! that grew during a slow write would not prevent that: the next write would take longer, and
+//! reads would still wait for the same disk.
+//!
+//! `benches/README.md` has the measurements behind the choice of `lsm-tree`.
 
-mod file;
 mod map;
+mod scratch;
 mod snapshot;
-mod view;
+mod tree;
 
 pub(crate) use map::{DiskMap, encode};
-pub(crate) use snapshot::read_entries;

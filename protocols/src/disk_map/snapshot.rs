@@ -1,100 +1,127 @@
-//! The snapshot of a [`DiskMap`]: its entries in key order, in blocks.
+//! The snapshot of one or more [`DiskMap`]s: their manifests, their tables, and their buffers.
 
-use std::fmt::Display;
+use std::io;
 use std::mem::take;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use super::map::DiskMap;
+use super::scratch::ScratchDirectory;
+use super::tree::Manifest;
 use crate::replicated_log::{SnapshotReader, SnapshotWriter};
 
-/// The size at which a block ends. A record per entry would spend most of the time in the codec.
+/// The size at which a block ends. A record per change would spend most of the time in the codec.
 const BLOCK_SIZE: usize = 64 << 10;
 
-/// The version of the layout of a block, which is a series of postcard `(key, value)` pairs.
-const BLOCK_VERSION: u32 = 1;
+/// The version of the records and of the tables. A block is a series of postcard pairs of a key
+/// and an optional value, and an empty one ends a buffer.
+const VERSION: u32 = 2;
 
 impl DiskMap {
-    /// Writes the entries as the last records of a snapshot.
-    pub(crate) fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
-        self.write_blocks(|block| writer.write(BLOCK_VERSION, &block))
-    }
-
-    /// Creates a map from the remaining records of a snapshot.
-    pub(crate) fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
-        let mut map = Self::new(reader.scratch_directory());
-        read_entries(reader, |key, value| map.insert(key, value))?;
-        map.check().map(|()| map).map_err(codec_error)
-    }
-
-    fn write_blocks(
-        &self,
-        mut write: impl FnMut(Bytes) -> Result<(), CodecError>,
+    /// Writes `maps` to a snapshot. Waits for the buffers that are being written.
+    pub(crate) fn write_snapshot(
+        maps: &[&Self],
+        writer: &mut SnapshotWriter<'_>,
     ) -> Result<(), CodecError> {
-        let (mut block, mut result) = (Vec::new(), Ok(()));
-        self.scan(&[], Bound::Unbounded, |key, value| {
-            let entry = [key, value].map(serde_bytes::Bytes::new);
-            block = postcard::to_extend(&entry, take(&mut block)).expect("bytes are serializable");
-            if block.len() >= BLOCK_SIZE {
-                result = write(take(&mut block).into());
+        let (mut manifests, mut files) = (Vec::new(), Vec::new());
+        for map in maps {
+            let checkpoint = map.checkpoint.as_ref().and_then(|it| it.wait().as_ref());
+            map.check_in_snapshot()?;
+            manifests.push(checkpoint.map(|checkpoint| checkpoint.manifest.clone()));
+            files.extend(checkpoint.into_iter().flat_map(|it| &it.files));
+        }
+        writer.write(VERSION, &manifests)?;
+        writer.write_files(&files)?;
+        maps.iter().try_for_each(|map| map.write_buffer(writer))
+    }
+
+    fn write_buffer(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
+        let (mut block, mut changes) = (Vec::new(), self.buffer.iter().peekable());
+        while let Some((key, value)) = changes.next() {
+            let bytes = serde_bytes::Bytes::new;
+            let change = (bytes(key), value.as_deref().map(bytes));
+            block = postcard::to_extend(&change, block).expect("bytes are serializable");
+            if block.len() >= BLOCK_SIZE || changes.peek().is_none() {
+                writer.write(VERSION, &Bytes::from(take(&mut block)))?;
             }
-            match result {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(_) => ControlFlow::Break(()),
+        }
+        writer.write(VERSION, &Bytes::new())
+    }
+
+    /// Fills the empty `maps` from what [`write_snapshot`](Self::write_snapshot) wrote.
+    pub(crate) fn read_snapshot(
+        maps: &mut [&mut Self],
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<(), CodecError> {
+        let manifests: Vec<Option<Manifest>> = reader.read(VERSION, |it| it.unsupported())?;
+        if let Err(error) = Self::open_trees(maps, &manifests, reader) {
+            maps.iter().for_each(|map| map.fail(&error));
+        }
+        maps.iter_mut().try_for_each(|map| map.read_buffer(reader))
+    }
+
+    fn open_trees(
+        maps: &mut [&mut Self],
+        manifests: &[Option<Manifest>],
+        reader: &mut SnapshotReader<'_>,
+    ) -> io::Result<()> {
+        let (mut trees, mut paths) = (Vec::new(), Vec::new());
+        for (map, manifest) in maps.iter_mut().zip(manifests) {
+            let Some(manifest) = manifest else { continue };
+            let directory = ScratchDirectory::create(reader.scratch_directory())?;
+            paths.extend(manifest.prepare(directory.path())?);
+            trees.push((map, manifest, directory));
+        }
+        let mut files = reader.read_files(&paths)?.into_iter();
+        for (map, manifest, directory) in trees {
+            map.open(directory, manifest.take_tables(&mut files))?;
+        }
+        Ok(())
+    }
+
+    fn read_buffer(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), CodecError> {
+        loop {
+            self.check_in_snapshot()?;
+            let block: Bytes = reader.read(VERSION, |other| other.unsupported())?;
+            if block.is_empty() {
+                return Ok(());
             }
-        });
-        result?;
-        self.check().map_err(codec_error)?;
-        write(block.into())
+            let mut rest = &block[..];
+            while !rest.is_empty() {
+                let (key, value);
+                ((key, value), rest) = postcard::take_from_bytes(rest)
+                    .map_err(|error| CodecError::new(error.to_string()))?;
+                self.change(key, value);
+            }
+        }
+    }
+
+    fn check_in_snapshot(&self) -> Result<(), CodecError> {
+        self.check().map_err(|it| CodecError::new(it.to_string()))
     }
 }
 
-/// Calls `visit` with the entries in the remaining records of a snapshot, of one or more maps.
-pub(crate) fn read_entries(
-    reader: &mut SnapshotReader<'_>,
-    mut visit: impl FnMut(&[u8], &[u8]),
-) -> Result<(), CodecError> {
-    while !reader.is_at_end() {
-        let block: Bytes = reader.read(BLOCK_VERSION, |other| other.unsupported())?;
-        read_block(&block, &mut visit)?;
-    }
-    Ok(())
-}
-
-fn read_block(mut block: &[u8], mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), CodecError> {
-    while !block.is_empty() {
-        let ((key, value), rest) = postcard::take_from_bytes(block).map_err(codec_error)?;
-        visit(key, value);
-        block = rest;
-    }
-    Ok(())
-}
-
-fn codec_error(error: impl Display) -> CodecError {
-    CodecError::new(error.to_string())
-}
-
-// Every state machine must implement serde. Replicas stream the map instead.
+// Every state machine must implement serde. Replicas use the methods above instead.
 impl Serialize for DiskMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut blocks = Vec::new();
-        let written = self.write_blocks(|block| {
-            blocks.push(block);
-            Ok(())
+        let mut entries = Vec::new();
+        self.scan(&[], Bound::Unbounded, |key, value| {
+            entries.push([key, value].map(Bytes::copy_from_slice));
+            ControlFlow::Continue(())
         });
-        written.map_err(ser::Error::custom)?;
-        blocks.serialize(serializer)
+        self.check().map_err(ser::Error::custom)?;
+        entries.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for DiskMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut map = Self::default();
-        for block in Vec::<Bytes>::deserialize(deserializer)? {
-            read_block(&block, |key, value| map.insert(key, value)).map_err(de::Error::custom)?;
+        for [key, value] in Vec::<[Bytes; 2]>::deserialize(deserializer)? {
+            map.insert(&key, &value);
         }
         Ok(map)
     }

@@ -352,9 +352,9 @@ impl<'a> ShardKey<'a> {
         Self::Queue(position).encode()..vec![ENTITIES]
     }
 
-    /// Returns the keys of the calls of the same session, up to and including `last`.
-    pub(super) fn calls_until(last: CallId) -> Range<Vec<u8>> {
-        numbers_key(CALLS, [last.session, 0, 0])..successor(&Self::Call(last).encode())
+    /// Returns the keys of the calls from `first` up to and including `last`.
+    pub(super) fn calls(first: CallId, last: CallId) -> Range<Vec<u8>> {
+        Self::Call(first).encode()..successor(&Self::Call(last).encode())
     }
 }
 

@@ -248,19 +248,20 @@ impl Shard {
         batches.find_map(|batch| batch.write.changes.get(key))
     }
 
-    /// Forgets the calls that can no longer be resent. Returns the last one of each session.
+    /// Forgets the calls that can no longer be resent.
+    /// Returns the first and the last of each session.
     ///
     /// The calls of a session are ordered by its deadlines, so none is live before an expired one.
-    pub(super) fn expire_calls(&mut self, now: Duration) -> Vec<CallId> {
-        let (mut expired, mut next) = (Vec::<CallId>::new(), Some(CallId::from([0; 3])));
+    pub(super) fn expire_calls(&mut self, now: Duration) -> Vec<(CallId, CallId)> {
+        let (mut expired, mut next) = (Vec::<(_, CallId)>::new(), Some(CallId::from([0; 3])));
         while let Some((&id, call)) = next.and_then(|next| self.calls.range(next..).next()) {
             if call.expires_at > now {
                 next = id.session.checked_add(1).map(|it| CallId::from([it, 0, 0]));
                 continue;
             }
             self.calls.remove(&id);
-            expired.pop_if(|last| last.session == id.session);
-            expired.push(id);
+            let earlier = expired.pop_if(|(_, last)| last.session == id.session);
+            expired.push((earlier.map_or(id, |(first, _)| first), id));
         }
         expired
     }

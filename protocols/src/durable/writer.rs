@@ -173,11 +173,11 @@ impl Host {
                     .map(|id| (ownership, id)),
             );
         }
-        for (ownership, last) in expired {
+        for (ownership, (first, last)) in expired {
             let session = state.expired_sessions.entry(last.session).or_default();
             *session = (session.0.max(last.deadline), now);
             let mut commit = Commit::default();
-            commit.delete_range(ShardKey::calls_until(last));
+            commit.delete_range(ShardKey::calls(first, last));
             drop(self.push(&mut state, ownership, commit));
         }
         let sessions = &mut state.expired_sessions;

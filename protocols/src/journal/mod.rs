@@ -15,6 +15,7 @@ mod postgres;
 mod record_format;
 mod scan;
 mod shared;
+mod state_directory;
 mod storage;
 mod store;
 
@@ -33,6 +34,7 @@ pub(crate) use postgres::SharedPostgresStorage;
 pub use record_format::{CorruptRecord, CorruptionKind};
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub(crate) use shared::{Claim, LeaseCheck, SharedStorage};
+pub(crate) use state_directory::StateDirectory;
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
 pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, REPLICA_INDEX};
 pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};

@@ -1,9 +1,12 @@
 //! [`OfflineStore`]: synchronous access to the journals of a stopped node.
 
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::record_format::{append_trailer, verify_and_strip_trailer};
 use super::scan::verify_unnamed;
+use super::state_directory::StateDirectory;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::{JournalError, OWNER_KEYSPACE, READ_PAGE_BYTES, REPLICA_INDEX, WriteBatch};
 
@@ -51,6 +54,7 @@ impl<S: Storage> DynStorage for S {
 /// A storage that no [`JournalStore`](super::JournalStore) has open.
 pub(crate) struct OfflineStore<'a> {
     storage: &'a mut dyn DynStorage,
+    directory: Option<Arc<StateDirectory>>,
     /// The changes that the next [`commit`](Self::commit) writes.
     staged: Vec<WriteOp>,
     staged_bytes: usize,
@@ -81,10 +85,17 @@ impl<'a> OfflineStore<'a> {
         let first = storage.read(RecordKey::ALL, 0)?;
         check_restore_finished(&first)?;
         Ok(Self {
+            directory: storage.directory().map(StateDirectory::new),
             storage,
             staged: Vec::new(),
             staged_bytes: 0,
         })
+    }
+
+    /// Returns the directory for the files of the journal `name`.
+    pub(crate) fn directory(&self, name: &str) -> Option<PathBuf> {
+        let id = RecordKey::new(name, 0, 0).journal;
+        Some(self.directory.as_ref()?.of_journal(id))
     }
 
     /// Returns the lowest key from `from` on that has a record.

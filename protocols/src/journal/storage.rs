@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -148,6 +149,13 @@ pub trait Storage: Send + 'static {
     /// [`Restore`](crate::backup::Restore), which records the ID in each journal. Default: 0.
     fn cluster_id(&self) -> u8 {
         0
+    }
+
+    /// Returns a local directory that is as durable as the records, and that only this storage
+    /// uses. Replicas create it, and keep [large states](crate::replicated_log#states-on-disk)
+    /// there. Default: `None`, so that each snapshot is copied into the journal.
+    fn directory(&self) -> Option<PathBuf> {
+        None
     }
 
     /// Returns whether a [`write`](Self::write) without operations would take a step toward

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 use super::group_commit::{GroupCommitWriter, Records, WriteCompleted, WriteWaiter, WriterMsg};
 use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::scan::{Page, Scan};
+use super::state_directory::StateDirectory;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use crate::actor_factory::once;
 
@@ -51,6 +53,7 @@ pub struct JournalStore {
     barriers: Barriers,
     cluster_id: u8,
     is_blocking: bool,
+    directory: Option<Arc<StateDirectory>>,
 }
 
 /// The owners of the journals that are claimed in this process.
@@ -77,6 +80,7 @@ pub struct Journal {
     claims: Claims,
     barriers: Barriers,
     is_blocking: bool,
+    directory: Option<Arc<StateDirectory>>,
     name: Arc<str>,
     id: u64,
     /// The cluster ID under which the journal was last restored, or 0. Read when it is claimed.
@@ -145,6 +149,7 @@ impl JournalStore {
         storage: S,
     ) -> Result<Self, SpawnError> {
         let cluster_id = storage.cluster_id();
+        let directory = storage.directory().map(StateDirectory::new);
         // The writer is never restarted: after a failure, the journals' owners must recover from
         // whatever the storage contains.
         let factory = once(GroupCommitWriter::new(storage));
@@ -160,6 +165,7 @@ impl JournalStore {
             barriers: Barriers::default(),
             cluster_id,
             is_blocking: S::BLOCKING,
+            directory,
         })
     }
 
@@ -173,6 +179,7 @@ impl JournalStore {
             claims: Arc::clone(&self.claims),
             barriers: Arc::clone(&self.barriers),
             is_blocking: self.is_blocking,
+            directory: self.directory.clone(),
             id: RecordKey::new(&name, 0, 0).journal,
             cluster_id: self.cluster_id,
             name,
@@ -184,6 +191,10 @@ impl JournalStore {
     /// Returns the barriers that a backup must pass, with the names of their journals.
     pub(crate) fn barriers(&self) -> BTreeMap<Arc<str>, Barrier> {
         self.barriers.lock().clone()
+    }
+
+    pub(crate) fn directory(&self) -> Option<&Arc<StateDirectory>> {
+        self.directory.as_ref()
     }
 
     /// Returns the next page of `scan`.
@@ -275,6 +286,7 @@ impl Journal {
             claims: Claims::default(),
             barriers: Barriers::default(),
             is_blocking: false,
+            directory: None,
             cluster_id,
         };
         Self {
@@ -425,6 +437,12 @@ impl Journal {
     /// Returns whether the storage runs on a thread of its own, and therefore in real time.
     pub(crate) const fn is_blocking(&self) -> bool {
         self.is_blocking
+    }
+
+    /// Returns the directory of the storage, and the subdirectory of this journal.
+    pub(crate) fn directory(&self) -> Option<(&Arc<StateDirectory>, PathBuf)> {
+        let directory = self.directory.as_ref()?;
+        Some((directory, directory.of_journal(self.id)))
     }
 
     /// Makes each backup of the store pass `barrier` first.

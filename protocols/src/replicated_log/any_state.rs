@@ -7,16 +7,16 @@
 //! cost is one allocation for each response.
 
 use std::any::Any;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
 
 use super::error::ProposeError;
+use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::{
     StateMachine, apply_command, decode_command, decode_response, encode_response, read_state,
-    write_state,
 };
 
 /// The response to a command, or the result of a query.
@@ -25,11 +25,8 @@ pub(super) type AnyValue = Box<dyn Any + Send>;
 /// A closure that reads the state machine.
 pub(super) type AnyRead = Box<dyn FnOnce(&dyn AnyState) + Send>;
 
-/// The destination of the blocks of a snapshot.
-type BlockSink<'a> = dyn FnMut(Vec<u8>) -> Result<(), CodecError> + 'a;
-
 /// Decodes a snapshot. The parameters are those of [`read_state`].
-type ReadStateFn = fn(&mut dyn Read, u64, &Path, u64) -> Result<Box<dyn AnyState>, CodecError>;
+type ReadStateFn = fn(&mut SnapshotReader<'_>, u64) -> Result<Box<dyn AnyState>, CodecError>;
 
 /// The methods of a [`StateMachine`].
 pub(super) trait AnyState: Any + Send {
@@ -43,8 +40,8 @@ pub(super) trait AnyState: Any + Send {
 
     fn fork(&self) -> Option<Box<dyn AnyState>>;
 
-    /// Passes a snapshot of the state to `sink`, block by block.
-    fn write(&self, sink: &mut BlockSink<'_>) -> Result<(), CodecError>;
+    /// Writes a snapshot of the state, and flushes `writer`.
+    fn write(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError>;
 }
 
 impl<A: StateMachine> AnyState for A {
@@ -68,8 +65,9 @@ impl<A: StateMachine> AnyState for A {
         Some(Box::new(StateMachine::fork(self)?))
     }
 
-    fn write(&self, sink: &mut BlockSink<'_>) -> Result<(), CodecError> {
-        write_state(self, sink)
+    fn write(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
+        self.write_snapshot(writer)?;
+        writer.flush()
     }
 }
 
@@ -88,9 +86,7 @@ impl StateType {
     pub(super) fn of<A: StateMachine>() -> Self {
         Self {
             create: |directory| Box::new(A::create(directory)),
-            read: |source, length, directory, index| {
-                Ok(Box::new(read_state::<A>(source, length, directory, index)?))
-            },
+            read: |reader, index| Ok(Box::new(read_state::<A>(reader, index)?)),
             check_command: |record| decode_command::<A>(record).map(drop),
             encode_response: |response| encode_response::<A>(&downcast(response)),
             decode_response: |record| Ok(Box::new(decode_response::<A>(record)?)),

@@ -30,7 +30,7 @@ use super::error::StartError;
 use super::event_logging::ReplicaLogger;
 use super::handle::ReplicatedLog;
 use super::heartbeats::SharedHeartbeats;
-use super::journal::{ReplicaJournal, describe_replica};
+use super::journal::{ReplicaJournal, describe_replica, file_error};
 use super::leader_lease::LeaderLease;
 use super::leader_tasks::KillOnDrop;
 use super::learner_expiry::LearnerExpiry;
@@ -42,7 +42,9 @@ use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::shared_raft::SharedRaft;
+use super::snapshot_file::at;
 use super::snapshot_progress::Snapshots;
+use super::snapshot_schedule::SnapshotSchedule;
 use super::snapshot_store::SnapshotStore;
 use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
@@ -72,7 +74,7 @@ struct ReplicaOptions {
     address_lookup: AddressLookup,
     config: RaftConfig,
     snapshot_every: u64,
-    scratch_directory: PathBuf,
+    scratch_directory: Option<PathBuf>,
     learner_timeout: Option<Duration>,
     may_create: bool,
     #[cfg(feature = "testkit")]
@@ -103,7 +105,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             address_lookup: AddressLookup(Arc::new(|_| None)),
             config: RaftConfig::default(),
             snapshot_every: 10_000,
-            scratch_directory: std::env::temp_dir(),
+            scratch_directory: None,
             learner_timeout: None,
             may_create: true,
             #[cfg(feature = "testkit")]
@@ -162,20 +164,24 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     ///
     /// It takes one sooner if the commands since the last snapshot add up to both 32 MiB and half
     /// the size of that snapshot. It takes one later if the state is large: after no fewer commands
-    /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144.
+    /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144. The files
+    /// that a snapshot [links](super#states-on-disk) do not count.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
         self.options.snapshot_every = commands.max(1);
         self
     }
 
     /// Sets the existing `directory` in which the state machine may [create](StateMachine::create)
-    /// temporary files. Default: [`std::env::temp_dir`], which is in memory on some systems and
-    /// read-only in some containers. A state may not use it until it has grown.
+    /// temporary files. A state may not use it until it has grown. If it is on another file system
+    /// than the journal, a [state on disk](super#states-on-disk) is copied for each snapshot.
+    ///
+    /// Default: the [directory](crate::journal::Storage::directory) of the journal's storage, or
+    /// else [`std::env::temp_dir`], which is in memory on some systems and read-only in others.
     ///
     /// The replica sends no heartbeats while a command or a read waits for these files, so a disk
     /// that stalls for longer than [`RaftConfig::election_timeout_min`] can cause an election.
     pub fn scratch_directory(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.options.scratch_directory = directory.into();
+        self.options.scratch_directory = Some(directory.into());
         self
     }
 
@@ -296,13 +302,23 @@ impl ReplicaOptions {
         recovered.delete_unfinished_snapshots().await?;
         let store = SnapshotStore {
             journal: journal.clone(),
-            scratch_directory: self.scratch_directory.as_path().into(),
+            scratch_directory: self.create_scratch_directory(&journal)?.into(),
             state_type,
         };
         let raft = self.spawn_replica(system, recovered, store, resolver);
         let log: Arc<dyn AnyBackend> = Arc::new(raft.await?);
         set_backup_barrier(&journal, Arc::clone(&log));
         Ok(log)
+    }
+
+    fn create_scratch_directory(&mut self, journal: &Journal) -> Result<PathBuf, StartError> {
+        let path = match (self.scratch_directory.take(), journal.directory()) {
+            (Some(path), _) => return Ok(path),
+            (None, None) => return Ok(std::env::temp_dir()),
+            (None, Some((directory, _))) => directory.path(),
+        };
+        let created = std::fs::create_dir_all(path).map_err(at(path));
+        created.map(|()| path.to_owned()).map_err(file_error)
     }
 
     /// Returns the function that looks up the replica on another node.
@@ -395,7 +411,11 @@ impl ReplicaOptions {
         resolver: Resolver,
     ) -> Result<RaftHandle, StartError> {
         let snapshot = journal.state().snapshot.clone();
-        let state_machine = Some(store.clone().load(snapshot.clone(), None).await?);
+        let loaded = store.clone().load(snapshot, None).await?;
+        // Only now, so that a damaged journal is left as it is.
+        store.clone().remove_obsolete(true).await?;
+        let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
+        schedule.on_loaded(loaded.cost, loaded.can_link);
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
         let state = journal.state().clone();
@@ -420,7 +440,7 @@ impl ReplicaOptions {
             join_as,
             peers: Peers::new(resolver, group, initial_members, lease_params),
             state_type: store.state_type,
-            state_machine,
+            state_machine: Some(loaded.state),
             events: events.clone(),
             lease: Arc::clone(&lease),
             halted: Arc::clone(&halted),
@@ -430,7 +450,7 @@ impl ReplicaOptions {
             announced_index: applied_index,
             applied_index,
             committed_index: applied_index,
-            snapshots: Snapshots::new(store, self.snapshot_every, snapshot.as_deref()),
+            snapshots: Snapshots::new(store, schedule),
             entry_loader: EntryLoader::default(),
             pending: PendingRequests::new(),
             queued_reads: Vec::new(),

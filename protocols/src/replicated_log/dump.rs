@@ -25,7 +25,8 @@ pub struct JournalInfo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalItem<'a> {
     /// One record of the latest snapshot of a replicated log. A state is one record unless it
-    /// [writes several](crate::replicated_log::StateMachine::write_snapshot).
+    /// [writes several](crate::replicated_log::StateMachine::write_snapshot). The files of a
+    /// [state on disk](crate::replicated_log#states-on-disk) are left out.
     Snapshot {
         /// The index of the last entry that the snapshot includes.
         index: u64,
@@ -139,12 +140,13 @@ fn dump_replica(
     };
     if let Some(snapshot) = &replica.state.snapshot {
         let index = snapshot.last_included.index;
-        let data = replica.read_snapshot(store, name)?;
+        let (data, files) = replica.read_snapshot(store, name)?;
         if data.is_empty() {
             visit(JournalItem::Snapshot { index, state: &[] });
         }
         let mut source = &data[..];
         let mut reader = SnapshotReader::new(&mut source, data.len() as u64, Path::new(""));
+        reader.linked_files = files;
         while !reader.is_at_end() {
             let state = &reader.next_record().map_err(StartError::from)?;
             visit(JournalItem::Snapshot { index, state });

@@ -114,8 +114,8 @@ pub enum StartError {
     /// The journal cannot be claimed, read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The snapshot does not match the state type, or the state cannot write its temporary files.
-    /// The journal is intact.
+    /// The snapshot does not match the state type, or the state cannot open its files.
+    /// The journal is unchanged.
     #[error(transparent)]
     Snapshot(#[from] CodecError),
     /// The journal was written by another replica or for another log.

@@ -9,11 +9,12 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
+use std::io;
 use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use crc32c::{crc32c, crc32c_append};
+use crc32c::crc32c;
 use greenroom::{Actor, ActorRef, Context};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
@@ -24,7 +25,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::StartError;
-use crate::journal::{Journal, JournalError, OfflineStore, WriteBatch, WriteCompleted};
+use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
+use super::snapshot_file::{SnapshotFile, extend_digest};
+use crate::journal::{
+    Journal, JournalError, OfflineStore, StorageError, WriteBatch, WriteCompleted,
+};
 
 /// The keyspace for metadata. Its records are:
 ///
@@ -33,12 +38,13 @@ use crate::journal::{Journal, JournalError, OfflineStore, WriteBatch, WriteCompl
 /// - 2: the replica's ID, which is written before bootstrap.
 /// - 3: the [`EndMarker`].
 /// - 4: [`ROLLED_BACK`].
-const META_KEYSPACE: u8 = 0;
+pub(super) const META_KEYSPACE: u8 = 0;
 /// The keyspace for log entries. The entries of one write form one record, stored under the index
 /// of the first.
 const ENTRIES_KEYSPACE: u8 = 1;
 /// The keyspace for snapshot chunks. It holds the latest snapshot, the previous one (which may
-/// still be in transfer to a follower), and one that is being received.
+/// still be in transfer to a follower), and one that is being received, except for
+/// those that are in a [`SnapshotDirectory`].
 pub(super) const SNAPSHOTS_KEYSPACE: u8 = 2;
 
 /// The record in [`META_KEYSPACE`] that marks a journal as rolled back. It holds the index of a
@@ -62,6 +68,8 @@ pub(super) const MIN_EVICTED_SIZE: u32 = 256;
 /// The low bits of a record index that hold the chunk number. The high bits hold the snapshot's log
 /// index. This allows 2^44 entries and 64 GiB per snapshot.
 const CHUNK_INDEX_BITS: u32 = 20;
+
+pub(super) const TOO_LARGE: &str = "the snapshot exceeds 64 GiB";
 
 /// The last log index and the checksum of the header (the persistent Raft state without the
 /// entries), rewritten with every write. It detects missing records at the end of the journal,
@@ -92,6 +100,16 @@ fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
     postcard::to_allocvec(record).expect("Raft metadata is serializable")
 }
 
+/// Converts an error of the files of a snapshot.
+pub(super) fn file_error(error: io::Error) -> StartError {
+    match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::NotFound => {
+            StartError::JournalIncomplete(error.to_string())
+        }
+        _ => JournalError::from(StorageError::from_error(error)).into(),
+    }
+}
+
 /// Returns the owner for which the replica of `log` on `node` claims its journal.
 pub(super) fn describe_replica(log: &str, node: &NodeName) -> String {
     format!("log {log:?} on node {node}")
@@ -108,6 +126,12 @@ fn check_owner(replica: &ReplicaId, node: &NodeName) -> Result<(), StartError> {
 
 pub(super) const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
     (snapshot << CHUNK_INDEX_BITS) + offset / CHUNK_SIZE as u64
+}
+
+/// Returns the latest snapshot according to the record `header`, if it is valid and has one.
+pub(super) fn snapshot_in_header(header: &[u8]) -> Option<SnapshotId> {
+    let state: PersistentState<Bytes> = decode(header).ok()?;
+    SnapshotId::of(&*state.snapshot?)
 }
 
 /// Evicts the commands in `state` after `evicted_index` and up to `index`, and advances the former.
@@ -226,11 +250,11 @@ impl StoredReplica {
         }
         if let Some(expected) = snapshot.and_then(|snapshot| snapshot.digest) {
             let mut actual = SnapshotDigest::default();
-            let chunks = chunk_index(index, 0)..=chunk_index(index + 1, 0) - 1;
-            store.for_each(name, SNAPSHOTS_KEYSPACE, chunks, |_, chunk| {
-                actual.length += chunk.len() as u64;
-                actual.checksum = crc32c_append(actual.checksum, &chunk);
-            })?;
+            let mut extend = |bytes: &[u8]| extend_digest(&mut actual, bytes);
+            match this.snapshot_directory(store, name)? {
+                Some(files) => files.visit(0..u64::MAX, extend).map_err(file_error)?,
+                None => this.read_chunks(store, name, &mut extend)?,
+            }
             if actual != expected {
                 let reason = format!("the snapshot at entry {index} is incomplete");
                 return Err(StartError::JournalIncomplete(reason));
@@ -239,21 +263,45 @@ impl StoredReplica {
         Ok(Some(this))
     }
 
-    /// Reads the encoded state in the latest snapshot. It is empty if there is none.
+    fn snapshot_directory(
+        &self,
+        store: &OfflineStore<'_>,
+        name: &str,
+    ) -> Result<Option<SnapshotDirectory>, StartError> {
+        let Some(id) = self.state.snapshot.as_deref().and_then(SnapshotId::of) else {
+            return Ok(None);
+        };
+        SnapshotDirectory::open(store.directory(name).as_deref(), id).map_err(file_error)
+    }
+
+    fn read_chunks(
+        &self,
+        store: &mut OfflineStore<'_>,
+        name: &str,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), JournalError> {
+        let Some(snapshot) = &self.state.snapshot else {
+            return Ok(());
+        };
+        let index = snapshot.last_included.index;
+        let chunks = chunk_index(index, 0)..=chunk_index(index + 1, 0) - 1;
+        store.for_each(name, SNAPSHOTS_KEYSPACE, chunks, |_, chunk| visit(&chunk))
+    }
+
+    /// Reads the latest snapshot, which is empty if there is none. If it is in a directory, its
+    /// files are returned separately.
     pub(super) fn read_snapshot(
         &self,
         store: &mut OfflineStore<'_>,
         name: &str,
-    ) -> Result<Vec<u8>, JournalError> {
-        let mut state = Vec::new();
-        if let Some(snapshot) = &self.state.snapshot {
-            let index = snapshot.last_included.index;
-            let chunks = chunk_index(index, 0)..=chunk_index(index + 1, 0) - 1;
-            store.for_each(name, SNAPSHOTS_KEYSPACE, chunks, |_, chunk| {
-                state.extend(chunk);
-            })?;
+    ) -> Result<(Vec<u8>, Option<VecDeque<SnapshotFile>>), StartError> {
+        if let Some(directory) = self.snapshot_directory(store, name)? {
+            let (records, files) = directory.split().map_err(file_error)?;
+            return Ok((records, Some(files)));
         }
-        Ok(state)
+        let mut state = Vec::new();
+        self.read_chunks(store, name, &mut |chunk| state.extend_from_slice(chunk))?;
+        Ok((state, None))
     }
 
     /// Returns the write that makes this journal that of `replica`, an initial member of the new

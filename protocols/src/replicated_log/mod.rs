@@ -30,6 +30,9 @@ mod replica_membership;
 mod rpc;
 mod sessions;
 mod shared_raft;
+mod snapshot_backup;
+mod snapshot_directory;
+mod snapshot_file;
 mod snapshot_format;
 mod snapshot_progress;
 mod snapshot_schedule;
@@ -58,6 +61,8 @@ pub use leader_tasks::LeaderElection;
 pub use raft_handle::{RaftHandle, Status};
 pub(crate) use recovery::StoppedReplica;
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
+pub(crate) use snapshot_backup::SnapshotBackup;
+pub(crate) use snapshot_file::SnapshotFile;
 #[cfg(feature = "pbft")]
 pub(crate) use snapshot_format::canonical_record;
 pub use snapshot_format::{SnapshotReader, SnapshotWriter};

@@ -13,6 +13,7 @@ use super::any_state::AnyState;
 use super::entry_loader::LoaderStep;
 use super::error::StartError;
 use super::replica_io::{Background, ReplicaContext, ReplicaHost};
+use super::snapshot_store::Saved;
 use crate::host::DriverMsg;
 
 impl ReplicaHost {
@@ -58,9 +59,9 @@ impl ReplicaHost {
         self.snapshots.observe(raft);
         match result {
             Background::Released(state_machine) => self.resume(state_machine, ctx)?,
-            Background::Saved(index, Ok(digest)) => {
+            Background::Saved(index, Ok(Saved { digest, cost })) => {
                 self.snapshots.save = None;
-                self.snapshots.schedule.size = digest.length;
+                self.snapshots.schedule.size = cost;
                 self.logger.snapshot_taken(index, digest.length);
                 return Ok(Some(Input::SnapshotTaken { index, digest }));
             }
@@ -76,12 +77,14 @@ impl ReplicaHost {
             Background::Restored(_, Err(StartError::Snapshot(error))) => {
                 return Err(self.halt(error));
             }
-            Background::Restored(index, state_machine) => {
-                let state_machine = state_machine?;
+            Background::Restored(index, loaded) => {
+                let (loaded, schedule) = (loaded?, &mut self.snapshots.schedule);
+                schedule.on_loaded(loaded.cost, loaded.can_link);
                 (self.applied_index, self.snapshots.is_restoring) = (index, false);
                 self.logger.snapshot_installed(index);
-                self.resume(state_machine, ctx)?;
+                self.resume(loaded.state, ctx)?;
             }
+            Background::Cleaned(index) => self.snapshots.cleaned_index = Some(index),
             Background::EntriesRead(index, mut entries) => {
                 if !entries.iter().any(|entry| entry.id.index == index) {
                     if index > self.journal.state().compacted.index {
@@ -96,6 +99,23 @@ impl ReplicaHost {
             Background::Failed(failure) => return Err(failure),
         }
         Ok(None)
+    }
+
+    /// Starts to delete the files of earlier snapshots, unless a follower may be receiving one.
+    pub(super) fn remove_obsolete_snapshots(
+        &mut self,
+        raft: &Raft<Bytes>,
+        ctx: &mut ReplicaContext,
+    ) -> ActorResult {
+        let snapshots = &mut self.snapshots;
+        let is_unused = !raft.is_compaction_deferred() && !snapshots.is_restoring;
+        let is_due = |index: &mut u64| is_unused && *index < raft.snapshot_index();
+        if snapshots.cleaned_index.take_if(is_due).is_some() {
+            ctx.pipe_to_self(snapshots.store.clone().remove_obsolete(false), |index| {
+                Background::into_message(index.and_then(|it| Ok(Background::Cleaned(it?))))
+            })?;
+        }
+        Ok(())
     }
 
     /// Takes `state_machine` back from a background task, and does the work that waited for it.
@@ -169,8 +189,6 @@ impl ReplicaHost {
         if let Some(save) = snapshots.save.take() {
             save.abort();
         }
-        snapshots.schedule.reset();
-        snapshots.schedule.size = snapshot.length();
         let index = snapshot.last_included.index;
         let load = snapshots.store.clone().load(Some(snapshot), Some(previous));
         ctx.pipe_to_self(load, move |state_machine| {

@@ -15,7 +15,7 @@ use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     self, CommittedEntries, Entry, Event, Input, MemberKind, Message, Output, Payload, Raft,
-    SnapshotDigest, StorageWrite,
+    StorageWrite,
 };
 use tokio::sync::Notify;
 
@@ -32,6 +32,7 @@ use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::shared_raft::{ReplicaCore, SharedRaft};
 use super::snapshot_progress::{MAX_BACKLOG, REQUEST_OVERHEAD, Snapshots};
+use super::snapshot_store::{Loaded, Saved};
 use super::stale_journal::StaleJournalDetector;
 use super::stats::{ReplicaInfo, ReplicaStats};
 use super::transport::{Peers, Resolution};
@@ -74,9 +75,11 @@ pub(super) enum Background {
     /// The state machine returns, usually because a snapshot no longer needs it.
     Released(Box<dyn AnyState>),
     /// The snapshot at this index is durable, or could not be encoded.
-    Saved(u64, Result<SnapshotDigest, CodecError>),
+    Saved(u64, Result<Saved, CodecError>),
     /// The leader's snapshot at this index has been decoded.
-    Restored(u64, Result<Box<dyn AnyState>, StartError>),
+    Restored(u64, Result<Loaded, StartError>),
+    /// The obsolete snapshots up to this index have been deleted.
+    Cleaned(u64),
     /// The entries around this index have been read for a follower.
     EntriesRead(u64, Vec<Arc<Entry<Bytes>>>),
     Failed(Failure),
@@ -510,6 +513,7 @@ impl ReplicaHost {
                     .as_deref()
                     .map_or(Ok(()), AnyState::check)?;
                 self.entry_loader.shrink();
+                self.remove_obsolete_snapshots(raft, ctx)?;
                 // Connect to all members in advance: the leader may not know this node's address,
                 // and an election needs all connections at once.
                 let members = raft

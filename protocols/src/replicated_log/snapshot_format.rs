@@ -1,15 +1,23 @@
 //! [`SnapshotWriter`] and [`SnapshotReader`]: a snapshot as a stream of records.
 //!
-//! Each record is a [`codec`] record, preceded by its length as a little-endian `u64`.
+//! Each record is a [`codec`] record, preceded by its length as a little-endian `u64`. Between two
+//! records there can be files: their number plus [`FILES`], their lengths, and their contents.
 
+use std::collections::VecDeque;
 use std::fmt;
-use std::io::Read;
+use std::io::{self, Read};
 use std::mem::take;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use greenroom::codec::{self, CodecError, Stored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use super::snapshot_directory::DirectoryWriter;
+use super::snapshot_file::SnapshotFile;
+
+/// The bit that distinguishes a number of files from the length of a record.
+const FILES: u64 = 1 << 63;
 
 /// The number of bytes that a writer collects before it passes them on.
 const BLOCK_SIZE: usize = 1 << 20;
@@ -20,6 +28,9 @@ pub struct SnapshotWriter<'a> {
     /// Whether to write [canonical records](canonical_record).
     pub(super) is_canonical: bool,
     sink: &'a mut dyn FnMut(Vec<u8>) -> Result<(), CodecError>,
+    /// Where the snapshot goes instead of `sink` if it has files. `None` once `sink` has been used.
+    pub(super) root: Option<&'a Path>,
+    pub(super) directory: Option<DirectoryWriter>,
 }
 
 /// The source of [`StateMachine::read_snapshot`](super::StateMachine::read_snapshot).
@@ -28,6 +39,10 @@ pub struct SnapshotReader<'a> {
     /// The number of bytes left in `source`.
     remaining: u64,
     scratch_directory: &'a Path,
+    /// The files of the snapshot, if `source` lacks their contents.
+    pub(super) linked_files: Option<VecDeque<SnapshotFile>>,
+    /// Whether files have been copied out of `source`.
+    pub(super) has_copied_files: bool,
 }
 
 /// Encodes a record whose bytes do not depend on the iteration order of maps and sets in `value`.
@@ -43,11 +58,13 @@ pub(crate) fn canonical_record<T: Serialize>(
 }
 
 impl<'a> SnapshotWriter<'a> {
-    pub(super) fn new(sink: &'a mut dyn FnMut(Vec<u8>) -> Result<(), CodecError>) -> Self {
+    pub(crate) fn new(sink: &'a mut dyn FnMut(Vec<u8>) -> Result<(), CodecError>) -> Self {
         Self {
             block: Vec::new(),
             is_canonical: false,
             sink,
+            root: None,
+            directory: None,
         }
     }
 
@@ -70,7 +87,7 @@ impl<'a> SnapshotWriter<'a> {
         self.block.extend((record.len() as u64).to_le_bytes());
         if record.len() >= BLOCK_SIZE {
             self.flush()?;
-            return (self.sink)(record);
+            return self.send(record);
         }
         self.block.extend_from_slice(&record);
         match self.block.len() >= BLOCK_SIZE {
@@ -79,21 +96,56 @@ impl<'a> SnapshotWriter<'a> {
         }
     }
 
-    pub(super) fn flush(&mut self) -> Result<(), CodecError> {
-        match self.block.is_empty() {
-            true => Ok(()),
-            false => (self.sink)(take(&mut self.block)),
+    /// Appends `files`. They are linked instead of copied if the journal allows it, and if less
+    /// than a block precedes them.
+    pub(crate) fn write_files(&mut self, files: &[&SnapshotFile]) -> Result<(), CodecError> {
+        let mut write = || {
+            let lengths = files.iter().map(|file| file.length());
+            let header = [FILES | files.len() as u64].into_iter().chain(lengths);
+            self.block.extend(header.flat_map(u64::to_le_bytes));
+            for file in files {
+                if let Some(root) = self.root.take() {
+                    self.directory = Some(DirectoryWriter::create(root)?);
+                }
+                self.flush().map_err(io::Error::other)?;
+                match &mut self.directory {
+                    Some(directory) => directory.link(file)?,
+                    None => file.visit(0..u64::MAX, |bytes| {
+                        (self.sink)(bytes.to_vec()).map_err(io::Error::other)
+                    })?,
+                }
+            }
+            Ok(())
+        };
+        write().map_err(|error: io::Error| CodecError::new(error.to_string()))
+    }
+
+    fn send(&mut self, block: Vec<u8>) -> Result<(), CodecError> {
+        self.root = None;
+        match &mut self.directory {
+            Some(directory) => directory.write(&block),
+            None => (self.sink)(block)?,
+        }
+        Ok(())
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<(), CodecError> {
+        match take(&mut self.block) {
+            block if block.is_empty() => Ok(()),
+            block => self.send(block),
         }
     }
 }
 
 impl<'a> SnapshotReader<'a> {
     /// Creates a reader of the `length` bytes in `source`.
-    pub(super) fn new(source: &'a mut dyn Read, length: u64, scratch_directory: &'a Path) -> Self {
+    pub(crate) fn new(source: &'a mut dyn Read, length: u64, scratch_directory: &'a Path) -> Self {
         Self {
             source,
             remaining: length,
             scratch_directory,
+            linked_files: None,
+            has_copied_files: false,
         }
     }
 
@@ -123,21 +175,73 @@ impl<'a> SnapshotReader<'a> {
         self.remaining == 0
     }
 
+    /// Creates the files that [`SnapshotWriter::write_files`] wrote, at `paths`.
+    pub(crate) fn read_files(&mut self, paths: &[PathBuf]) -> io::Result<Vec<SnapshotFile>> {
+        let mut read_lengths = || match self.next_number()? {
+            number if number == FILES | paths.len() as u64 => self.file_lengths(number),
+            _ => Err(unknown_format()),
+        };
+        let lengths = read_lengths().map_err(io::Error::other)?;
+        let restore = |(path, length): (&PathBuf, u64)| {
+            let file = match &mut self.linked_files {
+                Some(files) => files.pop_front().map(|file| file.link(path)).transpose()?,
+                None => {
+                    self.consume(length).map_err(io::Error::other)?;
+                    self.has_copied_files = true;
+                    Some(SnapshotFile::create(path, (&mut self.source).take(length))?)
+                }
+            };
+            let file = file.filter(|file| file.length() == length);
+            file.ok_or_else(|| io::Error::other(truncated(())))
+        };
+        paths.iter().zip(lengths).map(restore).collect()
+    }
+
+    /// Returns the next record, after any files.
     pub(super) fn next_record(&mut self) -> Result<Vec<u8>, CodecError> {
-        let truncated = |_| CodecError::new("the snapshot has fewer records than the state reads");
-        let mut length = [0; 8];
-        self.source.read_exact(&mut length).map_err(truncated)?;
-        let length = u64::from_le_bytes(length);
-        let rest = self.remaining.saturating_sub(8).checked_sub(length);
-        self.remaining = rest.ok_or_else(|| {
-            CodecError::new(
-                "unknown snapshot format; read it with the release of Greenroom that wrote it",
-            )
-        })?;
+        let mut length = self.next_number()?;
+        while length >= FILES {
+            for length in self.file_lengths(length)? {
+                if self.linked_files.is_none() {
+                    self.consume(length)?;
+                    let mut file = (&mut self.source).take(length);
+                    io::copy(&mut file, &mut io::sink()).map_err(truncated)?;
+                }
+            }
+            length = self.next_number()?;
+        }
+        self.consume(length)?;
         let mut record = vec![0; length as usize];
         self.source.read_exact(&mut record).map_err(truncated)?;
         Ok(record)
     }
+
+    fn file_lengths(&mut self, number: u64) -> Result<Vec<u64>, CodecError> {
+        if number - FILES > self.remaining / 8 {
+            return Err(unknown_format());
+        }
+        (FILES..number).map(|_| self.next_number()).collect()
+    }
+
+    fn next_number(&mut self) -> Result<u64, CodecError> {
+        let mut number = [0; 8];
+        self.source.read_exact(&mut number).map_err(truncated)?;
+        self.consume(8).map(|()| u64::from_le_bytes(number))
+    }
+
+    fn consume(&mut self, length: u64) -> Result<(), CodecError> {
+        let rest = self.remaining.checked_sub(length);
+        self.remaining = rest.ok_or_else(unknown_format)?;
+        Ok(())
+    }
+}
+
+fn truncated<E>(_: E) -> CodecError {
+    CodecError::new("the snapshot has fewer records than the state reads")
+}
+
+fn unknown_format() -> CodecError {
+    CodecError::new("unknown snapshot format; read it with the release of Greenroom that wrote it")
 }
 
 impl fmt::Debug for SnapshotWriter<'_> {

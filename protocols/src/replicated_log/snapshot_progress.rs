@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use greenroom_protocols_core::raft::{Body, ImmediateMessage, Message, Output, Raft, SnapshotMeta};
+use greenroom_protocols_core::raft::{Body, ImmediateMessage, Message, Output, Raft};
 use tokio::task::AbortHandle;
 
 use super::snapshot_schedule::SnapshotSchedule;
@@ -33,19 +33,22 @@ pub(super) struct Snapshots {
     pub(super) latest_index: u64,
     /// Whether Raft would ignore a snapshot, because a follower is catching up.
     pub(super) is_postponed: bool,
+    /// The index up to which obsolete snapshots have been deleted, or `None` while that is done.
+    pub(super) cleaned_index: Option<u64>,
 }
 
 impl Snapshots {
-    pub(super) fn new(store: SnapshotStore, every: u64, latest: Option<&SnapshotMeta>) -> Self {
+    pub(super) const fn new(store: SnapshotStore, schedule: SnapshotSchedule) -> Self {
         Self {
             store,
-            schedule: SnapshotSchedule::new(every, latest.map_or(0, SnapshotMeta::length)),
+            schedule,
             save: None,
             is_restoring: false,
             deferred: VecDeque::new(),
             backlog: 0,
             latest_index: 0,
             is_postponed: false,
+            cleaned_index: Some(0),
         }
     }
 

@@ -19,7 +19,7 @@ const MAX_POSTPONED_ENTRIES: u64 = 1 << 18;
 pub(super) struct SnapshotSchedule {
     /// The configured number of entries between snapshots.
     every: u64,
-    /// The size of the latest snapshot, in bytes.
+    /// The size of the latest snapshot without the files that it links, in bytes.
     pub(super) size: u64,
     entries: u64,
     bytes: u64,
@@ -33,6 +33,13 @@ impl SnapshotSchedule {
             entries: 0,
             bytes: 0,
         }
+    }
+
+    /// Starts over after a snapshot of `size` bytes was loaded. If the journal holds files that the
+    /// next one `can_link`, that one is due with the next entry.
+    pub(super) const fn on_loaded(&mut self, size: u64, can_link: bool) {
+        (self.size, self.entries) = (size, 0);
+        self.bytes = if can_link { u64::MAX / 2 } else { 0 };
     }
 
     pub(super) fn record_applied(&mut self, command_size: u32) {

@@ -9,14 +9,14 @@
 //! A storage that does not block is in memory, and may run in virtual time. There the task calls
 //! serde itself and the channel has no limit, because a thread would make runs irreproducible.
 
+use std::fs;
 use std::io::{self, Read};
 use std::mem::{replace, take};
 use std::panic::resume_unwind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use crc32c::crc32c_append;
 use futures::future::join;
 use greenroom::codec::CodecError;
 use greenroom_protocols_core::raft::{SnapshotChunkRequest, SnapshotDigest, SnapshotMeta};
@@ -26,7 +26,13 @@ use tokio::task::spawn_blocking;
 
 use super::any_state::{AnyState, StateType};
 use super::error::StartError;
-use super::journal::{CHUNK_SIZE, SNAPSHOTS_KEYSPACE, chunk_index};
+use super::journal::{
+    CHUNK_SIZE, META_KEYSPACE, SNAPSHOTS_KEYSPACE, TOO_LARGE, chunk_index, file_error,
+    snapshot_in_header,
+};
+use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
+use super::snapshot_file::{at, extend_digest};
+use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use crate::journal::{Journal, JournalError, WriteBatch};
 
 /// The number of chunks per journal write, which is 4 MiB. Smaller writes delay log appends less,
@@ -44,7 +50,36 @@ pub(super) struct SnapshotStore {
     pub(super) state_type: StateType,
 }
 
+/// A snapshot that is durable.
+pub(super) struct Saved {
+    pub(super) digest: SnapshotDigest,
+    /// The bytes that were written, which excludes linked files.
+    pub(super) cost: u64,
+}
+
+/// A state machine that was read from a snapshot.
+pub(super) struct Loaded {
+    pub(super) state: Box<dyn AnyState>,
+    /// The bytes that were read, which excludes linked files.
+    pub(super) cost: u64,
+    /// Whether the journal holds files that the next snapshot would link instead.
+    pub(super) can_link: bool,
+}
+
 impl SnapshotStore {
+    /// Returns the directory for the snapshots that have files.
+    fn root(&self) -> Option<PathBuf> {
+        self.journal.directory().map(|(_, root)| root)
+    }
+
+    async fn open(&self, id: SnapshotId) -> Result<Option<SnapshotDirectory>, StartError> {
+        let Some(root) = self.root() else {
+            return Ok(None);
+        };
+        let open = move || SnapshotDirectory::open(Some(&root), id);
+        self.run(open).await?.map_err(file_error)
+    }
+
     fn channel<T>(&self) -> (mpsc::Sender<T>, mpsc::Receiver<T>) {
         mpsc::channel(match self.journal.is_blocking() {
             true => QUEUED_BLOCKS,
@@ -74,8 +109,8 @@ impl SnapshotStore {
         state: Box<dyn AnyState>,
         release: oneshot::Sender<Box<dyn AnyState>>,
         (latest, index): (u64, u64),
-    ) -> Result<Result<SnapshotDigest, CodecError>, JournalError> {
-        let (blocks, receiver) = self.channel();
+    ) -> Result<Result<Saved, CodecError>, JournalError> {
+        let ((blocks, receiver), root) = (self.channel(), self.root());
         let encode = self.run(move || {
             let mut send = |block| {
                 match blocks.try_send(block) {
@@ -84,13 +119,18 @@ impl SnapshotStore {
                 }
                 .ok_or_else(|| CodecError::new("the snapshot was abandoned"))
             };
+            let mut writer = SnapshotWriter::new(&mut send);
+            writer.root = root.as_deref();
             if let Some(fork) = state.fork() {
                 drop(release.send(state));
-                return fork.write(&mut send);
+                fork.write(&mut writer)?;
+            } else {
+                let result = state.write(&mut writer);
+                drop(release.send(state));
+                result?;
             }
-            let result = state.write(&mut send);
-            drop(release.send(state));
-            result
+            let linked = writer.directory.map(|it| it.finish(index)).transpose();
+            linked.map_err(|error| CodecError::new(error.to_string()))
         });
         let mut cleanup = WriteBatch::default();
         let unused = chunk_index(latest + 1, 0)..chunk_index(index + 1, 0);
@@ -98,7 +138,10 @@ impl SnapshotStore {
         let write = self.write_chunks(cleanup.clone(), index, receiver);
         let (encoded, written) = join(encode, write).await;
         let encoded = encoded?;
-        let result = written?.and_then(|digest| encoded.map(|()| digest));
+        let result = written?.and_then(|copied| {
+            let (digest, cost) = encoded?.unwrap_or((copied, copied.length));
+            Ok(Saved { digest, cost })
+        });
         if result.is_err() {
             self.journal.write(cleanup).await?;
         }
@@ -120,7 +163,7 @@ impl SnapshotStore {
             let mut rest = &block[..];
             while !rest.is_empty() {
                 if next == chunk_index(index + 1, 0) {
-                    return Ok(Err(CodecError::new("the snapshot exceeds 64 GiB")));
+                    return Ok(Err(CodecError::new(TOO_LARGE)));
                 }
                 let part;
                 (part, rest) = rest.split_at(rest.len().min(CHUNK_SIZE - chunk.len()));
@@ -148,30 +191,51 @@ impl SnapshotStore {
         self,
         snapshot: Option<Arc<SnapshotMeta>>,
         previous: Option<Box<dyn AnyState>>,
-    ) -> Result<Box<dyn AnyState>, StartError> {
-        let snapshot = snapshot.and_then(|it| Some((it.last_included.index, it.digest?)));
-        let Some((index, expected)) = snapshot else {
-            return Ok((self.state_type.create)(&self.scratch_directory));
+    ) -> Result<Loaded, StartError> {
+        let Some(id @ SnapshotId { index, digest }) = snapshot.as_deref().and_then(SnapshotId::of)
+        else {
+            return Ok(Loaded {
+                state: (self.state_type.create)(&self.scratch_directory),
+                cost: 0,
+                can_link: false,
+            });
         };
-        let (pages, receiver) = self.channel();
         let (directory, read_state) = (Arc::clone(&self.scratch_directory), self.state_type.read);
-        let decode = self.run(move || {
+        let has_root = self.root().is_some();
+        let decode = move |source: &mut dyn Read, cost, linked_files| {
             drop(previous);
+            let mut reader = SnapshotReader::new(source, cost, &directory);
+            reader.linked_files = linked_files;
+            Ok::<_, StartError>(Loaded {
+                state: read_state(&mut reader, index)?,
+                cost,
+                can_link: has_root && reader.has_copied_files,
+            })
+        };
+        if let Some(snapshot) = self.open(id).await? {
+            let load = move || {
+                let (records, files) = snapshot.split().map_err(file_error)?;
+                decode(&mut &records[..], records.len() as u64, Some(files))
+            };
+            return self.run(load).await?;
+        }
+        let (pages, receiver) = self.channel();
+        let decode = self.run(move || {
             let mut source = ChunkReader {
                 pages: receiver,
                 page: Vec::new().into_iter(),
                 chunk: Bytes::new(),
             };
-            read_state(&mut source, expected.length, &directory, index)
+            decode(&mut source, digest.length, None)
         });
         // `join` polls in order, so without a thread `decode` must start after the last chunk.
-        let read = self.read_chunks(index, expected, pages);
+        let read = self.read_chunks(index, digest, pages);
         let (read, state) = match self.journal.is_blocking() {
             true => join(read, decode).await,
             false => (read.await, decode.await),
         };
         read?;
-        Ok(state??)
+        state?
     }
 
     /// Sends the chunks of the snapshot at `index` to `pages`, and verifies their digest.
@@ -199,8 +263,16 @@ impl SnapshotStore {
             let _ = pages.send(page).await;
         }
         if actual != expected {
-            let reason =
-                format!("snapshot at entry {index} has digest {actual:?}, expected {expected:?}");
+            let digest = expected;
+            let reason = match self.root().filter(|_| actual.length == 0) {
+                Some(root) => {
+                    let path = SnapshotId { index, digest }.path(&root);
+                    format!("the snapshot {} is missing", path.display())
+                }
+                None => {
+                    format!("snapshot at entry {index} has digest {actual:?}, expected {digest:?}")
+                }
+            };
             return Err(StartError::JournalIncomplete(reason));
         }
         Ok(())
@@ -210,7 +282,15 @@ impl SnapshotStore {
     pub(super) async fn read_chunk(
         self,
         request: SnapshotChunkRequest,
-    ) -> Result<Option<Arc<[u8]>>, JournalError> {
+    ) -> Result<Option<Arc<[u8]>>, StartError> {
+        if let Some(id) = SnapshotId::of(&request.snapshot)
+            && let Some(snapshot) = self.open(id).await?
+        {
+            // Whole chunks, which the follower stores as records.
+            let length = (request.length / CHUNK_SIZE).max(1) * CHUNK_SIZE;
+            let read = move || snapshot.read(request.offset..request.offset + length as u64);
+            return Ok(Some(self.run(read).await?.map_err(file_error)?.into()));
+        }
         let first = chunk_index(request.snapshot.last_included.index, request.offset);
         let extra_chunks = (request.length / CHUNK_SIZE).saturating_sub(1) as u64;
         let chunks = self
@@ -221,11 +301,41 @@ impl SnapshotStore {
         let chunks: Vec<_> = chunks.into_iter().map(|(_, chunk)| chunk).collect();
         Ok(exists.then(|| chunks.concat().into()))
     }
-}
 
-fn extend_digest(digest: &mut SnapshotDigest, bytes: &[u8]) {
-    digest.length += bytes.len() as u64;
-    digest.checksum = crc32c_append(digest.checksum, bytes);
+    /// Deletes the directories of the snapshots before the latest durable one, and all others too
+    /// if the replica `is_starting`. Returns the index up to which no obsolete snapshot is left.
+    pub(super) async fn remove_obsolete(self, is_starting: bool) -> Result<u64, StartError> {
+        let Some((directory, root)) = self.journal.directory() else {
+            return Ok(u64::MAX);
+        };
+        let header = self.journal.read(META_KEYSPACE, 0..=0).await?;
+        let latest = header.first().and_then(|(_, it)| snapshot_in_header(it));
+        let (index, directory) = (latest.map_or(0, |it| it.index), Arc::clone(directory));
+        let latest = latest.map(|latest| latest.path(&root));
+        let remove = move || {
+            let mut is_complete = true;
+            let entries = match fs::read_dir(&root) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((false, true)),
+                entries => entries.map_err(at(&root))?,
+            };
+            let paths = entries.map(|entry| Ok(entry?.path()));
+            let (kept, others): (Vec<_>, _) = (paths.collect::<io::Result<Vec<_>>>()?.into_iter())
+                .partition(|path| Some(path) == latest.as_ref());
+            for path in others {
+                if is_starting || SnapshotId::index_of(&path).is_some_and(|it| it < index) {
+                    is_complete &= directory.remove(&path).map_err(at(&path))?;
+                }
+            }
+            Ok((!kept.is_empty(), is_complete))
+        };
+        let (is_linked, is_complete) = self.run(remove).await?.map_err(file_error)?;
+        if is_linked {
+            let mut batch = WriteBatch::default();
+            batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(index, 0));
+            self.journal.write(batch).await?;
+        }
+        Ok(if is_complete { index } else { 0 })
+    }
 }
 
 /// Reads the chunks that arrive on a channel as one stream.

@@ -1,6 +1,6 @@
 //! [`StateMachine`]: the application state that a log replicates.
 
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -214,25 +214,12 @@ pub(crate) fn catch_codec_panic<T>(
     catch_panic(code).unwrap_or_else(|panic| Err(CodecError::new(panic.to_string())))
 }
 
-/// Passes the snapshot of `state` to `sink`, block by block.
-pub(super) fn write_state<A: StateMachine>(
-    state: &A,
-    sink: &mut dyn FnMut(Vec<u8>) -> Result<(), CodecError>,
-) -> Result<(), CodecError> {
-    let mut writer = SnapshotWriter::new(sink);
-    state.write_snapshot(&mut writer)?;
-    writer.flush()
-}
-
-/// Decodes the `length` bytes in `source`, which are the snapshot taken at log index `index`.
+/// Decodes all of `reader`, which has the snapshot taken at log index `index`.
 pub(super) fn read_state<A: StateMachine>(
-    source: &mut dyn Read,
-    length: u64,
-    scratch_directory: &Path,
+    reader: &mut SnapshotReader<'_>,
     index: u64,
 ) -> Result<A, CodecError> {
-    let mut reader = SnapshotReader::new(source, length, scratch_directory);
-    A::read_snapshot(&mut reader)
+    A::read_snapshot(reader)
         .and_then(|state| match reader.is_at_end() {
             true => Ok(state),
             false => Err(CodecError::new(
@@ -264,8 +251,9 @@ pub(crate) fn decode_state<A: StateMachine>(
     mut snapshot: &[u8],
     index: u64,
 ) -> Result<A, CodecError> {
-    let length = snapshot.len() as u64;
-    read_state(&mut snapshot, length, &std::env::temp_dir(), index)
+    let (length, directory) = (snapshot.len() as u64, std::env::temp_dir());
+    let mut reader = SnapshotReader::new(&mut snapshot, length, &directory);
+    read_state(&mut reader, index)
 }
 
 pub(super) fn encode_response<A: StateMachine>(

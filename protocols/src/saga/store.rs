@@ -25,6 +25,9 @@ use crate::replicated_log::{
 /// takes several commands, so that no step result is too large to record.
 const CHUNK_SIZE: usize = 256 << 10;
 
+/// The memory for changes to the records, beyond which they are written to a file.
+const BUFFER_SIZE: usize = 4 << 20;
+
 /// How long a request to the log is retried. It outlasts several elections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -66,8 +69,7 @@ impl fmt::Debug for SagaStore {
 }
 
 /// The replicated state machine behind [`SagaStore::replicated`]. A replica keeps the sagas and the
-/// records of their steps in a temporary file in its
-/// [scratch directory](crate::replicated_log::ReplicatedLogBuilder::scratch_directory).
+/// records of their steps [on disk](crate::replicated_log#states-on-disk).
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SagaStoreState {
     last_token: u64,
@@ -181,7 +183,7 @@ impl StateMachine for SagaStoreState {
 
     fn create(scratch_directory: &Path) -> Self {
         Self {
-            records: DiskMap::new(scratch_directory),
+            records: DiskMap::new(scratch_directory, BUFFER_SIZE),
             ..Self::default()
         }
     }
@@ -201,15 +203,17 @@ impl StateMachine for SagaStoreState {
     fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
         let writers = (self.last_token, self.journals.clone());
         writer.write(Self::STATE_VERSION, &writers)?;
-        self.records.write_snapshot(writer)
+        DiskMap::write_snapshot(&[&self.records], writer)
     }
 
     fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
         let (last_token, journals) = reader.read(Self::STATE_VERSION, |it| it.unsupported())?;
+        let mut records = DiskMap::new(reader.scratch_directory(), BUFFER_SIZE);
+        DiskMap::read_snapshot(&mut [&mut records], reader)?;
         Ok(Self {
             last_token,
             journals,
-            records: DiskMap::read_snapshot(reader)?,
+            records,
         })
     }
 

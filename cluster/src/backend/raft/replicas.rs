@@ -1,7 +1,6 @@
 //! [`Raft`]: starts this node's replicas with the listed or the discovered voters.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,8 +30,6 @@ pub(crate) struct Raft {
     heartbeats: SharedHeartbeats,
     #[cfg(feature = "testkit")]
     monitor: Option<crate::monitor::NodeMonitor>,
-    /// The directory for the temporary files of state machines.
-    scratch_directory: PathBuf,
     pub(crate) discovery: Option<Arc<Discovery>>,
     /// Replaces the voters of the topology if `cluster.expected_voters` is set.
     pub(crate) voter_tracker: Option<Arc<VoterTracker>>,
@@ -47,7 +44,6 @@ impl Raft {
         local: &LocalNode,
         config: &Config,
         store: &JournalStore,
-        scratch_directory: PathBuf,
     ) -> Result<Self, ClusterError> {
         let heartbeats = SharedHeartbeats::start(&local.system, &local.node, &config.raft).await;
         Ok(Self {
@@ -57,7 +53,6 @@ impl Raft {
             config: config.raft.clone(),
             #[cfg(feature = "testkit")]
             monitor: config.monitor.clone(),
-            scratch_directory,
             discovery: None,
             voter_tracker: None,
             is_recovered: config.cluster_id > 0,
@@ -94,7 +89,6 @@ impl Raft {
         let builder = ReplicatedLog::builder(&self.local.node, id.name())
             .config(self.config.clone())
             .share_heartbeats(&self.heartbeats)
-            .scratch_directory(&self.scratch_directory)
             .learner_timeout(LEARNER_TIMEOUT);
         #[cfg(feature = "testkit")]
         let builder = match &self.monitor {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
-use crate::disk_map::{DiskMap, encode, read_entries};
+use crate::disk_map::{DiskMap, encode};
 use crate::durable::records::FIRST_LASTING_KEY;
 use crate::journal::StorageError;
 use crate::replicated_log::{ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine};
@@ -25,17 +25,16 @@ const MAX_READ_SIZE: usize = 2 << 20;
 /// about 150,000 calls.
 const TRANSIENT_BUFFER_SIZE: usize = 24 << 20;
 
-/// The memory for changes to the other records. Entities are spread over the file, so a page is
-/// written for each unless the buffer has several of its changes.
+/// The memory for changes to the other records. A larger buffer makes compaction rewrite less, but
+/// each snapshot contains it.
 const LASTING_BUFFER_SIZE: usize = 8 << 20;
 
 /// An [`EntityStore`] in a replicated log. It survives the loss of a minority of the voters.
 #[derive(Debug, Clone)]
 pub struct ReplicatedEntityStore(ReplicatedLog<EntityStoreState>);
 
-/// The replicated state machine behind [`ReplicatedEntityStore`]. A replica keeps the records in a
-/// temporary file in its
-/// [scratch directory](crate::replicated_log::ReplicatedLogBuilder::scratch_directory).
+/// The replicated state machine behind [`ReplicatedEntityStore`]. A replica keeps the records
+/// [on disk](crate::replicated_log#states-on-disk).
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct EntityStoreState {
     /// The heads of the shards, and the records below [`FIRST_LASTING_KEY`]. Most of them are
@@ -68,7 +67,7 @@ struct Write<'a> {
 /// A key in one of the maps, for an entity type. No encoded key is a prefix of another.
 #[derive(Serialize)]
 enum Key<'a> {
-    /// The prefix of a shard's records in the lasting map. Its first byte is 0.
+    /// The prefix of a shard's records in the lasting map.
     Lasting(&'a str, u32),
     /// The prefix of a shard's records in the transient map.
     Transient(&'a str, u32),
@@ -236,8 +235,8 @@ impl StateMachine for EntityStoreState {
 
     fn create(scratch_directory: &Path) -> Self {
         Self {
-            transient: DiskMap::with_buffer(scratch_directory, TRANSIENT_BUFFER_SIZE),
-            lasting: DiskMap::with_buffer(scratch_directory, LASTING_BUFFER_SIZE),
+            transient: DiskMap::new(scratch_directory, TRANSIENT_BUFFER_SIZE),
+            lasting: DiskMap::new(scratch_directory, LASTING_BUFFER_SIZE),
         }
     }
 
@@ -254,8 +253,7 @@ impl StateMachine for EntityStoreState {
 
     fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
         writer.write(Self::STATE_VERSION, &())?;
-        self.transient.write_snapshot(writer)?;
-        self.lasting.write_snapshot(writer)
+        DiskMap::write_snapshot(&[&self.transient, &self.lasting], writer)
     }
 
     fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
@@ -263,12 +261,8 @@ impl StateMachine for EntityStoreState {
             other.unsupported::<Self>().map(drop)
         })?;
         let mut state = Self::create(reader.scratch_directory());
-        read_entries(reader, |key, value| match key {
-            [0, ..] => state.lasting.insert(key, value),
-            _ => state.transient.insert(key, value),
-        })?;
-        let result = state.check_files().map(|()| state);
-        result.map_err(|error| CodecError::new(error.to_string()))
+        DiskMap::read_snapshot(&mut [&mut state.transient, &mut state.lasting], reader)?;
+        Ok(state)
     }
 
     fn apply(&mut self, command: EntityStoreCommand) -> Self::Response {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::directory::{Directory, OsDirectory};
 use super::frame::{self, Op, PUT_OVERHEAD, SECTOR};
@@ -12,6 +12,9 @@ use super::log::{Log, bytes};
 use super::manifest::MANIFEST;
 use super::recovery::recover;
 use crate::journal::storage::{RecordKey, Storage, StorageError, WriteOp};
+
+/// The subdirectory that [`Storage::directory`] returns.
+const STATE_DIRECTORY: &str = "state";
 
 /// The size of a segment in bytes. Deleting one delays a commit, so it is small.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -49,11 +52,13 @@ pub struct FileStorage {
     candidates: BTreeSet<RecordKey>,
     /// The error for all further writes, if the storage is read-only or a write has failed.
     refusal: Option<StorageError>,
+    /// `None` with a custom [`Directory`], which has no subdirectories.
+    state_directory: Option<PathBuf>,
 }
 
 impl FileStorage {
     /// Opens or creates the storage in `directory`, and locks it until the storage is dropped.
-    /// Blocks while it reads and verifies all data.
+    /// Blocks while it reads and verifies all records.
     ///
     /// # Errors
     ///
@@ -93,7 +98,10 @@ impl FileStorage {
         let directory = OsDirectory::open(path, is_writable).map_err(|error| {
             StorageError::new(format!("cannot open {}: {error}", path.display())).with_source(error)
         })?;
-        Self::new(Box::new(directory), SEGMENT_BYTES, is_writable)
+        let state_directory = directory.path().join(STATE_DIRECTORY);
+        let mut this = Self::new(Box::new(directory), SEGMENT_BYTES, is_writable)?;
+        this.state_directory = Some(state_directory);
+        Ok(this)
     }
 
     fn new(
@@ -109,6 +117,7 @@ impl FileStorage {
             scanned: 0,
             candidates: BTreeSet::new(),
             refusal: (!is_writable).then(|| StorageError::new("the storage is read-only")),
+            state_directory: None,
         })
     }
 
@@ -205,6 +214,10 @@ impl Storage for FileStorage {
             }
         }
         Ok(records)
+    }
+
+    fn directory(&self) -> Option<PathBuf> {
+        self.state_directory.clone()
     }
 
     fn has_garbage(&self) -> bool {

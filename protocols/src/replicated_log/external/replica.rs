@@ -19,6 +19,7 @@ use super::store::{LogStore, Page, Position, StoreError};
 use crate::host::{Retry, WarningLimiter};
 use crate::replicated_log::any_state::{AnyRead, AnyState, AnyValue, StateType};
 use crate::replicated_log::{LeaderLease, ProposeError};
+use crate::replicated_log::{SnapshotReader, SnapshotWriter};
 
 /// The most bytes of commands in one entry. etcd accepts requests of up to 1.5 MiB.
 pub(super) const MAX_BATCH_SIZE: usize = 1 << 20;
@@ -315,7 +316,9 @@ impl Replica {
             return Err(self.lost(&format!("lacks the entries after its snapshot at {index}")));
         }
         let (length, directory) = (state.len() as u64, std::env::temp_dir());
-        self.state = (self.state_type.read)(&mut &state[..], length, &directory, index)?;
+        let mut source = &state[..];
+        let mut reader = SnapshotReader::new(&mut source, length, &directory);
+        self.state = (self.state_type.read)(&mut reader, index)?;
         (self.applied, self.snapshot_size) = (applied, record.len());
         tracing::info!(
             log = self.name,
@@ -338,10 +341,10 @@ impl Replica {
         }
         self.bytes_since_snapshot = 0;
         let mut state = Vec::new();
-        let written = self.state.write(&mut |block| {
+        let written = self.state.write(&mut SnapshotWriter::new(&mut |block| {
             state.extend(block);
             Ok(())
-        });
+        }));
         let snapshot = written.and_then(|()| {
             let (applied, state) = (self.applied, state.into());
             encode(&Snapshot { applied, state })

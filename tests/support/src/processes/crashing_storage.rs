@@ -1,7 +1,7 @@
 //! [`CrashingStorage`]: storage that kills its process before or after a chosen write.
 
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process;
 use std::thread;
 
@@ -45,6 +45,10 @@ impl Storage for CrashingStorage {
         self.storage.write(ops)?;
         self.crash_point();
         Ok(())
+    }
+
+    fn directory(&self) -> Option<PathBuf> {
+        self.storage.directory()
     }
 
     fn read(

@@ -1,5 +1,8 @@
 //! Replicated entities and sagas that outgrow the memory buffer of their state machine.
 
+#[cfg(unix)]
+mod files;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +15,7 @@ use greenroom::durable::store::{
 };
 use greenroom::remote::{Node, NodeBuilder};
 use greenroom::{System, testkit};
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, StorageError};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::{
     SagaDefinition, SagaOutcome, SagaStore, Sagas, StepContext, StepError,
@@ -21,8 +24,8 @@ use greenroom_protocols::sharding::Sharding;
 
 use crate::replicated_log::support::{NODES, TestReplicas};
 
-/// The size of a step's record. The buffer of the sagas holds 32 of them.
-const RECORD_SIZE: usize = 32 << 10;
+/// The size of a step's record. The buffer of the sagas holds 63 of them.
+const RECORD_SIZE: usize = 64 << 10;
 
 fn record(number: u64) -> Vec<u8> {
     number.to_be_bytes().repeat(RECORD_SIZE / 8)
@@ -34,7 +37,7 @@ type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The buffer of the entities holds 42 of these.
 fn value(number: u64) -> Vec<u8> {
-    record(number).repeat(6)
+    record(number).repeat(3)
 }
 
 /// Each key is a prefix of later ones. Every tenth is in the range of the short-lived records.
@@ -54,6 +57,14 @@ fn put(number: u64) -> ShardWrite {
 }
 
 async fn read_all(store: &ReplicatedEntityStore, entity_type: &str) -> Records {
+    let records = try_read_all(store, entity_type).await;
+    records.expect("the store is available")
+}
+
+async fn try_read_all(
+    store: &ReplicatedEntityStore,
+    entity_type: &str,
+) -> Result<Records, StorageError> {
     let mut records = Records::new();
     loop {
         let next = records
@@ -65,11 +76,10 @@ async fn read_all(store: &ReplicatedEntityStore, entity_type: &str) -> Records {
             limit: 50,
             sequence: None,
         }];
-        let pages = store.read(entity_type, &scans).await;
-        let page = pages.expect("the store is available").remove(0);
+        let page = store.read(entity_type, &scans).await?.remove(0);
         records.extend(page.records);
         if !page.has_more {
-            return records;
+            return Ok(records);
         }
     }
 }
@@ -154,7 +164,7 @@ fn file_error_halts_the_replica_and_loses_no_write() {
             assert!(count < 100, "the replica should have halted");
         }
         let failure = format!("{:#}", system.failed().await);
-        let expected = format!("file of the state machine in {}", directory.display());
+        let expected = format!("files of the state machine in {}", directory.display());
         assert!(failure.contains(&expected), "{failure}");
 
         std::fs::create_dir(&directory).unwrap();

@@ -1,0 +1,247 @@
+//! [`Tree`]: the files of a map, and the thread that compacts them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
+use std::{fs, io, thread};
+
+use bytes::Bytes;
+use greenroom::panic::catch_panic;
+use lsm_tree::compaction::Leveled;
+use lsm_tree::config::PinningPolicy;
+use lsm_tree::{
+    AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, KvPair, SeqNo,
+    SequenceNumberCounter, Slice, Table,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::scratch::ScratchDirectory;
+use crate::replicated_log::SnapshotFile;
+
+/// The size of the block cache. It holds the indexes, and the page cache of the operating system
+/// serves the rest.
+const CACHE_SIZE: u64 = 8 << 20;
+
+const MAX_OPEN_FILES: usize = 128;
+
+/// The size of a table that compaction writes. Each snapshot makes one link per table.
+const TABLE_SIZE: u64 = 16 << 20;
+
+/// The number of written buffers that wait for compaction at which the next one waits too. A scan
+/// reads from each of them.
+const MAX_UNCOMPACTED_RUNS: usize = 32;
+
+/// The size up to which a tree that is mostly tombstones is rewritten at once. Otherwise, scans
+/// would pass over the remains of a queue until enough new data has arrived.
+const MAX_FULL_COMPACTION_SIZE: u64 = 128 << 20;
+
+/// Nothing reads an old version of the tree: a snapshot refers to its files instead.
+const LATEST: SeqNo = SeqNo::MAX;
+
+/// The file that names the tree's version file.
+const CURRENT: &str = "current";
+
+const TABLES: &str = "tables";
+
+/// Changes by key. `None` is a removal.
+pub(super) type Changes = BTreeMap<Arc<[u8]>, Option<Arc<[u8]>>>;
+
+/// An LSM tree in a scratch directory.
+pub(super) struct Tree {
+    files: Arc<Files>,
+    /// Wakes the thread that compacts, which ends when this is dropped.
+    compactor: SyncSender<()>,
+}
+
+struct Files {
+    tree: AnyTree,
+    /// The tables of a recent version, by ID.
+    tables: Mutex<BTreeMap<u64, SnapshotFile>>,
+    directory: ScratchDirectory,
+}
+
+/// The small files of one version of a tree, and the IDs of its tables.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    version: u64,
+    version_file: Bytes,
+    current_file: Bytes,
+    tables: Vec<u64>,
+}
+
+/// One version of a tree. Its files exist until it or the tree is dropped.
+pub(super) struct Checkpoint {
+    pub(super) manifest: Manifest,
+    pub(super) files: Vec<SnapshotFile>,
+    _tables: Vec<Table>,
+}
+
+fn io_error(error: lsm_tree::Error) -> io::Error {
+    match error {
+        lsm_tree::Error::Io(error) => error,
+        error => io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a table is corrupt ({error:?})"),
+        ),
+    }
+}
+
+/// Runs `work`, and returns a panic as an error.
+pub(super) fn without_panic<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    catch_panic(work).unwrap_or_else(|panic| Err(io::Error::other(format!("it {panic}"))))
+}
+
+impl Manifest {
+    /// Writes the small files into `directory`, and returns the paths that the tables must get.
+    pub(super) fn prepare(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        fs::write(directory.join(CURRENT), &self.current_file)?;
+        let version_file = directory.join(format!("v{}", self.version));
+        fs::write(version_file, &self.version_file)?;
+        fs::create_dir(directory.join(TABLES))?;
+        let path = |id: &u64| directory.join(TABLES).join(id.to_string());
+        Ok(self.tables.iter().map(path).collect())
+    }
+
+    /// Takes the files of the tables from `files`, and returns them by ID.
+    pub(super) fn take_tables(
+        &self,
+        files: &mut impl Iterator<Item = SnapshotFile>,
+    ) -> BTreeMap<u64, SnapshotFile> {
+        self.tables.iter().copied().zip(files).collect()
+    }
+}
+
+impl Tree {
+    /// Opens the tree in `directory`, which has these `tables`, or creates one if it is empty.
+    /// `fail` receives an error of the compaction.
+    pub(super) fn open(
+        directory: ScratchDirectory,
+        tables: BTreeMap<u64, SnapshotFile>,
+        fail: impl FnOnce(io::Error) + Send + 'static,
+    ) -> io::Result<Self> {
+        let counter = SequenceNumberCounter::default();
+        // With partitions, memory and the time to open a table do not depend on its size.
+        let tree = Config::new(directory.path(), counter.clone(), Default::default())
+            .use_cache(Arc::new(Cache::with_capacity_bytes(CACHE_SIZE)))
+            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(MAX_OPEN_FILES))))
+            .index_block_partitioning_policy(PinningPolicy::all(true))
+            .filter_block_partitioning_policy(PinningPolicy::all(true))
+            .open()
+            .map_err(io_error)?;
+        counter.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
+        let files = Arc::new(Files {
+            tree,
+            tables: Mutex::new(tables),
+            directory,
+        });
+        let (compactor, wakeups) = mpsc::sync_channel(1);
+        let compacted = Arc::clone(&files);
+        let compact = move || without_panic(|| compacted.compact(&wakeups)).unwrap_or_else(fail);
+        let thread = thread::Builder::new().name("greenroom-compaction".to_owned());
+        thread.spawn(compact)?;
+        Ok(Self { files, compactor })
+    }
+
+    /// Durably applies `changes`, and returns the resulting version.
+    pub(super) fn write(&self, changes: &Changes) -> io::Result<Checkpoint> {
+        let tree = &self.files.tree;
+        while tree.l0_run_count() >= MAX_UNCOMPACTED_RUNS {
+            // The thread takes one wakeup after each step.
+            let woken = self.compactor.send(());
+            woken.map_err(|_| io::Error::other("the compaction has failed"))?;
+        }
+        let mut table = tree.ingestion().map_err(io_error)?;
+        for (key, value) in changes {
+            let written = match value {
+                Some(value) => table.write(&key[..], &value[..]),
+                None => table.write_tombstone(&key[..]),
+            };
+            written.map_err(io_error)?;
+        }
+        table.finish().map_err(io_error)?;
+        let checkpoint = self.checkpoint();
+        let _ = self.compactor.try_send(());
+        checkpoint
+    }
+
+    pub(super) fn checkpoint(&self) -> io::Result<Checkpoint> {
+        let Files {
+            tree, directory, ..
+        } = &*self.files;
+        let read = |name: &str| fs::read(directory.path().join(name)).map(Bytes::from);
+        loop {
+            let version = tree.current_version();
+            let (current_file, version_file) = (read(CURRENT), read(&format!("v{}", version.id())));
+            // A compaction replaces both files. This call waits for one that is doing so.
+            if tree.current_version().id() != version.id() {
+                continue;
+            }
+            let tables: Vec<_> = version.iter_tables().cloned().collect();
+            return Ok(Checkpoint {
+                manifest: Manifest {
+                    version: version.id(),
+                    version_file: version_file?,
+                    current_file: current_file?,
+                    tables: tables.iter().map(Table::id).collect(),
+                },
+                files: self.files.describe(&tables)?,
+                _tables: tables,
+            });
+        }
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Slice>> {
+        self.files.tree.get(key, LATEST).map_err(io_error)
+    }
+
+    pub(super) fn range(
+        &self,
+        keys: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> impl Iterator<Item = io::Result<KvPair>> + use<> {
+        let entries = self.files.tree.range::<&[u8], _>(keys, LATEST, None);
+        entries.map(|entry| entry.into_inner().map_err(io_error))
+    }
+}
+
+impl Files {
+    /// Returns the files of `tables`. Reads the new ones to compute their checksums.
+    fn describe(&self, tables: &[Table]) -> io::Result<Vec<SnapshotFile>> {
+        let mut known = self.tables.lock();
+        let describe = |table: &Table| match known.get(&table.id()) {
+            Some(file) => Ok(file.clone()),
+            None => SnapshotFile::read(&table.path),
+        };
+        let files = tables
+            .iter()
+            .map(describe)
+            .collect::<io::Result<Vec<_>>>()?;
+        *known = tables.iter().map(Table::id).zip(files.clone()).collect();
+        Ok(files)
+    }
+
+    fn compact(&self, wakeups: &Receiver<()>) -> io::Result<()> {
+        let strategy = Arc::new(Leveled::default().with_table_target_size(TABLE_SIZE));
+        let (tree, mut is_idle) = (&self.tree, true);
+        loop {
+            match wakeups.try_recv() {
+                Err(TryRecvError::Disconnected) => return Ok(()),
+                Err(TryRecvError::Empty) if is_idle && wakeups.recv().is_err() => return Ok(()),
+                _ => {}
+            }
+            let before = tree.current_version().id();
+            let is_sparse = tree.tombstone_count() * 4 > tree.approximate_len() as u64;
+            let compacted = match is_sparse && tree.disk_space() <= MAX_FULL_COMPACTION_SIZE {
+                true => tree.major_compact(TABLE_SIZE, LATEST),
+                false => tree.compact(strategy.clone(), LATEST),
+            };
+            compacted.map_err(io_error)?;
+            let after = tree.current_version();
+            is_idle = after.id() == before;
+            // A checksum that is computed much later could cover damage.
+            self.describe(&after.iter_tables().cloned().collect::<Vec<_>>())?;
+        }
+    }
+}

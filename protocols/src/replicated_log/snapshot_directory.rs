@@ -1,0 +1,213 @@
+//! [`SnapshotDirectory`]: a snapshot that is stored next to the journal instead of in it.
+//!
+//! # Design
+//!
+//! To Raft, a follower and a backup, a snapshot is one stream of bytes with a digest. If that
+//! stream contains files of the state machine, and the journal's storage has a
+//! [directory](crate::journal::Storage::directory), the replica stores hard links to them instead
+//! of their bytes. The stream is then the concatenation of the numbered files in one directory, and
+//! its digest is combined from theirs. Taking and loading such a snapshot does not read those
+//! files.
+//!
+//! The directory gets its name, which is the index and the checksum, once it is durable. Only then
+//! does the journal refer to it, and it is deleted once the journal durably refers to a later one.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::mem::take;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crc32c::{crc32c, crc32c_combine};
+use greenroom_protocols_core::raft::{SnapshotDigest, SnapshotMeta};
+use tempfile::TempDir;
+
+use super::journal::{TOO_LARGE, chunk_index};
+use super::snapshot_file::{Checksums, SnapshotFile, at, corrupt};
+
+/// The file with the checksums of the others: a postcard list of [`Part`]s, and its CRC-32C.
+const MANIFEST: &str = "manifest";
+
+/// The checksums of a file, and whether it is one of the state machine. The others hold records.
+type Part = (Arc<Checksums>, bool);
+
+/// Identifies the data of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SnapshotId {
+    pub(super) index: u64,
+    pub(super) digest: SnapshotDigest,
+}
+
+impl SnapshotId {
+    /// Returns `None` if `snapshot` has no data, as on a witness.
+    pub(super) fn of(snapshot: &SnapshotMeta) -> Option<Self> {
+        let (index, digest) = (snapshot.last_included.index, snapshot.digest?);
+        Some(Self { index, digest })
+    }
+
+    /// Returns the directory of this snapshot, in the directory `root` of a journal.
+    pub(super) fn path(self, root: &Path) -> PathBuf {
+        root.join(format!("{}-{:08x}", self.index, self.digest.checksum))
+    }
+
+    /// Returns the index of the snapshot at `path`, or `None` if it is not finished.
+    pub(super) fn index_of(path: &Path) -> Option<u64> {
+        path.file_name()?.to_str()?.split_once('-')?.0.parse().ok()
+    }
+}
+
+/// The files of a stored snapshot, in the order of its stream.
+pub(super) struct SnapshotDirectory(Vec<(SnapshotFile, bool)>);
+
+impl SnapshotDirectory {
+    /// Opens the snapshot `id` in the directory `root` of a journal. Returns `None` if it is not
+    /// there.
+    pub(super) fn open(root: Option<&Path>, id: SnapshotId) -> io::Result<Option<Self>> {
+        let Some(directory) = root.map(|root| id.path(root)) else {
+            return Ok(None);
+        };
+        let path = directory.join(MANIFEST);
+        let manifest = match fs::read(&path) {
+            Err(_) if !directory.try_exists().map_err(at(&directory))? => return Ok(None),
+            manifest => manifest.map_err(at(&path))?,
+        };
+        let parts = manifest.split_last_chunk().and_then(|(parts, checksum)| {
+            let is_intact = crc32c(parts) == u32::from_le_bytes(*checksum);
+            is_intact.then(|| postcard::from_bytes::<Vec<Part>>(parts).ok())?
+        });
+        let parts = parts.ok_or_else(|| corrupt(&path, 0, "the checksum does not match"))?;
+        let files = parts.into_iter().enumerate().map(|(number, part)| {
+            let (path, (checksums, is_linked)) = (directory.join(number.to_string()), part);
+            (SnapshotFile { path, checksums }, is_linked)
+        });
+        let this = Self(files.collect());
+        match this.0.iter().map(|(file, _)| file.length()).sum::<u64>() == id.digest.length {
+            true => Ok(Some(this)),
+            false => Err(corrupt(&path, 0, "it belongs to another snapshot")),
+        }
+    }
+
+    fn digest(&self) -> SnapshotDigest {
+        let mut digest = SnapshotDigest::default();
+        for (file, _) in &self.0 {
+            let SnapshotDigest { length, checksum } = file.checksums.digest;
+            digest.checksum = crc32c_combine(digest.checksum, checksum, length as usize);
+            digest.length += length;
+        }
+        digest
+    }
+
+    /// Verifies the bytes of the stream in `range`, and passes them to `visit`.
+    pub(super) fn visit(&self, range: Range<u64>, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut offset = 0;
+        for (file, _) in &self.0 {
+            let [start, end] = [range.start, range.end].map(|it| it.saturating_sub(offset));
+            file.visit(start..end, |bytes| {
+                visit(bytes);
+                Ok(())
+            })?;
+            offset += file.length();
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.visit(range, |part| bytes.extend_from_slice(part))?;
+        Ok(bytes)
+    }
+
+    /// Returns the stream without the files of the state machine, and those files.
+    pub(super) fn split(self) -> io::Result<(Vec<u8>, VecDeque<SnapshotFile>)> {
+        let (mut records, mut files) = (Vec::new(), VecDeque::new());
+        for (file, is_linked) in self.0 {
+            match is_linked {
+                true => files.push_back(file),
+                false => file.visit(0..u64::MAX, |bytes| records.write_all(bytes))?,
+            }
+        }
+        Ok((records, files))
+    }
+}
+
+/// A [`SnapshotDirectory`] that is being written. It is deleted if it is dropped.
+pub(super) struct DirectoryWriter {
+    root: PathBuf,
+    directory: TempDir,
+    files: SnapshotDirectory,
+    /// The records after the last file. They are about as large as the state machine's buffers.
+    records: Vec<u8>,
+}
+
+impl DirectoryWriter {
+    /// Starts a snapshot in the directory `root` of a journal.
+    pub(super) fn create(root: &Path) -> io::Result<Self> {
+        let create = || {
+            fs::create_dir_all(root)?;
+            tempfile::Builder::new().prefix("partial").tempdir_in(root)
+        };
+        Ok(Self {
+            root: root.to_owned(),
+            directory: create().map_err(at(root))?,
+            files: SnapshotDirectory(Vec::new()),
+            records: Vec::new(),
+        })
+    }
+
+    fn next_path(&self) -> PathBuf {
+        self.directory.path().join(self.files.0.len().to_string())
+    }
+
+    pub(super) fn write(&mut self, records: &[u8]) {
+        self.records.extend_from_slice(records);
+    }
+
+    fn end_records(&mut self) -> io::Result<()> {
+        if !self.records.is_empty() {
+            let file = SnapshotFile::create(&self.next_path(), &take(&mut self.records)[..])?;
+            self.files.0.push((file, false));
+        }
+        Ok(())
+    }
+
+    pub(super) fn link(&mut self, file: &SnapshotFile) -> io::Result<()> {
+        self.end_records()?;
+        self.files.0.push((file.link(&self.next_path())?, true));
+        Ok(())
+    }
+
+    /// Makes the snapshot at `index` durable. Returns its digest, and the size of its records.
+    pub(super) fn finish(mut self, index: u64) -> io::Result<(SnapshotDigest, u64)> {
+        self.end_records()?;
+        let parts = self.files.0.iter();
+        let parts: Vec<Part> = parts
+            .map(|(it, linked)| (it.checksums.clone(), *linked))
+            .collect();
+        let mut manifest = postcard::to_allocvec(&parts).map_err(io::Error::other)?;
+        manifest.extend(crc32c(&manifest).to_le_bytes());
+        SnapshotFile::create(&self.directory.path().join(MANIFEST), &manifest[..])?;
+        sync_directory(self.directory.path())?;
+        let digest = self.files.digest();
+        if chunk_index(0, digest.length) >= chunk_index(1, 0) {
+            // No follower and no backup could store it.
+            return Err(io::Error::other(TOO_LARGE));
+        }
+        let path = SnapshotId { index, digest }.path(&self.root);
+        fs::rename(self.directory.path(), &path).map_err(at(&path))?;
+        // The first snapshot has also created the two directories above it.
+        self.root.ancestors().take(3).try_for_each(sync_directory)?;
+        let records = parts.iter().filter(|(_, is_linked)| !is_linked);
+        Ok((digest, records.map(|(it, _)| it.digest.length).sum()))
+    }
+}
+
+fn sync_directory(path: &Path) -> io::Result<()> {
+    match cfg!(unix) {
+        true => File::open(path)
+            .and_then(|it| it.sync_all())
+            .map_err(at(path)),
+        false => Ok(()),
+    }
+}
