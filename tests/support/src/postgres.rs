@@ -73,6 +73,13 @@ impl Server {
         )
     }
 
+    /// Returns the ID of the postmaster, which is the parent of the server's other processes.
+    pub fn process_id(&self) -> u32 {
+        let file = fs::read_to_string(self.dir.path().join("data/postmaster.pid"));
+        let id = file.ok().and_then(|text| text.lines().next()?.parse().ok());
+        id.expect("the server is running")
+    }
+
     /// Stops the server immediately, without a clean shutdown.
     pub fn kill(&self) {
         self.run("pg_ctl", &["-m", "immediate", "stop"]);
