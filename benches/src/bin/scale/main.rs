@@ -1,0 +1,72 @@
+//! Measures how the cost of durable entities grows with their data and with the cluster. Each node
+//! is a process of its own. Needs Linux.
+//!
+//! This crate's `README.md` has the method and results.
+
+mod catch_up;
+mod chart;
+mod ledger;
+mod load;
+mod node;
+mod process;
+mod projection;
+mod report;
+mod scale_out;
+mod storage;
+mod testbed;
+mod usage;
+
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+use greenroom_benches::BoxError;
+
+/// Measures how the cost of durable entities grows with their data and with the cluster.
+#[derive(Parser)]
+struct Args {
+    #[command(subcommand)]
+    command: Command,
+    /// Also write the results to `CASE.jsonl` in this directory.
+    #[arg(long, global = true, value_name = "DIRECTORY")]
+    save: Option<PathBuf>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Writes, disk use and restarts of one node whose data grows.
+    Storage(storage::Options),
+    /// CPU time per command with three voters and 0, 2 or 6 further nodes.
+    Nodes(scale_out::Options),
+    /// CPU time per command with one and with three PostgreSQL servers.
+    Databases(scale_out::Options),
+    /// The rate of a projection's rebuild, and its lag.
+    Projection(projection::Options),
+    /// The time that an empty voter needs to catch up under load.
+    CatchUp(catch_up::Options),
+    /// Draws the saved results of `storage` and `nodes`.
+    Charts {
+        /// The directory with the results.
+        results: PathBuf,
+        /// The directory for the charts.
+        output: PathBuf,
+    },
+    /// Runs one node, which reads its requests from standard input.
+    #[command(hide = true)]
+    Serve { config: String },
+}
+
+fn main() -> Result<(), BoxError> {
+    let args = Args::parse();
+    let (case, rows) = match args.command {
+        Command::Storage(options) => ("storage", storage::run(&options)?),
+        Command::Nodes(options) => ("nodes", scale_out::nodes(&options)?),
+        Command::Databases(options) => ("databases", scale_out::databases(&options)?),
+        Command::Projection(options) => ("projection", projection::run(&options)?),
+        Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
+        Command::Charts { results, output } => return chart::write(&results, &output),
+        Command::Serve { config } => return node::serve(config),
+    };
+    report::print(&rows);
+    args.save
+        .map_or(Ok(()), |directory| report::save(&rows, &directory, case))
+}

@@ -1,0 +1,111 @@
+//! The process of one node. It answers each line of JSON on standard input with one line.
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use greenroom::durable::DurableEntity as _;
+use greenroom::prelude::*;
+use greenroom_benches::{BenchRuntime, BoxError, rss};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tracing_subscriber::filter::LevelFilter;
+
+use crate::ledger::Ledger;
+use crate::load::{self, Load, Running};
+use crate::projection::Observer;
+use crate::usage::{self, Usage};
+
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    /// Returns why the node is not ready, if it is not.
+    Readiness,
+    /// Returns the owner of each shard.
+    Owners,
+    /// Returns the fields of [`Usage`].
+    Usage,
+    /// Returns the RSS, and the disk space of this directory.
+    Size(PathBuf),
+    Start(Load),
+    /// Waits for the load, after stopping it or not, and returns its outcomes.
+    Finish {
+        stop: bool,
+    },
+    /// Returns the number of events in this many ledgers.
+    CountEvents(u64),
+    /// Starts the projection, and returns the seconds for a rebuild of this many events.
+    Rebuild(u64),
+    /// Runs an open loop, and returns the lag of the projection.
+    Lag {
+        numbers: Range<u64>,
+        rate: f64,
+    },
+}
+
+struct Node {
+    cluster: Cluster,
+    ledgers: DurableEntities<Ledger>,
+    load: Option<Running>,
+    observer: Observer,
+}
+
+/// Runs a node with the TOML document `config` until standard input ends.
+pub fn serve(config: String) -> Result<(), BoxError> {
+    let logs = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
+    logs.with_writer(io::stderr).try_init()?;
+    let runtime = BenchRuntime::new();
+    let mut node = runtime.run(async move {
+        let system = System::new("bench");
+        let cluster = Cluster::builder().toml(&config).start(&system).await?;
+        Ok(Node {
+            ledgers: cluster.durable(|_| Ledger).await?,
+            cluster,
+            load: None,
+            observer: Observer::default(),
+        })
+    });
+    for line in io::stdin().lines() {
+        let request = serde_json::from_str(&line?)?;
+        node = runtime.run(async move {
+            println!("{}", node.answer(request).await?);
+            Ok(node)
+        });
+    }
+    Ok(())
+}
+
+impl Node {
+    async fn answer(&mut self, request: Request) -> Result<Value, BoxError> {
+        let (cluster, ledgers) = (&self.cluster, &self.ledgers);
+        Ok(match request {
+            Request::Readiness => json!(cluster.readiness().await.err().map(|it| it.to_string())),
+            Request::Owners => {
+                let owners = cluster.inspect().await.shards.remove(Ledger::NAME);
+                json!(owners.unwrap_or_default())
+            }
+            Request::Usage => {
+                let usage = Usage::now()?;
+                json!([usage.cpu_seconds, usage.written, usage.dirtied])
+            }
+            Request::Size(directory) => json!([rss::bytes()?, usage::disk_space(&directory)?]),
+            Request::Start(load) => {
+                self.load = Some(Running::start(ledgers, &load));
+                Value::Null
+            }
+            Request::Finish { stop } => {
+                let load = self.load.take().ok_or("no load is running")?;
+                if stop {
+                    load.stop();
+                }
+                json!(load.finish().await)
+            }
+            Request::CountEvents(entities) => {
+                json!(load::count_events(ledgers.clone(), entities).await?)
+            }
+            Request::Rebuild(events) => json!(self.observer.rebuild(cluster, events).await?),
+            Request::Lag { numbers, rate } => {
+                json!(self.observer.lag(ledgers, numbers, rate).await?)
+            }
+        })
+    }
+}

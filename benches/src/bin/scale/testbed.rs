@@ -1,0 +1,262 @@
+//! [`Testbed`]: the processes, files and databases of one cluster, and the load on it.
+
+use std::fmt::Write as _;
+use std::net::TcpListener;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use greenroom_benches::{BoxError, clock};
+use greenroom_support::postgres::Server;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::ledger::{self, ACTIVE};
+use crate::load::{Load, Outcomes, WAIT_TIMEOUT};
+use crate::node::Request;
+use crate::process::NodeProcess;
+
+/// The default of `sharding.shard_count`.
+const SHARDS: usize = 256;
+
+/// More appends than any load that is stopped after some time gets to send.
+const ENDLESS: u64 = 1 << 40;
+
+#[derive(Clone, Copy)]
+pub struct Layout {
+    /// The number of nodes. The first three are voters, or the first one if there are fewer.
+    pub nodes: usize,
+    /// The number of those that host entities and run callers.
+    pub hosts: usize,
+    /// The number of PostgreSQL servers, or 0 for the embedded store.
+    pub databases: usize,
+}
+
+impl Layout {
+    pub const fn new(nodes: usize, databases: usize) -> Self {
+        Self {
+            nodes,
+            hosts: nodes,
+            databases,
+        }
+    }
+}
+
+pub struct Testbed {
+    // The nodes are dropped before their databases and files.
+    pub nodes: Vec<NodeProcess>,
+    pub servers: Vec<Server>,
+    directory: TempDir,
+    hosts: usize,
+    ports: Vec<u16>,
+    /// The number of the next append.
+    next: u64,
+    /// The number of ledgers that may have events.
+    entities: u64,
+    /// The outcomes of all loads so far.
+    pub total: Outcomes,
+}
+
+impl Testbed {
+    /// Starts the databases and the nodes, and waits until they have settled.
+    pub fn start(layout: Layout) -> Result<Self, BoxError> {
+        let server = |_| Server::start_with_options("-c max_connections=300");
+        let servers: Option<_> = (0..layout.databases).map(server).collect();
+        // An outgoing connection could take an ephemeral port while its node is down.
+        let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+        let mut testbed = Self {
+            nodes: Vec::new(),
+            servers: servers.ok_or("this case requires PostgreSQL; install it")?,
+            directory: tempfile::tempdir()?,
+            hosts: layout.hosts,
+            ports: (24_000..32_000)
+                .filter(is_free)
+                .take(layout.nodes)
+                .collect(),
+            next: 0,
+            entities: ACTIVE,
+            total: Outcomes::default(),
+        };
+        for _ in 0..layout.nodes {
+            testbed.spawn_next()?;
+        }
+        testbed.settle()?;
+        Ok(testbed)
+    }
+
+    pub fn data_dir(&self, index: usize) -> PathBuf {
+        self.directory.path().join(name(index))
+    }
+
+    /// Starts the first node that is not running, without waiting for it.
+    pub fn spawn_next(&mut self) -> Result<(), BoxError> {
+        let index = self.nodes.len();
+        let node = NodeProcess::spawn(name(index), &self.config(index)?)?;
+        self.nodes.push(node);
+        Ok(())
+    }
+
+    /// Returns the TOML document of a node. A JSON string is also a TOML string.
+    fn config(&self, index: usize) -> Result<String, BoxError> {
+        let mut config = format!(
+            "[node]\nname = {}\nlisten = \"127.0.0.1:{}\"\ndata_dir = {}\n\
+             [sharding]\nshard_count = {SHARDS}\nweight = {}\n[cluster.voters]\n",
+            json!(name(index)),
+            self.ports[index],
+            json!(self.data_dir(index)),
+            u8::from(index < self.hosts),
+        );
+        let voters = if self.ports.len() < 3 { 1 } else { 3 };
+        for (voter, port) in self.ports.iter().take(voters).enumerate() {
+            writeln!(config, "{} = \"127.0.0.1:{port}\"", name(voter))?;
+        }
+        let url = |server: &Server| json!(server.connection_string());
+        match &self.servers[..] {
+            [] => {}
+            [server] => writeln!(config, "[postgres]\nurl = {}", url(server))?,
+            servers => {
+                config += "[postgres]\ndatabases = [\n";
+                for (index, server) in servers.iter().enumerate() {
+                    let shards = share(0..SHARDS as u64, index, servers.len());
+                    let (url, first, last) = (url(server), shards.start, shards.end - 1);
+                    writeln!(config, "{{ url = {url}, shards = \"{first}-{last}\" }},")?;
+                }
+                config += "]\n";
+            }
+        }
+        Ok(config)
+    }
+
+    /// Waits until all nodes are ready, and each host has about its share of the shards.
+    pub fn settle(&self) -> Result<(), BoxError> {
+        let started = clock::now();
+        while let Some(problem) = self.problem()? {
+            if started.elapsed() > WAIT_TIMEOUT {
+                return Err(format!("the cluster has not settled: {problem}").into());
+            }
+            pause(Duration::from_millis(100));
+        }
+        // Waits for the shards to open, which is not part of any measurement.
+        self.nodes[0].call::<u64>(&Request::CountEvents(ACTIVE))?;
+        Ok(())
+    }
+
+    fn problem(&self) -> Result<Option<String>, BoxError> {
+        for (index, node) in self.nodes.iter().enumerate() {
+            if let Some(problem) = node.problem(WAIT_TIMEOUT)? {
+                return Ok(Some(format!("{}: {problem}", name(index))));
+            }
+        }
+        for (index, node) in self.nodes[..self.hosts].iter().enumerate() {
+            let owners: Vec<Option<String>> = node.call(&Request::Owners)?;
+            let name = name(index);
+            let owned = owners.iter().flatten().filter(|it| **it == name).count();
+            if owners.contains(&None) || owned < SHARDS * 9 / 10 / self.hosts {
+                return Ok(Some(format!("shards are moving, and {name} has {owned}")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reserves the numbers of `count` appends of a growing load.
+    pub const fn grow(&mut self, count: u64) -> Range<u64> {
+        self.next += count;
+        self.entities = (ledger::growing_index(self.next) / ACTIVE + 1) * ACTIVE;
+        self.next - count..self.next
+    }
+
+    /// Appends `count` events, 99 to each entity.
+    pub fn fill(&mut self, count: u64, callers: u64) -> Result<Throughput, BoxError> {
+        let numbers = self.grow(count);
+        let started = self.start_callers(&numbers, callers, true)?;
+        self.finish(started, false)
+    }
+
+    /// Appends to the same entities for as long as `meanwhile` runs. No fill may follow.
+    pub fn under_load<T>(
+        &mut self,
+        callers: u64,
+        meanwhile: impl FnOnce(&mut Self) -> Result<T, BoxError>,
+    ) -> Result<(Throughput, T), BoxError> {
+        let numbers = self.next..self.next + ENDLESS;
+        self.next = numbers.end;
+        let started = self.start_callers(&numbers, callers, false)?;
+        let result = meanwhile(self)?;
+        Ok((self.finish(started, true)?, result))
+    }
+
+    /// Like [`under_load`](Self::under_load), for a fixed time.
+    pub fn load_for(&mut self, seconds: f64, callers: u64) -> Result<Throughput, BoxError> {
+        let duration = Duration::try_from_secs_f64(seconds)?;
+        let wait = |_: &mut Self| {
+            pause(duration);
+            Ok(())
+        };
+        Ok(self.under_load(callers, wait)?.0)
+    }
+
+    fn start_callers(
+        &self,
+        numbers: &Range<u64>,
+        callers: u64,
+        is_growing: bool,
+    ) -> Result<Instant, BoxError> {
+        let started = clock::now();
+        for (index, node) in self.nodes[..self.hosts].iter().enumerate() {
+            let callers = share(0..callers, index, self.hosts);
+            node.call::<()>(&Request::Start(Load {
+                numbers: share(numbers.clone(), index, self.hosts),
+                callers: (callers.end - callers.start).max(1),
+                is_growing,
+            }))?;
+        }
+        Ok(started)
+    }
+
+    fn finish(&mut self, started: Instant, stop: bool) -> Result<Throughput, BoxError> {
+        let (hosts, mut outcomes) = (&self.nodes[..self.hosts], Outcomes::default());
+        for node in hosts {
+            node.send(&Request::Finish { stop })?;
+        }
+        for node in hosts {
+            outcomes.add(node.receive()?);
+        }
+        self.total.add(outcomes);
+        Ok(Throughput {
+            appended: outcomes.appended,
+            per_second: outcomes.appended as f64 / started.elapsed().as_secs_f64(),
+        })
+    }
+
+    /// Checks that the entities have one event for each append, and returns their number. A failed
+    /// append may have taken effect.
+    pub fn verify(&self) -> Result<u64, BoxError> {
+        let events = self.nodes[0].call(&Request::CountEvents(self.entities))?;
+        let Outcomes { appended, failed } = self.total;
+        match (appended..=appended + failed).contains(&events) {
+            true => Ok(events),
+            false => Err(format!("{events} events for {appended} appends, {failed} failed").into()),
+        }
+    }
+}
+
+/// The successful appends of a load.
+pub struct Throughput {
+    pub appended: u64,
+    pub per_second: f64,
+}
+
+fn name(index: usize) -> String {
+    format!("node-{index}")
+}
+
+/// Returns the part `index` of `range`, which is divided into `parts` of nearly equal length.
+const fn share(range: Range<u64>, index: usize, parts: usize) -> Range<u64> {
+    let (len, index, parts) = (range.end - range.start, index as u64, parts as u64);
+    range.start + len * index / parts..range.start + len * (index + 1) / parts
+}
+
+#[expect(clippy::disallowed_methods, reason = "the nodes run in real time")]
+pub fn pause(duration: Duration) {
+    std::thread::sleep(duration);
+}
