@@ -215,6 +215,14 @@ impl Inspector {
         })
     }
 
+    /// Stops reporting the [log](Self::log) `name`, whose replica has left this node.
+    #[must_use]
+    pub fn without_log(mut self, name: &str) -> Self {
+        let removed = format!("logs.{name}");
+        self.0.retain(|(component, _)| *component != removed);
+        self
+    }
+
     /// Reports the leader of `election` as the node of the [singleton](LeaderElection::singleton)
     /// `name` in [`ClusterInfo::singletons`].
     #[must_use]

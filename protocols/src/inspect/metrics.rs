@@ -80,6 +80,14 @@ impl Inspector {
             report_shards(&labels, &info);
             report_sagas(&labels, &info);
             report_transactions(&labels, &info);
+            previous.retain(|name, _| {
+                let is_registered = info.replicas.contains_key(name)
+                    || info.unresponsive.contains(&format!("logs.{name}"));
+                if !is_registered {
+                    report_removed_log(&labels, name);
+                }
+                is_registered
+            });
             for (name, samples) in info.statistics.into_values().flatten() {
                 labels.with("name", &name).report(samples);
             }
@@ -162,6 +170,16 @@ fn report_leaders(labels: &Labels, info: &ClusterInfo) {
             });
         }
     }
+}
+
+/// Overwrites the last values of a replica that has left, on which alerts would keep firing.
+fn report_removed_log(labels: &Labels, name: &str) {
+    let component = labels.with("component", &format!("logs.{name}"));
+    gauge!("greenroom_component_up", component.0).set(f64::NAN);
+    let labels = labels.with("group", name).0;
+    gauge!("greenroom_raft_has_leader", labels.clone()).set(f64::NAN);
+    gauge!("greenroom_raft_is_leader", labels.clone()).set(0.0);
+    gauge!("greenroom_raft_max_follower_lag_entries", labels).set(0.0);
 }
 
 fn report_replica(labels: &Labels, replica: &ReplicaInfo) {

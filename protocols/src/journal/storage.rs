@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_protocols_core::sharding::stable_hash;
+use serde::{Deserialize, Serialize};
 
 /// The key of a record in a [`Storage`]. Keys are ordered by journal, keyspace and index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RecordKey {
     /// The hash of the journal's name.
     pub journal: u64,

@@ -452,6 +452,10 @@ impl Journal {
         let _previous = self.barriers.lock().insert(name, barrier);
     }
 
+    pub(crate) fn remove_barrier(&self) {
+        let _previous = self.barriers.lock().remove(&self.name);
+    }
+
     /// Delivers `on_closed` to the calling actor when the journal's writer stops.
     pub(crate) fn watch<A: Actor>(&self, ctx: &mut greenroom::Context<A>, on_closed: A::Msg) {
         ctx.watch_with(&self.writer, on_closed);

@@ -430,6 +430,7 @@ impl ReplicaOptions {
         let heartbeats = transport.heartbeats.clone();
         let applied_index = raft.snapshot_index();
         let (raft, changed) = (SharedRaft::new(raft, started_at, &lease), Arc::default());
+        let owner = describe_replica(&name, &local);
         let logger = ReplicaLogger::new(&name, local);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
         let initial_members = journal.initial_members().clone();
@@ -473,6 +474,7 @@ impl ReplicaOptions {
         Ok(RaftHandle {
             driver,
             group,
+            owner,
             events,
             lease,
             halted,

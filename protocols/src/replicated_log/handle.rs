@@ -30,7 +30,7 @@ use super::state_machine::StateMachine;
 use crate::host::Retry;
 
 /// How long a request waits for a leader. Long enough for several elections.
-const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -249,7 +249,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
 /// Encodes `command`, and verifies that it decodes. A committed one that does not would halt every
 /// replica.
-fn encode<A: StateMachine>(command: &A::Command) -> Result<Bytes, ProposeError> {
+pub(super) fn encode<A: StateMachine>(command: &A::Command) -> Result<Bytes, ProposeError> {
     let command = codec::encode(A::VERSION, command);
     Ok(command.map_err(ProposeError::InvalidCommand)?.into())
 }

@@ -28,7 +28,7 @@ use super::error::StartError;
 use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::{SnapshotFile, extend_digest};
 use crate::journal::{
-    Journal, JournalError, OfflineStore, StorageError, WriteBatch, WriteCompleted,
+    Journal, JournalError, OfflineStore, Storage, StorageError, WriteBatch, WriteCompleted,
 };
 
 /// The keyspace for metadata. Its records are:
@@ -156,6 +156,17 @@ fn evict(state: &mut PersistentState<Bytes>, evicted_index: &mut u64, index: u64
 /// Cancel safe: it has no side effects.
 pub async fn has_replica(journal: &Journal) -> Result<bool, JournalError> {
     Ok(!journal.read(META_KEYSPACE, 0..=0).await?.is_empty())
+}
+
+/// Like [`has_replica`], for the journal `name` in the `storage` of a stopped node. Blocks the
+/// calling thread.
+///
+/// # Errors
+///
+/// Returns [`JournalError`] if the journal cannot be read.
+pub fn has_stored_replica(storage: &mut impl Storage, name: &str) -> Result<bool, JournalError> {
+    let metadata = OfflineStore::open(storage)?.read_all(name, META_KEYSPACE)?;
+    Ok(matches!(metadata[..], [(0, _), ..]))
 }
 
 /// The decoded records of a replica's journal.

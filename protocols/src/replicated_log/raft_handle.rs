@@ -33,6 +33,8 @@ use crate::host::DriverMsg;
 pub struct RaftHandle {
     pub(super) driver: ActorRef<DriverMsg<ReplicaHost>>,
     pub(super) group: GroupId,
+    /// The owner for which the journal is claimed.
+    pub(super) owner: String,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
@@ -47,6 +49,10 @@ pub struct Status {
     pub id: ReplicaId,
     /// The current membership of the log.
     pub members: Configuration,
+    /// Whether this replica knows that `members` is committed, and no change is in progress.
+    pub are_members_committed: bool,
+    /// Whether this replica is waiting to be added to the log.
+    pub is_awaiting_join: bool,
     /// The leader, if this replica knows one.
     pub leader: Option<ReplicaId>,
     /// The current term, which increases with each election.
@@ -107,6 +113,8 @@ impl RaftHandle {
             Status {
                 id: raft.id().clone(),
                 members: raft.configuration().clone(),
+                are_members_committed: raft.is_configuration_committed(),
+                is_awaiting_join: raft.is_awaiting_join(),
                 leader: raft.leader().cloned(),
                 term: raft.term(),
                 last_index: raft.last_entry_id().index,

@@ -10,7 +10,9 @@ use std::{fmt, io, mem};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
+use greenroom::{SpawnError, System};
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 
 use crate::disk_map::DiskMap;
 use crate::host::Retry;
@@ -18,7 +20,7 @@ use crate::journal::{Claim, RecordKey, SharedStorage, StorageError, WriteOp};
 #[cfg(feature = "postgres")]
 use crate::postgres::{Postgres, PostgresError};
 use crate::replicated_log::{
-    ProposeError, ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine,
+    LogProxy, ProposeError, Query, ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine,
 };
 
 /// The most bytes of a write in one command, well below the default limit of 1 MiB. A larger write
@@ -42,7 +44,25 @@ impl SagaStore {
     /// Returns a store in `log`. Every node that uses it needs a replica of the log.
     #[must_use]
     pub fn replicated(log: &ReplicatedLog<SagaStoreState>) -> Self {
-        Self(Arc::new(log.clone()))
+        Self(Arc::new(LogProxy::local(log)))
+    }
+
+    /// Returns a store in the log of `proxy`, which needs no replica on this node. While the node
+    /// has one, an actor in `system` serves the stores of other nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpawnError`] if the node has started this store already, or is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the actor may have started without serving other nodes.
+    pub async fn start(
+        system: &System,
+        proxy: &LogProxy<SagaStoreState>,
+    ) -> Result<Self, SpawnError> {
+        proxy.serve::<Read>(system).await?;
+        Ok(Self(Arc::new(proxy.clone())))
     }
 
     /// Opens a store in the tables of a [`PostgresStorage`](crate::journal::PostgresStorage). Uses
@@ -266,16 +286,46 @@ where
     result.map_err(StorageError::from_error)
 }
 
-async fn propose(
-    log: &ReplicatedLog<SagaStoreState>,
-    command: Command,
-) -> Result<u64, StorageError> {
+async fn propose(log: &LogProxy<SagaStoreState>, command: Command) -> Result<u64, StorageError> {
     let command = SagaStoreCommand(command);
     let token = retry(|| log.propose(&command)).await?;
     token.ok_or_else(|| StorageError::new("this writer is fenced: the journal was taken over"))
 }
 
-impl SharedStorage for ReplicatedLog<SagaStoreState> {
+/// The first and the last key of each range, and the size in bytes at which a range is cut off.
+#[derive(Serialize, Deserialize)]
+struct Read(Vec<(RecordKey, RecordKey)>, usize);
+
+impl Query for Read {
+    type State = SagaStoreState;
+    type Answer = Vec<(RecordKey, ByteBuf)>;
+
+    async fn run(
+        self: Arc<Self>,
+        replica: &ReplicatedLog<SagaStoreState>,
+    ) -> Result<Result<Self::Answer, StorageError>, ProposeError> {
+        let query = move |state: &SagaStoreState| {
+            let mut records = Vec::new();
+            for keys in &self.0 {
+                let page = state.read(*keys, self.1)?.into_iter();
+                records.extend(page.map(|(key, record)| (key, ByteBuf::from(record))));
+            }
+            Ok(records)
+        };
+        replica.read(query).await
+    }
+}
+
+async fn read(
+    log: &LogProxy<SagaStoreState>,
+    read: Read,
+) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+    let read = Arc::new(read);
+    let records = retry(|| log.read(&read)).await??.into_iter();
+    Ok(records.map(|(key, it)| (key, it.into_vec())).collect())
+}
+
+impl SharedStorage for LogProxy<SagaStoreState> {
     fn claim(&self, journal: u64) -> BoxFuture<'_, Result<Claim, StorageError>> {
         Box::pin(async move {
             Ok(Claim {
@@ -316,24 +366,15 @@ impl SharedStorage for ReplicatedLog<SagaStoreState> {
         keys: RangeInclusive<RecordKey>,
         max_bytes: usize,
     ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
-        let keys = keys.into_inner();
-        let query = move |state: &SagaStoreState| state.read(keys, max_bytes);
-        Box::pin(async move { retry(|| Self::read(self, query)).await? })
+        Box::pin(read(self, Read(vec![keys.into_inner()], max_bytes)))
     }
 
     fn read_each(
         &self,
         keys: Vec<RecordKey>,
     ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
-        let keys: Arc<[RecordKey]> = keys.into();
-        let query = move |state: &SagaStoreState| -> Result<_, StorageError> {
-            let mut records = Vec::new();
-            for key in keys.iter() {
-                records.extend(state.read((*key, *key), 0)?);
-            }
-            Ok(records)
-        };
-        Box::pin(async move { retry(|| Self::read(self, query.clone())).await? })
+        let ranges = keys.into_iter().map(|key| (key, key));
+        Box::pin(read(self, Read(ranges.collect(), 0)))
     }
 }
 

@@ -78,6 +78,13 @@ impl<M: RemoteMessage> ReconnectingRef<M> {
         self
     }
 
+    /// Returns whether the named node is a [connected](PeerState::Connected) peer. Does no I/O.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        let peer = self.node.shared.peer(&self.peer);
+        peer.is_some_and(|peer| peer.state() == PeerState::Connected)
+    }
+
     /// Returns the actor. The result is cached while the actor runs and its node is connected.
     ///
     /// # Errors

@@ -186,6 +186,12 @@ impl<C> Raft<C> {
         configurations.all(|configuration| configuration.kind_of(&self.local_id).is_none())
     }
 
+    /// Returns whether the configuration is not joint, and is known to be committed.
+    #[must_use]
+    pub fn is_configuration_committed(&self) -> bool {
+        !self.log.configuration().is_joint() && self.commit_index >= self.log.configuration_index()
+    }
+
     /// Returns whether the replica has [halted](Event::Halted) after a fatal error.
     #[must_use]
     pub const fn is_halted(&self) -> bool {

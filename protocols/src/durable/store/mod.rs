@@ -101,7 +101,7 @@ pub struct ShardWrite {
 }
 
 /// A request for the first records of a shard in a range of keys.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
     /// The number of the shard.
     pub shard: u32,

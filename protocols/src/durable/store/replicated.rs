@@ -6,14 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use greenroom::codec::CodecError;
+use greenroom::{SpawnError, System};
 use serde::{Deserialize, Serialize};
-use serde_bytes::Bytes;
+use serde_bytes::{ByteBuf, Bytes};
 
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::disk_map::{DiskMap, encode};
 use crate::durable::records::FIRST_LASTING_KEY;
 use crate::journal::StorageError;
-use crate::replicated_log::{ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine};
+use crate::replicated_log::{
+    LogProxy, ProposeError, Query, ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine,
+};
 
 /// The size limit of a command of the log, less the headers of a thousand shards.
 const MAX_WRITE_SIZE: usize = 1_000_000;
@@ -31,7 +34,7 @@ const LASTING_BUFFER_SIZE: usize = 8 << 20;
 
 /// An [`EntityStore`] in a replicated log. It survives the loss of a minority of the voters.
 #[derive(Debug, Clone)]
-pub struct ReplicatedEntityStore(ReplicatedLog<EntityStoreState>);
+pub struct ReplicatedEntityStore(LogProxy<EntityStoreState>);
 
 /// The replicated state machine behind [`ReplicatedEntityStore`]. A replica keeps the records
 /// [on disk](crate::replicated_log#states-on-disk).
@@ -286,7 +289,25 @@ impl ReplicatedEntityStore {
     /// Creates a store that keeps all entity types in `log`.
     #[must_use]
     pub fn new(log: &ReplicatedLog<EntityStoreState>) -> Self {
-        Self(log.clone())
+        Self(LogProxy::local(log))
+    }
+
+    /// Creates a store that keeps all entity types in the log of `proxy`, which needs no replica on
+    /// this node. While the node has one, an actor in `system` serves the stores of other nodes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SpawnError`] if the node has started this store already, or is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the actor may have started without serving other nodes.
+    pub async fn start(
+        system: &System,
+        proxy: &LogProxy<EntityStoreState>,
+    ) -> Result<Self, SpawnError> {
+        proxy.serve::<Read>(system).await?;
+        Ok(Self(proxy.clone()))
     }
 
     fn propose(&self, command: &Command<'_>) -> StoreFuture<'_, (u32, Result<u64, Rejection>)> {
@@ -330,18 +351,53 @@ impl EntityStore for ReplicatedEntityStore {
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        let request = Arc::new((entity_type.to_owned(), scans.to_vec()));
-        let query = move |state: &EntityStoreState| state.read(&request.0, &request.1);
+        let read = Arc::new(Read(entity_type.to_owned(), scans.to_vec()));
         Box::pin(async move {
-            // The owner of a shard is its only writer, so it needs no quorum to read its own data.
-            let is_recent = |(scan, page): (&Scan, &Page)| scan.sequence <= Some(page.sequence);
-            if scans.iter().all(|scan| scan.sequence.is_some())
-                && let Ok(Ok(pages)) = self.0.read_local(query.clone()).await
-                && scans.iter().zip(&pages).all(is_recent)
-            {
-                return Ok(pages);
-            }
-            self.0.read(query).await.map_err(StorageError::from_error)?
+            let pages = self.0.read(&read).await;
+            let pages = pages.map_err(StorageError::from_error)??.into_iter();
+            let page = |(sequence, records, has_more): EncodablePage| Page {
+                sequence,
+                records: convert(records, ByteBuf::into_vec),
+                has_more,
+            };
+            Ok(pages.map(page).collect())
         })
+    }
+}
+
+/// An entity type and the scans of it.
+#[derive(Serialize, Deserialize)]
+struct Read(String, Vec<Scan>);
+
+/// A [`Page`] whose keys and values are encoded in one piece, instead of byte by byte.
+type EncodablePage = (u64, Vec<(ByteBuf, ByteBuf)>, bool);
+
+fn convert<T, U>(records: Vec<(T, T)>, to: impl Fn(T) -> U) -> Vec<(U, U)> {
+    let records = records.into_iter();
+    records.map(|(key, value)| (to(key), to(value))).collect()
+}
+
+impl Query for Read {
+    type State = EntityStoreState;
+    type Answer = Vec<EncodablePage>;
+
+    async fn run(
+        self: Arc<Self>,
+        replica: &ReplicatedLog<EntityStoreState>,
+    ) -> Result<Result<Self::Answer, StorageError>, ProposeError> {
+        let (scans, read) = (&self.1, Arc::clone(&self));
+        let query = move |state: &EntityStoreState| state.read(&read.0, &read.1);
+        // The owner of a shard is its only writer, so it needs no quorum to read its own data.
+        let is_recent = |(scan, page): (&Scan, &Page)| scan.sequence <= Some(page.sequence);
+        let pages = if scans.iter().all(|scan| scan.sequence.is_some())
+            && let Ok(Ok(pages)) = replica.read_local(query.clone()).await
+            && scans.iter().zip(&pages).all(is_recent)
+        {
+            Ok(pages)
+        } else {
+            replica.read(query).await?
+        };
+        let encodable = |it: Page| (it.sequence, convert(it.records, ByteBuf::from), it.has_more);
+        Ok(pages.map(|pages| pages.into_iter().map(encodable).collect()))
     }
 }

@@ -301,6 +301,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "crdt",
             "entity_",
             "global_rate_limit",
+            "log_proxy",
             "paxos",
             "pbft",
             "projection_",
