@@ -30,12 +30,12 @@ enum MembersCommand {
 
 #[derive(Subcommand)]
 pub(crate) enum Voter {
-    /// Make a running learner a voter of all logs
+    /// Make a running learner a voter of all logs, which copies the entities and sagas to it
     Add {
         /// The name of the node
         node: String,
     },
-    /// Make a voter a learner of all logs; `members remove` removes a node altogether
+    /// Make a voter a learner, which deletes its copy of the entities and sagas
     Remove {
         /// The name of the node
         node: String,

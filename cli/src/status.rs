@@ -81,6 +81,10 @@ fn describe(status: &NodeStatus) -> String {
         ["LOG", "LEADER", "TERM", "COMMIT", "VOTERS", "LEARNERS"],
         logs,
     ));
+    let has_log = |name| status.logs.contains_key(name);
+    if has_log("greenroom.shards") && !has_log("greenroom.events") {
+        lines.push("only the voters store entities and sagas, and list their logs".to_owned());
+    }
     if !status.singletons.is_empty() {
         let singletons = status.singletons.iter();
         let singletons = singletons.map(|(name, node)| [name.clone(), or_dash(node.as_ref())]);

@@ -91,6 +91,7 @@ async fn a_dead_voter_is_replaced_for_good() {
     eventually("n4 knows all nodes", is_known).await;
     assert_eq!(rig.increment("n4", "visits", "a").await, 1);
     assert_eq!(roles(&cli, "n4").await, ["learner"]);
+    assert_contains(&cli.ok("status").await, &["only the voters store"]);
     cli.fails("transfer-leader n4", &["not a voter"]).await;
     cli.fails("voter add n5", &["no member", "n5"]).await;
     cli.fails("members remove n3", &["n3 is running"]).await;

@@ -6,6 +6,9 @@
 //! therefore states a [`Goal`]. The node surveys the cluster, checks the goal against every log,
 //! sends a [`Step`] to the leader of each log that differs, and repeats until none does. It keeps
 //! no state, so an interrupted request can be repeated on any node.
+//!
+//! The data logs get no steps for their members, because the nodes adapt those to the voters of the
+//! shard log. The goal is still checked against them, and the request waits until they have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,6 +25,7 @@ use super::error::{ApiError, ApiResult};
 use super::responses::{Changed, LogStatus, Role};
 use super::status::Survey;
 use crate::cluster::Cluster;
+use crate::node::LogId;
 
 /// How long a change is retried. Long enough for many elections.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
@@ -118,8 +122,8 @@ async fn converge(
                 }));
             }
             Ok(pending) => {
-                let with_step = pending.iter().filter(|(_, step)| step.is_some());
-                changed.extend(with_step.map(|(log, _)| log.clone()));
+                let changing = pending.iter().filter(|(_, next)| !next.is_blocked());
+                changed.extend(changing.map(|(log, _)| log.clone()));
                 join_all(pending.into_iter().map(|it| send_step(&survey, it))).await
             }
         };
@@ -133,13 +137,34 @@ async fn converge(
     }
 }
 
-/// A log that has not reached the goal, and its leader and next step unless it must wait.
-type Pending = (String, Option<(String, Step)>);
+/// A log that has not reached the goal.
+type Pending = (String, Next);
+
+enum Next {
+    /// The log cannot be checked yet.
+    Blocked,
+    /// A step for the leader on this node.
+    Send(String, Step),
+    /// The log is a data log, which follows the shard log by itself.
+    Follow,
+}
+
+impl Next {
+    const fn is_blocked(&self) -> bool {
+        matches!(self, Self::Blocked)
+    }
+}
 
 /// Sends the step, and returns what to report if the log still differs at the deadline.
-async fn send_step(survey: &Survey<'_>, (log, step): Pending) -> String {
-    let Some((leader, step)) = step else {
-        return format!("log {log:?} has no leader, or is in the middle of a change");
+async fn send_step(survey: &Survey<'_>, (log, next): Pending) -> String {
+    let (leader, step) = match next {
+        Next::Send(leader, step) => (leader, step),
+        Next::Blocked => {
+            return format!("log {log:?} has no leader, or is in the middle of a change");
+        }
+        Next::Follow => {
+            return format!("log {log:?} is waiting until all new voters have copied it");
+        }
     };
     let result = survey
         .peers
@@ -168,16 +193,24 @@ fn plan(
         check_quorum(survey, name, &log.members, "has no quorum")?;
         // Only a leader's view is known to be current.
         let Some(leader) = log.leader.clone().filter(|_| !log.is_reconfiguring) else {
-            pending.push((name.to_owned(), None));
+            pending.push((name.to_owned(), Next::Blocked));
             continue;
         };
-        if let Some(step) = next_step(survey, name, log, node, goal)? {
-            pending.push((name.to_owned(), Some((leader, step))));
-        }
+        let is_data_log = LogId::DATA.iter().any(|id| id.name() == name);
+        let next = match goal {
+            Goal::Voter if is_data_log => {
+                (log.members.get(node) != Some(&Role::Voter)).then_some(Next::Follow)
+            }
+            Goal::Learner | Goal::Removed if is_data_log => {
+                next_step(survey, name, log, node, Goal::Removed)?.map(|_| Next::Follow)
+            }
+            _ => next_step(survey, name, log, node, goal)?.map(|step| Next::Send(leader, step)),
+        };
+        pending.extend(next.map(|next| (name.to_owned(), next)));
     }
     // A log that has not been checked could still refuse the goal, so none may change yet.
-    if pending.iter().any(|(_, step)| step.is_none()) {
-        pending.retain(|(_, step)| step.is_none());
+    if pending.iter().any(|(_, next)| next.is_blocked()) {
+        pending.retain(|(_, next)| next.is_blocked());
     }
     Ok(pending)
 }

@@ -15,6 +15,11 @@ impl Backend {
         Ok(&self.stores()?.replicated)
     }
 
+    /// Returns whether the replicas of this node include the data logs.
+    pub(crate) fn has_data_logs(&self) -> bool {
+        self.providers.remote_logs.lock().is_empty()
+    }
+
     /// Returns the store of the node's journals, or how to back them up instead.
     pub(crate) fn local_store(&self) -> Result<&JournalStore, &'static str> {
         #[cfg(feature = "postgres")]

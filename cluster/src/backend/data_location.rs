@@ -19,6 +19,7 @@ use greenroom_protocols::durable::store::{
     EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite,
 };
 use greenroom_protocols::host::{Retry, WarningLimiter};
+use greenroom_protocols::inspect::JournalInfo;
 use greenroom_protocols::journal::JournalStore;
 
 use super::handle::Backend;
@@ -28,11 +29,18 @@ use super::providers::Logs;
 use super::services::Services;
 use super::storage;
 use crate::error::ClusterError;
+use crate::node::LogId;
 
 const URL_KEY: &str = "postgres.url";
 
 /// The reserved entity type whose only record is the location.
 const RECORD: &str = "greenroom.location";
+
+/// The journal next to the replicas whose owner is the location.
+const JOURNAL: &str = "greenroom/data-location";
+
+/// The location of a cluster without a database.
+const EMBEDDED: &str = "the replicated logs";
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -46,13 +54,13 @@ impl Data {
         if let Self::Postgres(database) = self {
             return format!("the PostgreSQL schema with ID {}", database.id);
         }
-        "the replicated logs".to_owned()
+        EMBEDDED.to_owned()
     }
 
     /// Records the location next to the replicas, or checks it against the recorded one.
     pub(super) async fn claim_location(&self, store: &JournalStore) -> Result<(), ClusterError> {
         let location = self.location();
-        match storage::claim(store, "greenroom/data-location", &location).await? {
+        match storage::claim(store, JOURNAL, &location).await? {
             None => Ok(()),
             Some(recorded) => Err(location_mismatch(&recorded, &location)),
         }
@@ -108,6 +116,15 @@ impl Data {
     }
 }
 
+/// Returns the data logs of the cluster to which a stopped node with `journals` belongs.
+pub(crate) fn stored_data_logs(journals: &[JournalInfo]) -> &'static [LogId<'static>] {
+    match journals.iter().find(|journal| journal.name == JOURNAL) {
+        Some(journal) if journal.owner == EMBEDDED => &LogId::DATA,
+        Some(_) => &[LogId::Events],
+        None => &[],
+    }
+}
+
 async fn read_location(store: &ReplicatedEntityStore) -> Result<Option<String>, Failure> {
     let scan = Scan {
         shard: 0,
@@ -160,11 +177,10 @@ impl Backend {
         let check = async {
             // The services may never start: a node that lacks the cluster's `postgres.url` waits
             // for a saga log that no other node has. The event log is enough to detect that.
-            let events = match select(pin!(self.services()), pin!(providers.events.wait())).await {
+            let store = match select(pin!(self.services()), pin!(providers.events.wait())).await {
                 Either::Left((services, _)) => services?.events,
                 Either::Right((events, _)) => events.clone(),
             };
-            let store = ReplicatedEntityStore::new(&events);
             let mut retry = Retry::fixed(RETRY_DELAY);
             let mut warnings = WarningLimiter::new(WARNING_DELAY).delayed();
             loop {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use greenroom::Failure;
 use greenroom_protocols::Membership;
+use greenroom_protocols::durable::store::EntityStore;
 #[cfg(feature = "postgres")]
 use greenroom_protocols::durable::store::PostgresEntityStore;
-use greenroom_protocols::durable::store::{EntityStore, ReplicatedEntityStore};
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{LeaderElection, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::SagaStore;
@@ -123,8 +123,7 @@ impl Backend {
                 PostgresEntityStore::open(system, &database.postgres).await?,
             ));
         }
-        let log = self.services().await?.events;
-        Ok(Arc::new(ReplicatedEntityStore::new(&log)))
+        Ok(Arc::new(self.services().await?.events))
     }
 
     /// Returns the store that all sagas share, which the first call opens.
@@ -139,9 +138,8 @@ impl Backend {
         if let Data::Postgres(database) = &self.providers.data {
             return Ok(SagaStore::postgres(&database.postgres).await?);
         }
-        let log = self.services().await?.sagas;
-        let log = log.expect("the log runs unless there is a database");
-        Ok(SagaStore::replicated(&log))
+        let store = self.services().await?.sagas;
+        Ok(store.expect("the log runs unless there is a database"))
     }
 
     /// Checks that this node has a place for events and sagas, and that it is the cluster's.

@@ -15,6 +15,7 @@
 
 mod backups;
 mod data_location;
+mod data_log;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod handle;
@@ -28,6 +29,7 @@ mod services;
 pub(crate) mod storage;
 mod voters;
 
+pub(crate) use data_location::stored_data_logs;
 pub(crate) use handle::Backend;
 pub(crate) use providers::Providers;
 pub(crate) use services::Services;

@@ -1,14 +1,16 @@
 //! [`Providers`]: the systems that hold a node's logs and data, as the configuration selects them.
 
+use std::collections::BTreeSet;
 #[cfg(any(feature = "etcd", feature = "postgres"))]
 use std::sync::Arc;
 
 use greenroom::Failure;
 use greenroom_protocols::Membership;
-use greenroom_protocols::durable::store::EntityStoreState;
+use greenroom_protocols::durable::store::ReplicatedEntityStore;
 #[cfg(all(feature = "etcd", feature = "postgres"))]
 use greenroom_protocols::replicated_log::external::PostgresLogStore;
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
 #[cfg(feature = "etcd")]
@@ -27,8 +29,10 @@ pub(crate) struct Providers {
     pub(super) logs: Logs,
     pub(super) data: Data,
     pub(super) stores: Stores,
-    /// The event log, as soon as it has started.
-    pub(super) events: SetOnce<ReplicatedLog<EntityStoreState>>,
+    /// The store in the event log, as soon as it has started.
+    pub(super) events: SetOnce<ReplicatedEntityStore>,
+    /// The names of the data logs in which this node does not vote.
+    pub(super) remote_logs: Mutex<BTreeSet<&'static str>>,
 }
 
 /// The provider of the replicated logs and the voters.
@@ -90,6 +94,7 @@ impl Providers {
             data,
             stores,
             events: SetOnce::new(),
+            remote_logs: Mutex::default(),
         })
     }
 

@@ -11,16 +11,18 @@ use futures::future::try_join5;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
 use greenroom_protocols::Membership;
-use greenroom_protocols::durable::store::EntityStoreState;
+use greenroom_protocols::durable::store::ReplicatedEntityStore;
 use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
-    MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
+    LogProxy, MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
 };
-use greenroom_protocols::saga::SagaStoreState;
+use greenroom_protocols::saga::SagaStore;
 use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
+use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
+use super::data_log::{DataLog, ShardLog};
 #[cfg(feature = "postgres")]
 use super::providers::Data;
 use super::providers::{Logs, Providers, no_logs};
@@ -33,11 +35,11 @@ use crate::node::{CHECK_TIMEOUT, LogId, SharedResult};
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) sharding: Sharding,
-    pub(crate) events: ReplicatedLog<EntityStoreState>,
+    pub(crate) events: ReplicatedEntityStore,
     pub(crate) locks: ReplicatedLog<Locks>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
     /// The store of the sagas, unless they are in PostgreSQL.
-    pub(super) sagas: Option<ReplicatedLog<SagaStoreState>>,
+    pub(super) sagas: Option<SagaStore>,
 }
 
 impl Services {
@@ -74,14 +76,18 @@ impl Providers {
         id: LogId<'_>,
     ) -> Result<ReplicatedLog<A>, Failure> {
         let log = self.start_replica(id).await?;
-        let (name, registry) = (id.name(), &self.local.registry);
-        #[cfg(feature = "axum")]
-        registry.admin.add_log(name, &log);
-        registry.inspect(|inspector| inspector.log(name, &log));
-        let (name, checked) = (name.to_owned(), log.clone());
+        self.register_log(id.name(), &log);
+        let (name, checked) = (id.name().to_owned(), log.clone());
         let check = move || check_log(name.clone(), checked.clone()).boxed();
-        registry.add_check(Arc::new(check));
+        self.local.registry.add_check(Arc::new(check));
         Ok(log)
+    }
+
+    pub(super) fn register_log<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
+        let registry = &self.local.registry;
+        #[cfg(feature = "axum")]
+        registry.admin.add_log(name, log);
+        registry.inspect(|inspector| inspector.log(name, log));
     }
 
     async fn start_built_in<A: StateMachine>(
@@ -95,28 +101,63 @@ impl Providers {
             .await
     }
 
-    async fn start_saga_log(&self) -> Result<Option<ReplicatedLog<SagaStoreState>>, ClusterError> {
+    /// Starts the data log `id` on embedded Raft, once the log of the `shards` has started.
+    async fn start_data_log<A: StateMachine>(
+        self: &Arc<Self>,
+        id: LogId<'static>,
+        shards: &SetOnce<ShardLog>,
+    ) -> Result<LogProxy<A>, ClusterError> {
+        let start = async { DataLog::start(self, id, shards.wait().await).await };
+        let component = format!("log {:?}", id.name());
+        self.local.registry.start(&component, start).await
+    }
+
+    async fn start_entity_store(
+        self: &Arc<Self>,
+        shards: &SetOnce<ShardLog>,
+    ) -> Result<ReplicatedEntityStore, ClusterError> {
+        if !matches!(self.logs, Logs::Raft(_)) {
+            let log = self.start_built_in(LogId::Events).await?;
+            return Ok(ReplicatedEntityStore::new(&log));
+        }
+        let proxy = self.start_data_log(LogId::Events, shards).await?;
+        let store = ReplicatedEntityStore::start(&self.local.system, &proxy).await;
+        store.map_err(|error| ClusterError::start("the entity store", error))
+    }
+
+    async fn start_saga_store(
+        self: &Arc<Self>,
+        shards: &SetOnce<ShardLog>,
+    ) -> Result<Option<SagaStore>, ClusterError> {
         #[cfg(feature = "postgres")]
         if matches!(self.data, Data::Postgres(_)) {
             return Ok(None);
         }
-        self.start_built_in(LogId::Sagas).await.map(Some)
+        if !matches!(self.logs, Logs::Raft(_)) {
+            let log = self.start_built_in(LogId::Sagas).await?;
+            return Ok(Some(SagaStore::replicated(&log)));
+        }
+        let proxy = self.start_data_log(LogId::Sagas, shards).await?;
+        let store = SagaStore::start(&self.local.system, &proxy).await.map(Some);
+        store.map_err(|error| ClusterError::start("the saga store", error))
     }
 
     /// Starts the built-in logs and the shard region. The first start waits for all voters.
     async fn start_services(
-        &self,
+        self: &Arc<Self>,
         sharding: ShardingConfig,
         two_phase: TwoPhaseConfig,
         membership: Membership,
     ) -> Result<Services, ClusterError> {
+        let started = SetOnce::new();
         let (shards, events, locks, decisions, sagas) = try_join5(
-            self.start_built_in(LogId::Shards),
-            self.start_built_in(LogId::Events)
-                .inspect_ok(|log| drop(self.events.set(log.clone()))),
+            self.start_built_in(LogId::Shards)
+                .inspect_ok(|log| drop(started.set(log.clone()))),
+            self.start_entity_store(&started)
+                .inspect_ok(|store| drop(self.events.set(store.clone()))),
             self.start_built_in(LogId::Locks),
             self.start_built_in(LogId::Decisions),
-            self.start_saga_log(),
+            self.start_saga_store(&started),
         )
         .await?;
         let (local, registry) = (&self.local, &self.local.registry);
@@ -143,7 +184,10 @@ impl Providers {
 
 /// Checks `log` with a linearizable read, which succeeds only if a quorum confirms the leader and
 /// the local replica has applied everything that is committed. The replica must also have its role.
-async fn check_log<A: StateMachine>(name: String, log: ReplicatedLog<A>) -> Option<String> {
+pub(super) async fn check_log<A: StateMachine>(
+    name: String,
+    log: ReplicatedLog<A>,
+) -> Option<String> {
     let check = async {
         if log.leader().await?.is_none() {
             return Ok(Some("has no leader"));

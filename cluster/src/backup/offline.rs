@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 
 use greenroom::{Failure, System};
 use greenroom_protocols::backup::{self, BackupError, RecoveredLog, Restore};
+use greenroom_protocols::inspect::list_journals;
 use greenroom_protocols::journal::{FileStorage, JournalStore};
-use greenroom_protocols::replicated_log::NodeName;
+use greenroom_protocols::replicated_log::{NodeName, has_stored_replica};
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
 use super::error::Error;
 use crate::backend::storage::{self, LOCAL_DIR, REPLICATED_DIR};
+use crate::backend::stored_data_logs;
 
 /// The directory that holds a restore until it is complete.
 const PARTIAL_DIR: &str = "restore.partial";
@@ -38,8 +40,8 @@ pub struct Recovery {
 /// # Errors
 ///
 /// Returns [`Error::Backup`] if the backup is damaged or `cluster_id` is too low for it,
-/// [`Error::Refused`] if `data_dir` already has the storage to restore, and [`Error::File`] if it
-/// is not writable. Existing files are never changed.
+/// [`Error::Refused`] if the backup lacks the logs of a voter or `data_dir` already has the storage
+/// to restore, and [`Error::File`] if it is not writable. Existing files are never changed.
 ///
 /// # Cancel safety
 ///
@@ -55,7 +57,12 @@ pub async fn restore(
     let partial = data_dir.join(PARTIAL_DIR);
     remove_if_present(&partial)?;
     let restore = Restore::new(cluster_id, node.clone());
-    let run = move |storage: &mut _| restore.run(backup, storage);
+    let run = move |storage: &mut _| {
+        let logs = restore.run(backup, storage)?;
+        // The node may have been demoted during the backup.
+        check_data_logs(storage, "the backup")?;
+        Ok(logs)
+    };
     let result = async {
         let logs = recover(&partial, Some(node), cluster_id, run).await?;
         let file = data_dir.join(match logs.is_empty() {
@@ -82,8 +89,9 @@ pub async fn restore(
 ///
 /// # Errors
 ///
-/// Returns [`Error::Refused`] if `data_dir` has no logs or the node is running, and
-/// [`Error::Backup`] if `cluster_id` is too low or a log is damaged. The data is then unchanged.
+/// Returns [`Error::Refused`] if `data_dir` has no logs, or the node is running or was not a voter,
+/// and [`Error::Backup`] if `cluster_id` is too low or a log is damaged. The data is then
+/// unchanged.
 ///
 /// # Cancel safety
 ///
@@ -100,7 +108,10 @@ pub async fn force_new_cluster(
             file.display()
         )));
     }
-    let run = move |storage: &mut _| backup::force_new_cluster(cluster_id, storage);
+    let run = move |storage: &mut _| {
+        check_data_logs(storage, "this node")?;
+        Ok(backup::force_new_cluster(cluster_id, storage)?)
+    };
     let logs = recover(&file, None, cluster_id, run).await?;
     Ok(Recovery {
         file,
@@ -109,12 +120,27 @@ pub async fn force_new_cluster(
     })
 }
 
+/// Refuses a `storage` from which a cluster would continue without its entities or sagas.
+fn check_data_logs(storage: &mut FileStorage, subject: &str) -> Result<(), Error> {
+    let unreadable = |error| Error::Refused(format!("cannot read {subject}: {error}"));
+    let journals = list_journals(storage).map_err(unreadable)?;
+    for log in stored_data_logs(&journals).iter().map(|log| log.name()) {
+        if !has_stored_replica(storage, log).map_err(BackupError::from)? {
+            return Err(Error::Refused(format!(
+                "{subject} lacks the log {log:?}, which only voters store; use a voter, or a \
+                 backup of one"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Runs `run` on the storage in `path`, and then records the new owner of that storage.
 async fn recover(
     path: &Path,
     node: Option<&NodeName>,
     cluster_id: u8,
-    run: impl FnOnce(&mut FileStorage) -> Result<Vec<RecoveredLog>, BackupError> + Send + 'static,
+    run: impl FnOnce(&mut FileStorage) -> Result<Vec<RecoveredLog>, Error> + Send + 'static,
 ) -> Result<Vec<RecoveredLog>, Error> {
     let file = path.to_owned();
     let task = spawn_blocking(move || {

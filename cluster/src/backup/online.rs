@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 /// The part of a node's data that a backup contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Store {
-    /// All replicated logs, which hold the state of the cluster.
+    /// All replicated logs, which hold the state of the cluster. Only voters have them all.
     Replicated,
     /// The [node-local journals](Cluster::journal), which only this node has.
     Local,
@@ -22,8 +22,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Refused`] if the node is still starting or the data is in etcd or
-    /// PostgreSQL, and [`Error::Backup`] if a log has no leader for 5 s or `writer` fails.
+    /// Returns [`Error::Refused`] if the node is still starting, if `store` is
+    /// [`Replicated`](Store::Replicated) and the node is not a voter, or if the data is in etcd or
+    /// PostgreSQL. Returns [`Error::Backup`] if a log has no leader for 5 s or `writer` fails.
     ///
     /// # Cancel safety
     ///
@@ -40,6 +41,10 @@ impl Cluster {
             (Store::Replicated, Ok(_)) if !has_started => {
                 Err("cannot back up a node that is still starting; wait until it is ready")
             }
+            (Store::Replicated, Ok(_)) if !backend.has_data_logs() => Err(
+                "cannot back up the logs on this node, because only voters store the entities and \
+                 sagas; use a voter that is ready",
+            ),
             (Store::Replicated, store) => store,
         };
         store.map_err(|reason| Error::Refused(reason.to_owned()))

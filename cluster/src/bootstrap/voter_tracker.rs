@@ -218,15 +218,22 @@ impl VoterTracker {
         for voter in voters {
             builder = builder.initial_member(voter, MemberKind::Voter, "");
         }
-        let addresses = Arc::clone(&self.addresses);
-        let builder = builder.address_lookup(move |name| addresses.lock().get(name).cloned());
-        let log = builder.start(system, journal).await?;
+        let log = self.with_addresses(builder).start(system, journal).await?;
         if id == REFERENCE_LOG {
             let log = log.clone();
             let read = move |is_linearizable| read_voters(log.clone(), is_linearizable).boxed();
             self.reference.get_or_init(|| Box::new(read));
         }
         Ok(log)
+    }
+
+    /// Makes the replica of `builder` find its peers at their current addresses.
+    pub(crate) fn with_addresses<A: StateMachine>(
+        &self,
+        builder: ReplicatedLogBuilder<A>,
+    ) -> ReplicatedLogBuilder<A> {
+        let addresses = Arc::clone(&self.addresses);
+        builder.address_lookup(move |name| addresses.lock().get(name).cloned())
     }
 
     /// Waits until at least one voter is known, and returns the voters.

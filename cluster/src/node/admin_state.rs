@@ -56,6 +56,10 @@ impl AdminState {
         }
     }
 
+    pub(crate) fn remove_log(&self, name: &str) {
+        let _removed = self.replicas.lock().remove(name);
+    }
+
     pub(crate) fn add_participant<P: ResourceManager>(&self, name: &str, handle: &Participant<P>) {
         let handle = Arc::new(handle.clone());
         self.participants.lock().insert(name.to_owned(), handle);

@@ -3,11 +3,12 @@
 /// A replicated log of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogId<'a> {
-    /// The shard map. Every backup has it, so a recovered cluster must never create it anew.
+    /// The shard map. Every backup has it, so a recovered cluster must never create it anew. Its
+    /// voters are the nodes that have the [data logs](Self::DATA).
     Shards,
     /// The store of the durable entities, and the record of where the data is.
     Events,
-    /// The lock table. Its leader is the cluster's, and its members define the voters.
+    /// The lock table. Its leader is the cluster's, and bootstrap reads the voters from it.
     Locks,
     Decisions,
     Sagas,
@@ -15,6 +16,9 @@ pub(crate) enum LogId<'a> {
 }
 
 impl<'a> LogId<'a> {
+    /// The logs that hold the application's data. With embedded Raft, only voters have them.
+    pub(crate) const DATA: [Self; 2] = [Self::Events, Self::Sagas];
+
     /// Returns the name under which the log is stored and reported.
     pub(crate) const fn name(self) -> &'a str {
         match self {

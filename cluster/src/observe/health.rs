@@ -24,8 +24,9 @@ impl Cluster {
     /// A node is ready if it is not shutting down or drained, is a member of the cluster, has no
     /// component that is still starting, and can make a linearizable read from each of its logs. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
-    /// for that. If the node has entities, shards must also have been assigned. If it uses
-    /// PostgreSQL, the database must respond.
+    /// for that, but must reach the stores of entities and sagas through a voter. If the node has
+    /// entities, shards must also have been assigned. If it uses PostgreSQL, the database must
+    /// respond.
     ///
     /// # Errors
     ///

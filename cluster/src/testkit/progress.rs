@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use greenroom::Failure;
-use greenroom_protocols::durable::store::ReplicatedEntityStore;
 use tokio::time::{sleep, timeout};
 
 use super::nodes::Nodes;
@@ -74,7 +73,7 @@ impl Nodes {
         let services = self.deployment.services.iter();
         let services = services.filter(|service| service.has_delayed_request());
         unfinished.extend(services.map(|it| format!("a request to {} is delayed", it.name())));
-        let store = ReplicatedEntityStore::new(&first.services().await?.events);
+        let store = first.services().await?.events;
         self.monitor.check_store(&store).await?;
         Ok(unfinished)
     }

@@ -13,11 +13,10 @@ use greenroom::testkit::{MemoryNetwork, TestCluster, for_seeds, run_cluster};
 use greenroom_cluster::Cluster;
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shop::{add, assert_contains, counters, eventually, start, stop, wait_until_ready};
+use crate::voters::{DATA_LOGS, change_voter, has_data_logs, with_admin};
 
 /// Slow timers, which make virtual time cheap.
 const TIMERS: &str = "
@@ -141,7 +140,9 @@ impl<'a> Hosts<'a> {
                 if members.len() != ids.len() {
                     problems.push(format!("{node:?} has {} members", members.len()));
                 }
-                leaders.insert(format!("{:?}", node.inspect().await.logs));
+                let mut logs = node.inspect().await.logs;
+                logs.retain(|name, _| !DATA_LOGS.contains(&name.as_str()));
+                leaders.insert(format!("{logs:?}"));
             }
             if problems.is_empty() && leaders.len() == 1 {
                 return;
@@ -284,8 +285,11 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         hosts.restart_empty(3).await;
         assert_eq!(hosts.voters_of("new", &all).await, ["n3", "n4", "n5"]);
         assert_eq!(add(&counters(&hosts.get(3)).await, "tea", 1).await, 8);
+        for id in all {
+            assert_eq!(has_data_logs(&hosts.get(id)).await, id >= 3, "n{id}");
+        }
 
-        // Only the learners still have data.
+        // Only the learners still have logs.
         hosts.kill(&[3, 4, 5]);
         for id in [3, 4, 5] {
             let erase = |host: &mut Host| {
@@ -406,32 +410,18 @@ fn a_learner_joins_although_it_does_not_know_the_leader() {
 #[tokio::test]
 async fn voter_changes_through_the_admin_api_survive_the_loss_of_a_disk() {
     let (network, all) = (MemoryNetwork::default(), [0, 1, 2, 3]);
-    let token = "0123456789abcdef0123456789abcdef";
-    let admin =
-        format!("admin = {{listen = '127.0.0.1:0', token = '{token}', allow_writes = true}}");
     let start_empty = |id: usize| {
         let network = network.clone();
-        let builder = Cluster::builder().toml(&expecting("1", &all)).toml(&admin);
-        let builder = builder.node_name(format!("n{id}")).listen(address(id));
+        let builder = Cluster::builder().toml(&expecting("1", &all));
+        let builder = with_admin(builder).node_name(format!("n{id}"));
+        let builder = builder.listen(address(id));
         let builder = builder.storage(MemoryStorage::default(), MemoryStorage::default());
         start(builder.configure_node(move |node| node.with_network(&network)))
     };
     let mut nodes = join_all(all.map(start_empty)).await;
     wait_until_ready(&nodes).await;
-    let api = nodes[1].admin_address().unwrap();
     for (method, node) in [("PUT", 1), ("PUT", 2), ("PUT", 3), ("DELETE", 0)] {
-        let request = format!(
-            "{method} /v1/voters/n{node} HTTP/1.1\r\nhost: {api}\r\nconnection: close\r\n\
-             authorization: Bearer {token}\r\ncontent-length: 0\r\n\r\n"
-        );
-        let succeeds = async || {
-            let mut stream = TcpStream::connect(api).await.unwrap();
-            stream.write_all(request.as_bytes()).await.unwrap();
-            let mut response = String::new();
-            let read = stream.read_to_string(&mut response).await;
-            read.is_ok() && response.starts_with("HTTP/1.1 2")
-        };
-        eventually("the voters have changed", succeeds).await;
+        change_voter(&nodes[1], method, &format!("n{node}")).await;
     }
 
     // The settings would make this node the only voter.

@@ -43,3 +43,4 @@ mod spiffe;
 mod tasks;
 mod timers;
 mod transactions;
+mod voters;

@@ -1,7 +1,7 @@
 //! The embedded Raft backend.
 //!
-//! Every node has a replica of every log, as a voter or as a learner, so all nodes can use all
-//! components.
+//! Every node has a replica of every log, as a voter or as a learner, except that only voters have
+//! the data logs.
 
 mod replicas;
 pub(super) mod split_detector;

@@ -1,6 +1,6 @@
 //! [`Raft`]: starts this node's replicas with the listed or the discovered voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,19 +82,45 @@ impl Raft {
         discovery.start(local, membership).await
     }
 
+    fn builder<A: StateMachine>(&self, id: LogId<'_>) -> ReplicatedLogBuilder<A> {
+        let builder = ReplicatedLog::builder(&self.local.node, id.name())
+            .config(self.config.clone())
+            .share_heartbeats(&self.heartbeats);
+        #[cfg(feature = "testkit")]
+        if let Some(monitor) = &self.monitor {
+            return builder.on_apply(monitor.log(id.name()));
+        }
+        builder
+    }
+
+    /// Starts the replica of a log that has no learners. Without a journal, it joins as a voter.
+    pub(crate) async fn start_data_log<A: StateMachine>(
+        &self,
+        id: LogId<'_>,
+        mut voters: BTreeSet<NodeName>,
+    ) -> Result<ReplicatedLog<A>, Failure> {
+        let (topology, mut builder) = (&self.local.topology, self.builder(id));
+        voters.insert(topology.name.clone());
+        for voter in voters {
+            let address = topology.voters.get(&voter).cloned().unwrap_or_default();
+            builder = builder.initial_member(voter, MemberKind::Voter, address);
+        }
+        if let Some(tracker) = &self.voter_tracker {
+            builder = tracker.with_addresses(builder);
+        }
+        // Every backup has the log, and an empty one in its place would show empty entities.
+        if self.is_recovered {
+            builder = builder.join_only();
+        }
+        let journal = self.store.journal(id.name());
+        Ok(builder.start(&self.local.system, journal).await?)
+    }
+
     pub(crate) async fn start_log<A: StateMachine>(
         &self,
         id: LogId<'_>,
     ) -> Result<ReplicatedLog<A>, Failure> {
-        let builder = ReplicatedLog::builder(&self.local.node, id.name())
-            .config(self.config.clone())
-            .share_heartbeats(&self.heartbeats)
-            .learner_timeout(LEARNER_TIMEOUT);
-        #[cfg(feature = "testkit")]
-        let builder = match &self.monitor {
-            Some(monitor) => builder.on_apply(monitor.log(id.name())),
-            None => builder,
-        };
+        let builder = self.builder(id).learner_timeout(LEARNER_TIMEOUT);
         let Some(tracker) = &self.voter_tracker else {
             return self.start_with_listed_voters(id, builder).await;
         };
@@ -112,7 +138,7 @@ impl Raft {
 
     /// Waits until the voters are known, and returns their names.
     #[cfg(any(feature = "crdt", feature = "paxos"))]
-    pub(crate) async fn agreed_voters(&self) -> std::collections::BTreeSet<NodeName> {
+    pub(crate) async fn agreed_voters(&self) -> BTreeSet<NodeName> {
         let topology = &self.local.topology;
         match &self.voter_tracker {
             Some(tracker) => tracker.agreed_voters().await,
