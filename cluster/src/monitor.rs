@@ -255,6 +255,10 @@ impl EntityStore for MonitoredEntityStore {
         self.0.max_write_size()
     }
 
+    fn partition_of(&self, shard: u32) -> usize {
+        self.0.partition_of(shard)
+    }
+
     fn claim<'a>(
         &'a self,
         entity_type: &'a str,

@@ -218,8 +218,8 @@ impl EntityActor {
                 )));
             }
             let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
-            let backlog_factor = 1 + usize::from(matches!(origin, Origin::Message(_)));
-            self.last_write = host.commit(self.ownership, commit, backlog_factor)?;
+            let is_message = matches!(origin, Origin::Message(_));
+            self.last_write = host.commit(self.ownership, commit, is_message)?;
             for part in snapshot {
                 self.last_write = host.push(&mut host.state.lock(), self.ownership, part)?;
             }

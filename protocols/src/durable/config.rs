@@ -5,6 +5,10 @@ use std::time::Duration;
 
 /// The settings of one durable entity type on one node. Nodes can differ.
 ///
+/// If the store has several [partitions](super::store::EntityStore::partition_of), `max_backlog`
+/// applies to the recipients in each. `max_in_flight` and `max_concurrent_recipients` apply to each
+/// pair of the sender's and the recipient's partition.
+///
 /// ```
 /// # use std::time::Duration;
 /// # use greenroom::durable::DurableConfig;

@@ -39,9 +39,13 @@ impl Host {
                 while let Some(batch) = state.dispatcher.poll(now) {
                     running.push(self.send(batch));
                 }
-                if state.timers_need_room && state.dispatcher.timers_wanted() > 0 {
-                    state.timers_need_room = false;
-                    self.wake.timers.notify_one();
+                for (partition, wakers) in self.wake.partitions.iter().enumerate() {
+                    if state.partitions[partition].timers_need_room
+                        && state.dispatcher.timers_wanted(partition) > 0
+                    {
+                        state.partitions[partition].timers_need_room = false;
+                        wakers.timers.notify_one();
+                    }
                 }
                 state.dispatcher.poll_timeout()
             };
@@ -99,8 +103,8 @@ impl Host {
             }
             channels.push((Arc::clone(&turn.route.sender), bodies));
         }
-        let (runtime, key) = (&self.runtime, &batch.to.1);
-        match &batch.to.0 {
+        let (runtime, key) = (&self.runtime, &batch.link.to.1);
+        match &batch.link.to.0 {
             Destination::Sagas(name) => runtime.start_sagas(name, key, channels).await,
             Destination::Entities(name) if !runtime.0.sharding.has_owner(name, key) => {
                 Err(Refusal::failed(format_args!(
@@ -146,7 +150,8 @@ impl Host {
     }
 
     fn complete(&self, (batch, receipts): Sent) {
-        let (to, entity_type) = (batch.to.clone(), &*self.name);
+        let (link, entity_type) = (batch.link.clone(), &*self.name);
+        let to = &link.to;
         let (receipts, outage) = match receipts {
             Ok(receipts) => (Some(receipts), None),
             Err(refusal) => (None, Some(refusal)),
@@ -156,7 +161,7 @@ impl Host {
         effects
             .iter()
             .for_each(|it| self.store_effect(&mut state, it));
-        let outage = outage.filter(|_| state.dispatcher.outages(&to) >= QUIET_OUTAGES);
+        let outage = outage.filter(|_| state.dispatcher.outages(&link) >= QUIET_OUTAGES);
         drop(state);
         if let Some(outage) = outage
             && let Some(suppressed) = self.admit_warning("unavailable")

@@ -8,12 +8,17 @@
 //! is down delays no other. Lanes are ordered by start-time fair queuing (Goyal et al., 1996) over
 //! the senders. The turn then waits at the *link* to its recipient, which has at most one batch in
 //! flight, so a slow recipient is never sent what it already has.
+//!
+//! A partition of the store can fail on either side: the recipient cannot commit, or the sender
+//! cannot read its messages. Lanes and links are therefore separate for each [`Path`], and the
+//! recipients in each partition have a [`Backlog`] of their own.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::config::DurableConfig;
+use super::partitions::Partitions;
 use super::records::{Address, Body, Destination, Position};
 use super::wire::{Receipt, Refusal};
 
@@ -54,7 +59,22 @@ pub(super) struct Pending {
     pub(super) body: Option<Arc<Body>>,
 }
 
+/// The partitions of the store that have a sender and its recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Path {
+    from: usize,
+    to: usize,
+}
+
+/// The identity of a link.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct LinkId {
+    pub(super) to: Address,
+    path: Path,
+}
+
 struct Channel {
+    path: Path,
     queue: VecDeque<Pending>,
     /// Distinguishes this channel's turn from that of an earlier one with the same route.
     ticket: u64,
@@ -68,12 +88,13 @@ struct Channel {
 #[derive(Debug)]
 pub(super) struct Turn {
     pub(super) route: Arc<Route>,
+    path: Path,
     ticket: u64,
 }
 
 enum Ready {
     Channel(Turn),
-    Link(Address),
+    Link(LinkId),
 }
 
 #[derive(Default)]
@@ -98,10 +119,25 @@ struct Sender {
     virtual_time: u64,
 }
 
+/// What waits for the recipients in one partition.
+#[derive(Default)]
+struct Backlog {
+    senders: HashMap<Arc<str>, Sender>,
+    messages: usize,
+    timers: usize,
+    /// Of `messages`, those in parked channels.
+    parked_messages: usize,
+    parked_timers: usize,
+    /// The turns of timers in the lanes.
+    ready_timers: usize,
+    /// Whether the recipient of the last batch was unavailable.
+    is_unavailable: bool,
+}
+
 /// The messages that are sent to one recipient in one request.
 #[derive(Debug)]
 pub(super) struct Batch {
-    pub(super) to: Address,
+    pub(super) link: LinkId,
     pub(super) channels: Vec<(Turn, Vec<Pending>)>,
 }
 
@@ -121,28 +157,24 @@ pub(super) enum Effect {
 #[derive(Default)]
 pub(super) struct Dispatcher {
     config: DurableConfig,
+    partitions: Partitions,
     // Nothing depends on the order of the hash maps.
     channels: HashMap<Arc<Route>, Channel>,
-    senders: HashMap<Arc<str>, Sender>,
-    links: HashMap<Address, Link>,
-    lanes: BTreeMap<Destination, Lane>,
+    backlogs: Vec<Backlog>,
+    links: HashMap<LinkId, Link>,
+    lanes: BTreeMap<(Destination, Path), Lane>,
     delayed: BTreeMap<(Duration, u64), Ready>,
     virtual_time: u64,
     counter: u64,
-    messages: usize,
-    timers: usize,
-    /// Of `messages`, those in parked channels.
-    parked_messages: usize,
-    parked_timers: usize,
-    /// The turns of timers in the lanes.
-    ready_timers: usize,
     cached_size: usize,
 }
 
 impl Dispatcher {
-    pub(super) fn new(config: DurableConfig) -> Self {
+    pub(super) fn new(config: DurableConfig, partitions: &Partitions) -> Self {
         Self {
             config,
+            partitions: partitions.clone(),
+            backlogs: partitions.defaults(),
             ..Self::default()
         }
     }
@@ -150,16 +182,26 @@ impl Dispatcher {
     /// Adds a durable message or a due timer. A timer that is already here is ignored.
     pub(super) fn insert(&mut self, route: Route, mut pending: Pending, is_parked: bool) {
         let channel = self.channels.get_mut(&route);
-        let sender = self.senders.entry(Arc::clone(&route.sender)).or_default();
+        let path = Path {
+            from: self.partitions.of_shard(route.shard),
+            to: self.partitions.of_recipient(&route.to),
+        };
+        let backlog = &mut self.backlogs[path.to];
+        let sender = backlog
+            .senders
+            .entry(Arc::clone(&route.sender))
+            .or_default();
         match route.timer {
             Some(_) if channel.is_some() => return,
-            Some(_) => self.timers += 1,
-            None => (self.messages, sender.messages) = (self.messages + 1, sender.messages + 1),
+            Some(_) => backlog.timers += 1,
+            None => {
+                (backlog.messages, sender.messages) = (backlog.messages + 1, sender.messages + 1)
+            }
         }
         let is_parked = channel.as_ref().map_or(is_parked, |it| it.is_parked);
         match route.timer {
-            Some(_) => self.parked_timers += usize::from(is_parked),
-            None => self.parked_messages += usize::from(is_parked),
+            Some(_) => backlog.parked_timers += usize::from(is_parked),
+            None => backlog.parked_messages += usize::from(is_parked),
         }
         if is_parked || self.cached_size + pending.size > CACHE_SIZE {
             pending.body = None;
@@ -171,6 +213,7 @@ impl Dispatcher {
         sender.channels += 1;
         let (route, ticket) = (Arc::new(route), self.next_number());
         let channel = Channel {
+            path,
             queue: VecDeque::from([pending]),
             ticket,
             failures: 0,
@@ -179,7 +222,11 @@ impl Dispatcher {
         };
         self.channels.insert(Arc::clone(&route), channel);
         if !is_parked {
-            self.make_ready(Ready::Channel(Turn { route, ticket }));
+            self.make_ready(Ready::Channel(Turn {
+                route,
+                path,
+                ticket,
+            }));
         }
     }
 
@@ -187,24 +234,25 @@ impl Dispatcher {
     pub(super) fn remove_first(&mut self, route: &Route) -> Option<Position> {
         let channel = self.channels.get_mut(route)?;
         let pending = channel.queue.pop_front()?;
-        let sender = self.senders.get_mut(&route.sender)?;
+        let backlog = &mut self.backlogs[channel.path.to];
+        let sender = backlog.senders.get_mut(&route.sender)?;
         (channel.failures, channel.overloads) = (0, 0);
         self.cached_size -= cached_size(&pending);
         match route.timer {
             Some(_) => {
-                self.timers -= 1;
-                self.parked_timers -= usize::from(channel.is_parked);
+                backlog.timers -= 1;
+                backlog.parked_timers -= usize::from(channel.is_parked);
             }
             None => {
-                (self.messages, sender.messages) = (self.messages - 1, sender.messages - 1);
-                self.parked_messages -= usize::from(channel.is_parked);
+                (backlog.messages, sender.messages) = (backlog.messages - 1, sender.messages - 1);
+                backlog.parked_messages -= usize::from(channel.is_parked);
             }
         }
         if channel.queue.is_empty() {
             self.channels.remove(route);
             sender.channels -= 1;
             if sender.channels == 0 {
-                self.senders.remove(&route.sender);
+                backlog.senders.remove(&route.sender);
             }
         }
         Some(pending.position)
@@ -225,12 +273,17 @@ impl Dispatcher {
         }
         if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
             (channel.is_parked, channel.failures) = (false, 0);
+            let backlog = &mut self.backlogs[channel.path.to];
             match route.timer {
-                Some(_) => self.parked_timers -= 1,
-                None => self.parked_messages -= channel.queue.len(),
+                Some(_) => backlog.parked_timers -= 1,
+                None => backlog.parked_messages -= channel.queue.len(),
             }
-            let (route, ticket) = (Arc::new(route), channel.ticket);
-            self.make_ready(Ready::Channel(Turn { route, ticket }));
+            let (route, path, ticket) = (Arc::new(route), channel.path, channel.ticket);
+            self.make_ready(Ready::Channel(Turn {
+                route,
+                path,
+                ticket,
+            }));
         }
     }
 
@@ -241,34 +294,44 @@ impl Dispatcher {
     pub(super) fn has_room(&self, route: &Route, factor: usize) -> bool {
         let limit = self.config.max_backlog.saturating_mul(factor);
         let channel = self.channels.get(route);
+        let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
         let total = match channel.is_some_and(|it| it.is_parked) {
-            true => self.parked_messages,
-            false => self.messages - self.parked_messages,
+            true => backlog.parked_messages,
+            false => backlog.messages - backlog.parked_messages,
         };
-        let of_sender = self.senders.get(&route.sender).map_or(0, |it| it.messages);
+        let of_sender = backlog
+            .senders
+            .get(&route.sender)
+            .map_or(0, |it| it.messages);
         let of_channel = channel.map_or(0, |it| it.queue.len());
         total < limit
-            && self.parked_messages < limit.saturating_mul(PARKED_FACTOR)
+            && backlog.parked_messages < limit.saturating_mul(PARKED_FACTOR)
             && of_sender < limit.div_ceil(10)
             && of_channel < limit.div_ceil(20)
     }
 
-    /// Returns how many due timers to read from the store. Those that wait for a slow entity or
+    /// Returns whether the last batch to the partition of `to` found its recipient unavailable.
+    pub(super) fn is_unavailable(&self, to: &Address) -> bool {
+        self.backlogs[self.partitions.of_recipient(to)].is_unavailable
+    }
+
+    /// Returns how many due timers to read from `partition`. Those that wait for a slow entity or
     /// for a retry do not count as ready, so they hold up no others.
-    pub(super) fn timers_wanted(&self) -> usize {
+    pub(super) fn timers_wanted(&self, partition: usize) -> usize {
+        let backlog = &self.backlogs[partition];
         let window = self.config.max_concurrent_recipients.saturating_mul(2);
         let limit = self.config.max_backlog;
-        let room = limit.saturating_sub(self.timers - self.parked_timers);
-        let is_full = self.parked_timers >= limit.saturating_mul(PARKED_FACTOR);
-        match is_full || self.ready_timers > window / 2 {
+        let room = limit.saturating_sub(backlog.timers - backlog.parked_timers);
+        let is_full = backlog.parked_timers >= limit.saturating_mul(PARKED_FACTOR);
+        match is_full || backlog.ready_timers > window / 2 {
             true => 0,
-            false => room.min(window - self.ready_timers),
+            false => room.min(window - backlog.ready_timers),
         }
     }
 
     /// Returns the number of messages and due timers.
-    pub(super) const fn len(&self) -> usize {
-        self.messages + self.timers
+    pub(super) fn len(&self) -> usize {
+        self.backlogs.iter().map(|it| it.messages + it.timers).sum()
     }
 
     /// Returns the first message of each channel and whether it is parked, in no particular order.
@@ -293,33 +356,34 @@ impl Dispatcher {
             let mut open = self.lanes.values_mut().filter(|it| it.in_flight < limit);
             let ((time, _), ready) = open.find_map(|lane| lane.ready.pop_first())?;
             self.virtual_time = self.virtual_time.max(time);
-            let to = match ready {
-                Ready::Link(to) => to,
+            let id = match ready {
+                Ready::Link(id) => id,
                 Ready::Channel(turn) => {
-                    self.ready_timers -= usize::from(turn.route.timer.is_some());
-                    let to = turn.route.to.clone();
-                    let link = self.links.entry(to.clone()).or_default();
+                    let (to, path) = (turn.route.to.clone(), turn.path);
+                    self.backlogs[path.to].ready_timers -= usize::from(turn.route.timer.is_some());
+                    let id = LinkId { to, path };
+                    let link = self.links.entry(id.clone()).or_default();
                     link.waiting.push_back(turn);
                     if std::mem::replace(&mut link.is_busy, true) {
                         continue;
                     }
-                    to
+                    id
                 }
             };
-            let channels = self.take_waiting(&to);
+            let channels = self.take_waiting(&id);
             if channels.is_empty() {
-                self.links.remove(&to);
+                self.links.remove(&id);
             } else {
-                self.lane(&to).in_flight += 1;
-                return Some(Batch { to, channels });
+                self.lane(&id.to, id.path).in_flight += 1;
+                return Some(Batch { link: id, channels });
             }
         }
     }
 
-    /// Divides a batch evenly among the channels that wait for the link to `to`.
-    fn take_waiting(&mut self, to: &Address) -> Vec<(Turn, Vec<Pending>)> {
+    /// Divides a batch evenly among the channels that wait for the link `id`.
+    fn take_waiting(&mut self, id: &LinkId) -> Vec<(Turn, Vec<Pending>)> {
         let (mut batch, mut room, mut size) = (Vec::new(), self.config.max_in_flight, 0);
-        let Some(link) = self.links.get_mut(to) else {
+        let Some(link) = self.links.get_mut(id) else {
             return batch;
         };
         let share = (room / link.waiting.len().max(1)).max(1);
@@ -356,27 +420,28 @@ impl Dispatcher {
         for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
             self.settle(now, turn, sent, receipt, &mut effects);
         }
-        self.lane(&batch.to).in_flight -= 1;
-        let link = self.links.entry(batch.to.clone()).or_default();
+        self.backlogs[batch.link.path.to].is_unavailable = is_unavailable;
+        self.lane(&batch.link.to, batch.link.path).in_flight -= 1;
+        let link = self.links.entry(batch.link.clone()).or_default();
         channels
             .rev()
             .for_each(|(turn, _)| link.waiting.push_front(turn));
         if is_unavailable {
             link.outages = link.outages.saturating_add(1);
             let delay = backoff(UNAVAILABLE_DELAYS, link.outages);
-            self.delay(now.saturating_add(delay), Ready::Link(batch.to));
+            self.delay(now.saturating_add(delay), Ready::Link(batch.link));
         } else if link.waiting.is_empty() {
-            self.links.remove(&batch.to);
+            self.links.remove(&batch.link);
         } else {
             link.outages = 0;
-            self.make_ready(Ready::Link(batch.to));
+            self.make_ready(Ready::Link(batch.link));
         }
         effects
     }
 
-    /// Returns for how many attempts in a row `to` has been unavailable.
-    pub(super) fn outages(&self, to: &Address) -> u32 {
-        self.links.get(to).map_or(0, |link| link.outages)
+    /// Returns for how many attempts in a row the recipient of a link has been unavailable.
+    pub(super) fn outages(&self, id: &LinkId) -> u32 {
+        self.links.get(id).map_or(0, |link| link.outages)
     }
 
     fn settle(
@@ -419,9 +484,10 @@ impl Dispatcher {
                     is_parked: channel.is_parked,
                 });
                 if channel.is_parked {
+                    let backlog = &mut self.backlogs[turn.path.to];
                     match turn.route.timer {
-                        Some(_) => self.parked_timers += 1,
-                        None => self.parked_messages += channel.queue.len(),
+                        Some(_) => backlog.parked_timers += 1,
+                        None => backlog.parked_messages += channel.queue.len(),
                     }
                     return;
                 }
@@ -441,22 +507,23 @@ impl Dispatcher {
 
     fn make_ready(&mut self, ready: Ready) {
         let (mut time, number) = (self.virtual_time + 1, self.next_number());
-        let to = match &ready {
-            Ready::Link(to) => to,
-            Ready::Channel(Turn { route, .. }) => {
-                self.ready_timers += usize::from(route.timer.is_some());
-                if let Some(sender) = self.senders.get_mut(&route.sender) {
+        let (to, path) = match &ready {
+            Ready::Link(id) => (&id.to, id.path),
+            Ready::Channel(Turn { route, path, .. }) => {
+                let backlog = &mut self.backlogs[path.to];
+                backlog.ready_timers += usize::from(route.timer.is_some());
+                if let Some(sender) = backlog.senders.get_mut(&route.sender) {
                     time = time.max(sender.virtual_time + 1);
                     sender.virtual_time = time;
                 }
-                &route.to
+                (&route.to, *path)
             }
         };
-        self.lane(to).ready.insert((time, number), ready);
+        self.lane(to, path).ready.insert((time, number), ready);
     }
 
-    fn lane(&mut self, to: &Address) -> &mut Lane {
-        self.lanes.entry(to.0.clone()).or_default()
+    fn lane(&mut self, to: &Address, path: Path) -> &mut Lane {
+        self.lanes.entry((to.0.clone(), path)).or_default()
     }
 
     const fn next_number(&mut self) -> u64 {

@@ -1,8 +1,9 @@
 //! Reads the history of an entity and the keys of a type from the store, on any node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::SystemTime;
 
+use futures::future::try_join_all;
 use greenroom::codec::{self, CodecError};
 
 use super::client::{CommandError, DurableEntities, key_text};
@@ -106,8 +107,23 @@ impl<E: DurableEntity> DurableEntities<E> {
 impl EntityRuntime {
     /// Reads from the store, including all acknowledged writes.
     pub(super) async fn read(&self, name: &str, scans: &[Scan]) -> Result<Vec<Page>, CommandError> {
-        let pages = self.0.store.read(name, scans).await;
-        pages.map_err(|error| CommandError::Unavailable(error.to_string()))
+        let mut calls = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+        for (index, scan) in scans.iter().enumerate() {
+            let partition = self.0.partitions.of_shard(scan.shard);
+            calls
+                .entry(partition)
+                .or_default()
+                .extend([(index, scan.clone())]);
+        }
+        let (indexes, calls): (Vec<_>, Vec<_>) = calls.into_values().unzip();
+        let calls: Vec<_> = calls.iter().map(|it| self.0.store.read(name, it)).collect();
+        let pages = try_join_all(calls).await;
+        let pages = pages.map_err(|error| CommandError::Unavailable(error.to_string()))?;
+        let pages = indexes
+            .into_iter()
+            .flatten()
+            .zip(pages.into_iter().flatten());
+        Ok(pages.collect::<BTreeMap<_, _>>().into_values().collect())
     }
 
     /// Returns the records of each of `scans`, until it is complete or has at least `limit`.
@@ -197,7 +213,10 @@ impl EntityRuntime {
                 limit: limit - listings.len(),
                 sequence: None,
             };
-            let scans: Vec<_> = (shard..shard_count).take(width).map(scan).collect();
+            // A page must not depend on a further partition unless it needs keys from there.
+            let partition = |shard| self.0.partitions.of_shard(shard);
+            let shards = (shard..shard_count).take_while(|it| partition(*it) == partition(shard));
+            let scans: Vec<_> = shards.take(width).map(scan).collect();
             for page in self.read(name, &scans).await? {
                 if let Some((last, _)) = page.records.last() {
                     keys.start = successor(last);

@@ -6,6 +6,9 @@
 //! writes of all shards in one request (group commit), and then releases their replies. A write
 //! whose outcome is unknown is repeated until it is known, which its sequence number makes safe. So
 //! the state in memory stays valid until the store names another owner.
+//!
+//! Each task that waits for the store runs once for each of its partitions, and shares no limit
+//! with the others. So a partition that fails or hangs holds up only its own shards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,6 +22,7 @@ use tokio::time::Instant;
 use super::config::DurableConfig;
 use super::dispatcher::Dispatcher;
 use super::instance::Factory;
+use super::partitions::Partitions;
 use super::projection::Running;
 use super::reader::Read;
 use super::records::{CallId, MessageId, ShardKey};
@@ -28,7 +32,7 @@ use super::shard::{Call, Commit, Ownership, Shard, WRITE_OVERHEAD, Waiter};
 use super::wire::Refusal;
 use crate::host::WarningLimiter;
 
-/// The size of the unacknowledged writes at which entities wait before their next command.
+/// The size of a partition's unacknowledged writes at which its entities wait before a command.
 pub(super) const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,31 +53,42 @@ pub(super) struct Host {
 /// Each wakes the task of the same name.
 #[derive(Default)]
 pub(super) struct Wakers {
+    pub(super) expiry: Notify,
+    pub(super) delivery: Notify,
+    pub(super) partitions: Vec<PartitionWakers>,
+}
+
+#[derive(Default)]
+pub(super) struct PartitionWakers {
     pub(super) opener: Notify,
     pub(super) writer: Notify,
     pub(super) reader: Notify,
-    pub(super) expiry: Notify,
     pub(super) timers: Notify,
-    pub(super) delivery: Notify,
     /// Wakes the tasks of all projections.
     pub(super) projections: Notify,
 }
 
-pub(super) struct State {
-    pub(super) shards: BTreeMap<u32, Shard>,
+/// The work that waits for one partition of the store.
+#[derive(Default)]
+pub(super) struct Partition {
     /// The shards that have unacknowledged writes, in the order in which they are served.
     pub(super) dirty: VecDeque<u32>,
     pub(super) unwritten_size: usize,
     /// Why the last write failed.
     pub(super) outage: Option<String>,
     pub(super) reads: VecDeque<Read>,
+    /// The due time that the timer task waits for, if any. An earlier timer must wake it.
+    pub(super) timers_wake_at: Option<u64>,
+    pub(super) timers_need_room: bool,
+}
+
+pub(super) struct State {
+    pub(super) shards: BTreeMap<u32, Shard>,
+    pub(super) partitions: Vec<Partition>,
     pub(super) dispatcher: Dispatcher,
     /// The latest deadline among the forgotten calls of each session, and when it was set. A call
     /// with an earlier one has timed out, whatever the clocks of the two nodes say.
     pub(super) expired_sessions: BTreeMap<u64, (u64, Duration)>,
-    /// The due time that the timer task waits for. An earlier timer must wake it.
-    pub(super) timers_wake_at: u64,
-    pub(super) timers_need_room: bool,
     /// The projections that this node runs.
     pub(super) projections: BTreeMap<Arc<str>, Running>,
     pub(super) counters: Counters,
@@ -101,12 +116,19 @@ impl State {
     pub(super) fn remove_shards(&mut self, is_lost: impl Fn(&Shard) -> bool) -> Vec<Waiter> {
         let lost: BTreeMap<_, _> = self.shards.extract_if(.., |_, it| is_lost(it)).collect();
         if !lost.is_empty() {
-            self.dirty.retain(|shard| !lost.contains_key(shard));
+            for partition in &mut self.partitions {
+                partition.dirty.retain(|shard| !lost.contains_key(shard));
+            }
             self.dispatcher.remove_shards(|it| lost.contains_key(&it));
         }
-        let batches = lost.into_values().flat_map(|shard| shard.batches);
-        let batches = batches.inspect(|batch| self.unwritten_size -= batch.size);
-        batches.flat_map(|batch| batch.waiters).collect()
+        let mut waiters = Vec::new();
+        for shard in lost.into_values() {
+            for batch in shard.batches {
+                self.partitions[shard.partition].unwritten_size -= batch.size;
+                waiters.extend(batch.waiters);
+            }
+        }
+        waiters
     }
 }
 
@@ -121,30 +143,38 @@ impl Host {
         config: DurableConfig,
         factory: Box<Factory>,
     ) -> Self {
+        let partitions = &runtime.0.partitions;
         Self {
             name: name.into(),
             runtime: runtime.clone(),
             factory,
             state: Mutex::new(State {
                 shards: BTreeMap::new(),
-                dirty: VecDeque::new(),
-                unwritten_size: 0,
-                outage: None,
-                reads: VecDeque::new(),
-                dispatcher: Dispatcher::new(config.clone()),
+                partitions: partitions.defaults(),
+                dispatcher: Dispatcher::new(config.clone(), partitions),
                 expired_sessions: BTreeMap::new(),
-                timers_wake_at: u64::MAX,
-                timers_need_room: false,
                 projections: BTreeMap::new(),
                 counters: Counters::default(),
                 warnings: WarningLimiter::new(WARNING_INTERVAL),
             }),
             config,
             changed: Notify::new(),
-            wake: Wakers::default(),
+            wake: Wakers {
+                partitions: partitions.defaults(),
+                ..Wakers::default()
+            },
             started_at: Instant::now(),
             next_message: AtomicU64::new(1),
         }
+    }
+
+    pub(super) fn partitions(&self) -> &Partitions {
+        &self.runtime.0.partitions
+    }
+
+    /// Returns the wakers of the tasks that serve `shard`.
+    pub(super) fn wakers(&self, shard: u32) -> &PartitionWakers {
+        &self.wake.partitions[self.partitions().of_shard(shard)]
     }
 
     pub(super) fn uptime(&self) -> Duration {
@@ -192,9 +222,11 @@ impl Host {
         let state = self.state.lock();
         let shard = state.shards.get(&shard);
         let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;
+        let partition = &state.partitions[shard.partition];
+        let has_room = partition.unwritten_size < MAX_UNWRITTEN_SIZE;
         let error = match shard.is_open {
-            true if state.unwritten_size < MAX_UNWRITTEN_SIZE => return Some(Ok(shard.ownership)),
-            true => state.outage.clone(),
+            true if has_room => return Some(Ok(shard.ownership)),
+            true => partition.outage.clone(),
             false => shard.error.clone(),
         };
         error.map(|error| Err(Refusal::Unavailable(error)))
@@ -246,18 +278,22 @@ impl Host {
     }
 
     /// Adds the commit of an entity to the next write, and returns its sequence number.
-    /// `backlog_factor` multiplies the limit of undelivered messages.
+    /// The handler of a message has twice the limit of undelivered messages.
     pub(super) fn commit(
         &self,
         ownership: Ownership,
         commit: Commit,
-        backlog_factor: usize,
+        is_message: bool,
     ) -> Result<u64, Refusal> {
-        let mut state = self.state.lock();
+        let (mut state, backlog_factor) = (self.state.lock(), 1 + usize::from(is_message));
         let mut routes = commit.messages.iter().map(|(route, _)| route);
         if let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor)) {
             state.counters.refusals += 1;
-            return Err(Refusal::Overloaded(format!(
+            let refusal = match is_message && state.dispatcher.is_unavailable(&route.to) {
+                true => Refusal::Blocked,
+                false => Refusal::Overloaded,
+            };
+            return Err(refusal(format!(
                 "the backlog has no room for a message from {}/{} to {}; look for slow recipients \
                  and parked messages, or raise `max_backlog`",
                 self.name, route.sender, route.to
@@ -294,11 +330,11 @@ impl Host {
         }
         let was_clean = shard.batches.is_empty();
         let growth = shard.push(commit, self.runtime.0.store.max_write_size());
-        let sequence = shard.last_sequence();
-        state.unwritten_size += growth;
+        let (sequence, partition) = (shard.last_sequence(), shard.partition);
+        state.partitions[partition].unwritten_size += growth;
         if was_clean {
-            state.dirty.push_back(ownership.shard);
-            self.wake.writer.notify_one();
+            state.partitions[partition].dirty.push_back(ownership.shard);
+            self.wake.partitions[partition].writer.notify_one();
         }
         for route in &removed_timers {
             state.dispatcher.remove_first(route);

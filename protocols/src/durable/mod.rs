@@ -16,6 +16,7 @@ mod host;
 mod instance;
 mod opener;
 mod parked;
+mod partitions;
 mod projection;
 mod reader;
 mod records;

@@ -26,13 +26,17 @@ const PAGE_LEN: usize = 1_000;
 const QUIET_ATTEMPTS: u32 = 8;
 
 impl Host {
-    pub(super) async fn run_opener(self: Arc<Self>) -> Infallible {
+    pub(super) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS);
         loop {
             let moved = pin!(self.runtime.0.sharding.routes_changed());
-            let claims = self.follow_routes();
+            let claims = self.follow_routes(partition);
             if claims.is_empty() {
-                select(moved, pin!(self.wake.opener.notified())).await;
+                select(
+                    moved,
+                    pin!(self.wake.partitions[partition].opener.notified()),
+                )
+                .await;
             } else if self.open(&claims, retry.retries()).await {
                 retry.reset();
             } else {
@@ -41,31 +45,35 @@ impl Host {
         }
     }
 
-    /// Makes the shards match the routes, and returns some of those that are not open yet.
+    /// Makes the shards of `partition` match the routes, and returns some that are not open yet.
     ///
     /// A shard is kept while the lease is lapsed, because the lease may be renewed. Its entities
     /// handle nothing meanwhile, and the store fences its writes.
-    fn follow_routes(&self) -> Vec<(u32, Owner)> {
+    fn follow_routes(&self, partition: usize) -> Vec<(u32, Owner)> {
         let runtime = &self.runtime.0;
         let epochs = runtime.sharding.assigned_epochs(&self.name);
         let mut state = self.state.lock();
-        let waiters = state.remove_shards(|Shard { ownership, .. }| {
-            epochs[ownership.shard as usize] != Some(ownership.owner.epoch)
+        let waiters = state.remove_shards(|it| {
+            let Ownership { shard, owner, .. } = it.ownership;
+            it.partition == partition && epochs[shard as usize] != Some(owner.epoch)
         });
         for (shard, epoch) in (0..).zip(epochs).filter_map(|(i, it)| Some((i, it?))) {
-            state.shards.entry(shard).or_insert_with(|| {
-                let token = runtime.sharding.unique_number(&runtime.system);
-                Shard::new(shard, Owner { epoch, token })
-            });
+            if runtime.partitions.of_shard(shard) == partition {
+                state.shards.entry(shard).or_insert_with(|| {
+                    let token = runtime.sharding.unique_number(&runtime.system);
+                    Shard::new(shard, partition, Owner { epoch, token })
+                });
+            }
         }
-        let mut closed: Vec<_> = state.shards.values().filter(|it| !it.is_open).collect();
+        let is_closed = |it: &&Shard| it.partition == partition && !it.is_open;
+        let mut closed: Vec<_> = state.shards.values().filter(is_closed).collect();
         // Shards that cannot be opened must not keep the others from their first attempt.
         closed.sort_by_key(|shard| shard.error.is_some());
         let claim = |it: &Shard| (it.ownership.shard, it.ownership.owner);
         let claims = closed.into_iter().take(PAGE_LEN).map(claim).collect();
         drop(state);
         self.changed.notify_waiters();
-        self.wake.projections.notify_waiters();
+        self.wake.partitions[partition].projections.notify_waiters();
         waiters.into_iter().for_each(|it| it(Err(not_owned())));
         claims
     }
@@ -124,7 +132,8 @@ impl Host {
 
     /// Reads the cursors, calls and undelivered messages of a claimed shard, and opens it.
     async fn load(&self, ownership: Ownership) -> Result<(), Refusal> {
-        let mut shard = Shard::new(ownership.shard, ownership.owner);
+        let partition = self.partitions().of_shard(ownership.shard);
+        let mut shard = Shard::new(ownership.shard, partition, ownership.owner);
         (shard.ownership, shard.acknowledged) = (ownership, ownership.first_sequence);
         self.state.lock().shard(ownership)?.acknowledged = shard.acknowledged;
         let (mut keys, mut messages) = (ShardKey::all(), Vec::new());
@@ -176,8 +185,9 @@ impl Host {
         // Before the first trim, which must not overtake them.
         self.register_projections(&mut state, ownership);
         drop(state);
-        self.wake.projections.notify_waiters();
-        for waker in [&self.wake.expiry, &self.wake.timers, &self.wake.delivery] {
+        let wakers = &self.wake.partitions[partition];
+        wakers.projections.notify_waiters();
+        for waker in [&self.wake.expiry, &wakers.timers, &self.wake.delivery] {
             waker.notify_one();
         }
         self.changed.notify_waiters();

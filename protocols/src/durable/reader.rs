@@ -1,6 +1,7 @@
 //! The task of a [`Host`] that combines the reads of its entities into few requests to the store.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use super::records::successor;
 use super::shard::Ownership;
 use super::store::{Page, Rejection, Scan};
 use super::wire::Refusal;
+use crate::journal::StorageError;
 
 /// The most scans in one request to the store.
 pub(super) const MAX_SCANS: usize = 256;
@@ -67,49 +69,63 @@ impl Host {
             sequence: Some(state.shard(ownership)?.acknowledged),
         };
         let (sender, receiver) = oneshot::channel();
-        state.reads.push_back((scan, sender));
-        self.wake.reader.notify_one();
+        let partition = self.partitions().of_shard(ownership.shard);
+        state.partitions[partition].reads.push_back((scan, sender));
+        self.wake.partitions[partition].reader.notify_one();
         Ok(receiver)
     }
 
-    pub(super) async fn run_reader(self: Arc<Self>) -> Infallible {
+    pub(super) async fn run_reader(self: Arc<Self>, partition: usize) -> Infallible {
         loop {
             let (scans, senders): (Vec<_>, Vec<_>) = {
-                let reads = &mut self.state.lock().reads;
+                let reads = &mut self.state.lock().partitions[partition].reads;
                 reads.drain(..reads.len().min(MAX_SCANS)).unzip()
             };
             if scans.is_empty() {
-                self.wake.reader.notified().await;
+                self.wake.partitions[partition].reader.notified().await;
                 tokio::task::yield_now().await;
                 continue;
             }
-            match self.runtime.0.store.read(&self.name, &scans).await {
-                Ok(pages) => {
-                    let reads = scans.into_iter().zip(senders);
-                    reads
-                        .zip(pages)
-                        .for_each(|(read, page)| self.on_page(read, page));
-                }
-                Err(error) => {
-                    let refusal = Refusal::Unavailable(self.describe_error("read", error));
-                    let waiting = std::mem::take(&mut self.state.lock().reads);
-                    for sender in senders
-                        .into_iter()
-                        .chain(waiting.into_iter().map(|it| it.1))
-                    {
-                        drop(sender.send(Err(refusal.clone())));
-                    }
-                }
+            let pages = self.runtime.0.store.read(&self.name, &scans).await;
+            let reads = scans.into_iter().zip(senders);
+            match pages {
+                Ok(pages) => reads
+                    .zip(pages)
+                    .for_each(|(read, page)| self.on_page(partition, read, page)),
+                Err(error) => self.on_read_failed(partition, reads.collect(), error),
             }
         }
     }
 
-    fn on_page(&self, (scan, sender): Read, page: Page) {
+    /// Fails `reads` and those that wait. If shards have moved, only their reads fail, and they are
+    /// closed, because each later read would again fail those of other shards with it.
+    fn on_read_failed(&self, partition: usize, mut reads: Vec<Read>, error: StorageError) {
+        let (mut state, mut waiters) = (self.state.lock(), Vec::new());
+        reads.extend(state.partitions[partition].reads.drain(..));
+        if let Some(&Rejection::Moved(first)) = error.source().and_then(|it| it.downcast_ref())
+            && reads.iter().any(|(scan, _)| scan.shard >= first)
+        {
+            let others = reads.extract_if(.., |(scan, _)| scan.shard < first);
+            state.partitions[partition].reads.extend(others);
+            waiters =
+                state.remove_shards(|it| it.partition == partition && it.ownership.shard >= first);
+            self.wake.partitions[partition].opener.notify_one();
+        }
+        drop(state);
+        let refusal = Refusal::Unavailable(self.describe_error("read", error));
+        waiters.into_iter().for_each(|it| it(Err(refusal.clone())));
+        for (_, sender) in reads {
+            drop(sender.send(Err(refusal.clone())));
+        }
+    }
+
+    fn on_page(&self, partition: usize, (scan, sender): Read, page: Page) {
         if Some(page.sequence) < scan.sequence {
             let text = self.on_lost_writes("read", scan.shard, Rejection::Gap(page.sequence));
             drop(sender.send(Err(Refusal::Unavailable(text))));
         } else if page.records.is_empty() && page.has_more {
-            self.state.lock().reads.push_back((scan, sender));
+            let reads = &mut self.state.lock().partitions[partition].reads;
+            reads.push_back((scan, sender));
         } else {
             drop(sender.send(Ok(page)));
         }

@@ -27,6 +27,7 @@ use super::context::SAGA_INPUT_VERSION;
 use super::entity::DurableEntity;
 use super::host::Host;
 use super::instance::{Factory, erase};
+use super::partitions::Partitions;
 use super::records::CallId;
 use super::schedule::millis;
 use super::store::EntityStore;
@@ -48,6 +49,7 @@ pub(super) struct Shared {
     pub(super) system: System,
     pub(super) sharding: Sharding,
     pub(super) store: Arc<dyn EntityStore>,
+    pub(super) partitions: Partitions,
     registry: RwLock<Registry>,
     /// Held while an entity type is added or replaced.
     starting: tokio::sync::Mutex<()>,
@@ -92,6 +94,7 @@ impl EntityRuntime {
         let runtime = Self(Arc::new(Shared {
             system: system.clone(),
             sharding: sharding.clone(),
+            partitions: Partitions::new(&*store, sharding.shard_count()),
             store,
             registry: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
@@ -172,14 +175,16 @@ impl EntityRuntime {
 
     fn spawn_tasks(&self, host: &Arc<Host>, entities: &Entities<String, Request>) {
         let host = || Arc::clone(host);
-        let tasks: [BoxFuture<'static, Infallible>; 6] = [
-            host().run_opener().boxed(),
-            host().run_writer().boxed(),
-            host().run_reader().boxed(),
-            host().run_expiry().boxed(),
-            host().run_timers().boxed(),
-            host().run_delivery().boxed(),
-        ];
+        let mut tasks = Vec::new();
+        for partition in 0..self.0.partitions.count() {
+            tasks.extend([
+                host().run_opener(partition).boxed(),
+                host().run_writer(partition).boxed(),
+                host().run_reader(partition).boxed(),
+                host().run_timers(partition).boxed(),
+            ]);
+        }
+        tasks.extend([host().run_expiry().boxed(), host().run_delivery().boxed()]);
         for task in tasks {
             self.spawn_task(entities, task);
         }

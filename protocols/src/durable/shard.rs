@@ -152,6 +152,8 @@ pub(super) struct Call {
 
 pub(super) struct Shard {
     pub(super) ownership: Ownership,
+    /// The partition of the store that has the shard.
+    pub(super) partition: usize,
     /// Whether the shard is claimed, and its calls and messages are loaded.
     pub(super) is_open: bool,
     /// Why the last attempt to open the shard failed.
@@ -169,13 +171,14 @@ pub(super) struct Shard {
 }
 
 impl Shard {
-    pub(super) fn new(shard: u32, owner: Owner) -> Self {
+    pub(super) fn new(shard: u32, partition: usize, owner: Owner) -> Self {
         Self {
             ownership: Ownership {
                 shard,
                 owner,
                 first_sequence: 0,
             },
+            partition,
             is_open: false,
             error: None,
             acknowledged: 0,

@@ -66,6 +66,7 @@ impl Host {
             .filter_map(|it| Some(it.next_due?.due));
         let oldest = waiting.map(|(_, it, _)| it.since).chain(unread).min();
         let age = now.saturating_sub(oldest.unwrap_or(now));
+        let unwritten: usize = state.partitions.iter().map(|it| it.unwritten_size).sum();
         let parked: usize = state.shards.values().map(|it| it.parked.len()).sum();
         let cursors = state.shards.values().flat_map(|it| it.cursors.keys());
         let absent: BTreeSet<_> = cursors
@@ -83,7 +84,7 @@ impl Host {
             /// Projections that are registered in this node's shards, but that it does not run.
             "greenroom_entity_absent_projections" => absent.len(),
             /// The size of the commits that are not durable yet.
-            "greenroom_entity_unwritten_bytes" => state.unwritten_size,
+            "greenroom_entity_unwritten_bytes" => unwritten,
             /// Commits of commands, messages and timers.
             "greenroom_entity_commits_total" => state.counters.commits,
             /// Repeated commands that got their stored reply.

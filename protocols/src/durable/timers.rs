@@ -23,13 +23,13 @@ const CLOCK_CHECK_INTERVAL: u64 = 1_000;
 const MIN_PAGE_LEN: usize = 64;
 
 impl Host {
-    pub(super) async fn run_timers(self: Arc<Self>) -> Infallible {
+    pub(super) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS);
         loop {
             let now = self.wall_time();
-            let (due, limit, wake_at) = self.state.lock().take_due(now);
+            let (due, limit, wake_at) = self.state.lock().take_due(partition, now);
             if due.is_empty() {
-                let woken = self.wake.timers.notified();
+                let woken = self.wake.partitions[partition].timers.notified();
                 match wake_at {
                     None => woken.await,
                     Some(wake_at) => {
@@ -135,14 +135,21 @@ impl Host {
 impl State {
     /// Returns the shards to read with their first positions, how many entries to read from each,
     /// and the next due time. The caller must restore the shards' `next_due`.
-    fn take_due(&mut self, now: u64) -> (Vec<(Ownership, Position)>, usize, Option<u64>) {
-        let wanted = self.dispatcher.timers_wanted();
-        let shards = self.shards.values_mut();
+    fn take_due(
+        &mut self,
+        partition: usize,
+        now: u64,
+    ) -> (Vec<(Ownership, Position)>, usize, Option<u64>) {
+        let wanted = self.dispatcher.timers_wanted(partition);
+        let shards = self
+            .shards
+            .values_mut()
+            .filter(|it| it.partition == partition);
         let shards = shards.filter_map(|shard| Some((shard.next_due?, shard)));
         let (mut due, later): (Vec<_>, Vec<_>) = shards.partition(|(next, _)| next.due <= now);
         let wake_at = later.iter().map(|(next, _)| next.due).min();
-        self.timers_wake_at = wake_at.unwrap_or(u64::MAX);
-        self.timers_need_room = wanted == 0 && !due.is_empty();
+        self.partitions[partition].timers_wake_at = wake_at;
+        self.partitions[partition].timers_need_room = wanted == 0 && !due.is_empty();
         due.sort_by_key(|(next, _)| *next);
         due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
         let limit = wanted / due.len().max(1);

@@ -109,6 +109,9 @@ pub(super) enum Refusal {
     Failed(String),
     /// The request ID was used for another command.
     Conflict,
+    /// Like `Overloaded`, but the handler of a message found no room because of an outage. Unlike
+    /// other overload, that never parks the message.
+    Blocked(String),
 }
 
 impl Refusal {
@@ -122,7 +125,8 @@ impl Refusal {
 
     pub(super) fn text(&self) -> &str {
         match self {
-            Self::Unavailable(text) | Self::Overloaded(text) | Self::Failed(text) => text,
+            Self::Unavailable(text) | Self::Failed(text) => text,
+            Self::Overloaded(text) | Self::Blocked(text) => text,
             Self::Conflict => "the request ID was used for another command",
         }
     }

@@ -26,12 +26,13 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 
 impl Host {
-    pub(super) async fn run_writer(self: Arc<Self>) -> Infallible {
+    pub(super) async fn run_writer(self: Arc<Self>, partition: usize) -> Infallible {
         let (store, mut retry) = (&self.runtime.0.store, Retry::new(RETRY_DELAYS));
         loop {
-            let writes = self.state.lock().seal_writes(store.max_write_size());
+            let max_size = store.max_write_size();
+            let writes = self.state.lock().seal_writes(partition, max_size);
             if writes.is_empty() {
-                self.wake.writer.notified().await;
+                self.wake.partitions[partition].writer.notified().await;
                 // Lets the entities that are about to run join this write.
                 tokio::task::yield_now().await;
                 continue;
@@ -39,10 +40,10 @@ impl Host {
             match store.write(&self.name, &writes).await {
                 Ok(results) => {
                     retry.reset();
-                    self.on_written(&writes, results);
+                    self.on_written(partition, &writes, results);
                 }
                 Err(error) => {
-                    self.on_outage(self.describe_error("write", error));
+                    self.on_outage(partition, self.describe_error("write", error));
                     retry.wait().await;
                 }
             }
@@ -73,11 +74,16 @@ impl Host {
         self.describe_error(action, error)
     }
 
-    fn on_written(&self, writes: &[Arc<ShardWrite>], results: Vec<Result<(), Rejection>>) {
+    fn on_written(
+        &self,
+        partition: usize,
+        writes: &[Arc<ShardWrite>],
+        results: Vec<Result<(), Rejection>>,
+    ) {
         let (mut durable, mut lost, mut gap) = (Vec::new(), Vec::new(), None);
         let mut state = self.state.lock();
-        let was_full = state.unwritten_size >= MAX_UNWRITTEN_SIZE;
-        state.outage = None;
+        let was_full = state.partitions[partition].unwritten_size >= MAX_UNWRITTEN_SIZE;
+        state.partitions[partition].outage = None;
         for (write, result) in writes.iter().zip(results) {
             let Err(rejection) = result else {
                 self.acknowledge(&mut state, write, &mut durable);
@@ -87,7 +93,7 @@ impl Host {
             if matches!(rejection, Rejection::Gap(_)) {
                 gap = Some((write.shard, rejection));
             }
-            self.wake.opener.notify_one();
+            self.wake.partitions[partition].opener.notify_one();
         }
         drop(state);
         if let Some((shard, rejection)) = gap {
@@ -108,6 +114,7 @@ impl Host {
         let Some(batch) = shard.batches.pop_front() else {
             return;
         };
+        let partition = &mut state.partitions[shard.partition];
         shard.acknowledged = write.sequence;
         if shard.feed.durable < batch.feed_end {
             shard.feed.durable = batch.feed_end;
@@ -115,18 +122,18 @@ impl Host {
         }
         if let Some(position) = batch.first_due {
             lower(&mut shard.next_due, position);
-            if position.due < state.timers_wake_at {
-                self.wake.timers.notify_one();
+            if partition.timers_wake_at.is_none_or(|it| position.due < it) {
+                self.wake.partitions[shard.partition].timers.notify_one();
             }
         }
         // The writes were taken from the front. A shard with more goes to the back.
-        if let Some(index) = state.dirty.iter().position(|it| *it == write.shard) {
-            state.dirty.remove(index);
+        if let Some(index) = partition.dirty.iter().position(|it| *it == write.shard) {
+            partition.dirty.remove(index);
         }
         if !shard.batches.is_empty() {
-            state.dirty.push_back(write.shard);
+            partition.dirty.push_back(write.shard);
         }
-        state.unwritten_size -= batch.size;
+        partition.unwritten_size -= batch.size;
         waiters.extend(batch.waiters);
         if !batch.messages.is_empty() {
             self.wake.delivery.notify_one();
@@ -136,12 +143,16 @@ impl Host {
         }
     }
 
-    /// Tells all callers why they have no reply. They ask again, while the writes are repeated.
-    fn on_outage(&self, error: String) {
+    /// Tells the callers why they have no reply. They ask again, while the writes are repeated.
+    fn on_outage(&self, partition: usize, error: String) {
         let mut state = self.state.lock();
-        let batches = state.shards.values_mut().flat_map(|it| &mut it.batches);
+        let shards = state
+            .shards
+            .values_mut()
+            .filter(|it| it.partition == partition);
+        let batches = shards.flat_map(|it| &mut it.batches);
         let waiters: Vec<_> = batches.flat_map(|it| it.waiters.drain(..)).collect();
-        state.outage = Some(error.clone());
+        state.partitions[partition].outage = Some(error.clone());
         drop(state);
         self.changed.notify_waiters();
         let refusal = Refusal::Unavailable(error);
@@ -187,10 +198,10 @@ impl Host {
 }
 
 impl State {
-    /// Returns the next write of as many shards as fit into `max_size`.
-    fn seal_writes(&mut self, max_size: usize) -> Vec<Arc<ShardWrite>> {
+    /// Returns the next write of as many shards of `partition` as fit into `max_size`.
+    fn seal_writes(&mut self, partition: usize, max_size: usize) -> Vec<Arc<ShardWrite>> {
         let (mut writes, mut size) = (Vec::new(), 0);
-        for shard in &self.dirty {
+        for shard in &self.partitions[partition].dirty {
             let shard = self.shards.get_mut(shard);
             let Some(batch) = shard.and_then(|shard| shard.batches.front_mut()) else {
                 continue;

@@ -49,6 +49,12 @@ pub(crate) trait SharedStorage: Send + Sync + 'static {
 
     /// Like [`Storage::read_each`](super::Storage::read_each). Linearizable.
     fn read_each(&self, keys: Vec<RecordKey>) -> BoxFuture<'_, Result<Records, StorageError>>;
+
+    /// If the journals are divided by shard, returns the number of the database that has `shard`,
+    /// and the storage for the journals that belong to it.
+    fn for_shard(&self, _shard: u32) -> Option<(usize, Arc<dyn SharedStorage>)> {
+        None
+    }
 }
 
 impl dyn SharedStorage {

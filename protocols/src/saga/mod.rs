@@ -32,6 +32,7 @@ pub use history::{HistoryEvent, HistoryEventKind};
 pub(crate) use orchestrator_actor::OutcomeCounts;
 pub use orchestrator_actor::{ActiveSaga, SagaState};
 pub use orchestrator_handle::{Orchestrator, SagaError};
+pub(crate) use sharded::shard_of_saga;
 pub use sharded::{AnySagas, Sagas};
 pub use step_context::{StepContext, StepError};
 pub use store::{SagaStore, SagaStoreCommand, SagaStoreState};

@@ -10,6 +10,7 @@
 //! A new token also rejects the delayed writes of an earlier orchestrator under the same lease, and
 //! stays valid if the shard map and the store are restored independently.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::marker::PhantomData;
@@ -67,6 +68,16 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a request is retried. It outlasts an election and the expiry of a lease.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Returns the shard in which `partition` runs and is stored.
+fn shard_of_partition(partition: u32, shard_count: u32) -> u32 {
+    shard_of(&partition.to_string(), shard_count)
+}
+
+/// Returns the shard in which the saga `id` runs and is stored.
+pub(crate) fn shard_of_saga(id: &str, shard_count: u32) -> u32 {
+    shard_of_partition(shard_of(id, PARTITIONS), shard_count)
+}
+
 /// A handle to the sagas of one [`SagaDefinition`] in a whole cluster. Cheap to clone.
 ///
 /// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
@@ -99,9 +110,11 @@ struct Shared {
     version: u32,
     sharding: Sharding,
     partitions: Entities<u32, PartitionMsg>,
-    store: SagaStore,
+    /// The number of the database and the store of each partition.
+    stores: Vec<(usize, SagaStore)>,
     counts: Arc<OutcomeCounts>,
-    admission: Arc<Admission>,
+    /// By database, because calls that wait for one would take the slots of the others.
+    admissions: BTreeMap<usize, Arc<Admission>>,
     activator: OnceLock<ActorRef<ActivatorMsg>>,
     /// Notified by a partition that is not running its sagas.
     needs_wake: Arc<Notify>,
@@ -120,12 +133,22 @@ impl Shared {
             let version = definitions[0].version;
             let counts = Arc::<OutcomeCounts>::default();
             let needs_wake = Arc::<Notify>::default();
+            let locate = |partition| {
+                let shard = shard_of_partition(partition, sharding.shard_count());
+                let located = store.0.for_shard(shard);
+                located.map_or_else(
+                    || (0, store.clone()),
+                    |(database, it)| (database, SagaStore(it)),
+                )
+            };
+            let stores: Vec<_> = (0..PARTITIONS).map(locate).collect();
             let factory = {
                 let needs_wake = Arc::clone(&needs_wake);
-                let (name, store, counts) = (name.to_owned(), store.clone(), Arc::clone(&counts));
+                let (name, stores, counts) = (name.to_owned(), stores.clone(), Arc::clone(&counts));
                 move |partition: &u32, lease| {
                     let (journal, counts) = (journal_name(&name, *partition), Arc::clone(&counts));
-                    let (store, needs_wake) = (store.clone(), Arc::clone(&needs_wake));
+                    let (_, store) = stores[(partition % PARTITIONS) as usize].clone();
+                    let needs_wake = Arc::clone(&needs_wake);
                     Partition::new(
                         journal,
                         definitions.clone(),
@@ -142,9 +165,9 @@ impl Shared {
                 version,
                 sharding: sharding.clone(),
                 partitions: sharding.entities(&entity_type, factory).await?,
-                store: store.clone(),
+                admissions: stores.iter().map(|it| (it.0, Admission::new())).collect(),
+                stores,
                 counts,
-                admission: Admission::new(),
                 activator: OnceLock::new(),
                 needs_wake,
             });
@@ -199,7 +222,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     pub async fn start(&self, id: impl Into<String>, input: I) -> Result<(), SagaError> {
         let id = id.into();
         let record = self.encode(&id, &input)?;
-        let slot = self.shared.admission.admit().await?;
+        let slot = self.shared.admission(&id).admit().await?;
         Slot::hold(&mut Some(slot), self.submit(&id, &record)).await
     }
 
@@ -243,7 +266,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
         let id = id.into();
         let record = self.encode(&id, &input)?;
         let mut running = Running {
-            slot: Some(self.shared.admission.admit().await?),
+            slot: Some(self.shared.admission(&id).admit().await?),
             id: &id,
             shared: &self.shared,
         };
@@ -264,19 +287,26 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
 
 impl<I> Sagas<I> {
     /// Changes the [admission control](super#overload) of these sagas on this node. Calls that are
-    /// queued or running continue.
+    /// queued or running continue. With several databases, `config` applies to the sagas in each.
     ///
     /// # Errors
     ///
     /// Returns an error, and changes nothing, if `config` is invalid.
     pub fn set_admission(&self, config: &AdmissionConfig) -> Result<(), InvalidAdmissionConfig> {
-        self.shared.admission.configure(config)
+        let mut admissions = self.shared.admissions.values();
+        admissions.try_for_each(|it| it.configure(config))
     }
 
-    /// Returns the state of the [admission control](super#overload) on this node.
+    /// Returns the state of the [admission control](super#overload) on this node, summed over the
+    /// databases.
     #[must_use]
     pub fn admission(&self) -> AdmissionInfo {
-        self.shared.admission.info()
+        let infos = || self.shared.admissions.values().map(|it| it.info());
+        AdmissionInfo {
+            limit: infos().map(|it| it.limit).sum(),
+            queued: infos().map(|it| it.queued).sum(),
+            refused: infos().map(|it| it.refused).sum(),
+        }
     }
 
     /// Waits until the saga `id` has finished. Returns `None` if there is no such saga.
@@ -406,8 +436,9 @@ impl<I> Sagas<I> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn records(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
-        let Shared { name, store, .. } = &*self.shared;
+        let Shared { name, stores, .. } = &*self.shared;
         let read = |partition| async move {
+            let (_, store) = &stores[partition as usize];
             let journal = journal_name(name, partition);
             store.0.read_all(&journal, keyspace).await
         };
@@ -517,6 +548,11 @@ impl<I> Sagas<I> {
 }
 
 impl Shared {
+    fn admission(&self, id: &str) -> &Arc<Admission> {
+        let (database, _) = &self.stores[shard_of(id, PARTITIONS) as usize];
+        &self.admissions[database]
+    }
+
     fn local_partitions(&self) -> impl Iterator<Item = u32> {
         (0..PARTITIONS)
             .filter(|partition| self.sharding.is_local(self.partitions.name(), partition))

@@ -116,7 +116,9 @@ impl Host {
         for cursor in shard.cursors.values_mut() {
             if cursor.stored.offset < shard.feed.durable && cursor.behind_since.is_none() {
                 cursor.behind_since = Some(self.wall_time());
-                self.wake.projections.notify_waiters();
+                self.wake.partitions[shard.partition]
+                    .projections
+                    .notify_waiters();
             }
         }
     }
@@ -253,7 +255,7 @@ impl Host {
         }
         let commit = store(name, &cursor.stored);
         self.on_feed_grown(shard);
-        self.wake.projections.notify_waiters();
+        self.wakers(ownership.shard).projections.notify_waiters();
         self.push(state, ownership, commit).map(drop)
     }
 }

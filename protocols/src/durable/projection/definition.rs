@@ -163,7 +163,9 @@ impl<E: DurableEntity> Projection<E> {
     }
 
     /// Sets the most handlers that run at once on one node, each for other shards. In exactly-once
-    /// mode, each has a connection. Default: 64, or 2 in exactly-once mode.
+    /// mode, each has a connection. The limit applies to each
+    /// [partition](crate::durable::store::EntityStore::partition_of) of the store, so that one
+    /// which hangs holds up no other. Default: 64, or 2 in exactly-once mode.
     pub const fn concurrency(mut self, concurrency: usize) -> Self {
         self.definition.concurrency = concurrency;
         self
@@ -259,7 +261,11 @@ impl EntityRuntime {
         if !host.add_projection(&definition) {
             return Err("this node already runs it");
         }
-        self.spawn_task(&entities, Box::pin(host.run_projection(definition)));
+        let definition = Arc::new(definition);
+        for partition in 0..self.0.partitions.count() {
+            let task = Arc::clone(&host).run_projection(Arc::clone(&definition), partition);
+            self.spawn_task(&entities, Box::pin(task));
+        }
         Ok(())
     }
 }

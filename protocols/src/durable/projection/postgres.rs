@@ -109,7 +109,7 @@ impl Database {
         parts: &mut [Part],
     ) -> Result<bool, Failure> {
         let names = [&*host.name, &*definition.name];
-        let begin = self.begin(definition, names, parts);
+        let begin = self.begin(definition, host.partitions().count(), names, parts);
         let (transaction, checkpoints) = within(definition, begin).await?;
         let load = async |part: &mut Part| {
             let shard = u64::from(part.ownership.shard);
@@ -153,11 +153,13 @@ impl Database {
     async fn begin(
         &self,
         definition: &Definition,
+        partitions: usize,
         [entity_type, projection]: [&str; 2],
         parts: &[Part],
     ) -> Result<(Transaction, Vec<Checkpoint>), PostgresError> {
         let open = || async {
-            let mut pool = Pool::open(&self.postgres, definition.concurrency, LOCK_TIMEOUT).await?;
+            let size = definition.concurrency.saturating_mul(partitions);
+            let mut pool = Pool::open(&self.postgres, size, LOCK_TIMEOUT).await?;
             // The limit releases the locks of a frozen node, but a handler may wait as long.
             let idle = (definition.timeout.as_millis() + 1_000).min(i32::MAX as u128);
             pool.on_begin(&format!(

@@ -1,4 +1,4 @@
-//! The task of a [`Host`] that runs one projection for all its shards.
+//! The task of a [`Host`] that runs one projection for its shards in one partition of the store.
 //!
 //! # Design
 //!
@@ -57,12 +57,17 @@ impl Mode {
 }
 
 impl Host {
-    pub(super) async fn run_projection(self: Arc<Self>, definition: Definition) -> Infallible {
+    pub(super) async fn run_projection(
+        self: Arc<Self>,
+        definition: Arc<Definition>,
+        partition: usize,
+    ) -> Infallible {
+        let wake = &self.wake.partitions[partition].projections;
         let (mut running, mut last_shard) = (FuturesUnordered::new(), 0);
         loop {
-            let (changed, now) = (self.wake.projections.notified(), self.uptime());
+            let (changed, now) = (wake.notified(), self.uptime());
             let room = definition.concurrency - running.len();
-            let (rounds, retry_at) = self.plan(&definition, room, &mut last_shard);
+            let (rounds, retry_at) = self.plan(&definition, partition, room, &mut last_shard);
             running.extend(rounds.into_iter().map(|it| self.run_round(&definition, it)));
             let delay = async {
                 match retry_at {
@@ -83,12 +88,14 @@ impl Host {
     fn plan(
         &self,
         definition: &Definition,
+        partition: usize,
         room: usize,
         last_shard: &mut u32,
     ) -> (Vec<Vec<Part>>, Option<Duration>) {
         let (mut rounds, mut retry_at, now) = (Vec::<Vec<Part>>::new(), None, self.uptime());
         let (mut state, mut items_left) = (self.state.lock(), 0);
-        let mut shards: Vec<_> = state.shards.values_mut().collect();
+        let shards = state.shards.values_mut();
+        let mut shards: Vec<_> = shards.filter(|it| it.partition == partition).collect();
         let served = shards.partition_point(|it| it.ownership.shard <= *last_shard);
         shards.rotate_left(served);
         for Shard {

@@ -11,6 +11,7 @@ use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite};
 ///
 /// The store must be empty. The suite leaves data in it, under entity types whose names start with
 /// `conformance`. It does not test that writes survive a crash, or that calls fail in an outage.
+/// It uses 8 shards, which must be in one [partition](EntityStore::partition_of).
 ///
 /// # Panics
 ///

@@ -46,6 +46,15 @@ pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
     /// and value and 16 bytes per change. This limits the size of a commit.
     fn max_write_size(&self) -> usize;
 
+    /// Returns the *partition* of `shard`: a part of the store that can fail by itself, such as one
+    /// of several databases. Partitions are numbered from 0 without gaps, and must not change while
+    /// the store is open. Default: 0.
+    ///
+    /// Each call names shards of only one partition, and never waits for a call to another one.
+    fn partition_of(&self, _shard: u32) -> usize {
+        0
+    }
+
     /// Records a new owner for each of the shards in `claims`, and returns their sequence numbers.
     /// The records are durable, and earlier owners can no longer write.
     ///
@@ -140,4 +149,11 @@ pub enum Rejection {
     /// The shard has this sequence number, so earlier writes are missing.
     #[error("the store has lost acknowledged writes: the shard has only the first {0}")]
     Gap(u64),
+    /// The shards of the partition from this one on are no longer in the store. A read of one of
+    /// them fails with an error that has this rejection as its source.
+    #[error(
+        "shard {0} and the rest of its range have moved to another database; once the move is \
+         complete, restart this node with the new `postgres.databases`"
+    )]
+    Moved(u32),
 }

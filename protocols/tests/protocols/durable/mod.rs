@@ -1,6 +1,7 @@
 //! The stores of durable entities, and entities across releases.
 
 pub(crate) mod custom_store;
+mod partitions;
 
 use std::sync::Arc;
 
@@ -39,9 +40,17 @@ async fn start_log<A: StateMachine>(
 /// Starts a runtime with one shard. Its shard map is not kept, so each run has the same epoch, and
 /// `store` is all that a restart needs.
 pub(crate) async fn start_runtime(system: &System, store: Arc<dyn EntityStore>) -> EntityRuntime {
+    start_sharded_runtime(system, store, 1).await
+}
+
+async fn start_sharded_runtime(
+    system: &System,
+    store: Arc<dyn EntityStore>,
+    shard_count: u32,
+) -> EntityRuntime {
     let (node, log) = start_log(system, "shards", &MemoryDisk::default()).await;
     let config = ShardingConfig {
-        shard_count: 1,
+        shard_count,
         ..ShardingConfig::default()
     };
     let sharding = Sharding::builder(&node, "region").config(config);

@@ -1,0 +1,47 @@
+//! [`Partitions`]: the parts of a store that fail separately, and the shards in each.
+
+use std::sync::Arc;
+
+use greenroom_protocols_core::sharding::shard_of;
+
+use super::records::{Address, Destination};
+use super::store::EntityStore;
+use crate::saga::shard_of_saga;
+
+/// The [partition](EntityStore::partition_of) of each shard. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Partitions {
+    by_shard: Arc<[usize]>,
+    last: usize,
+}
+
+impl Partitions {
+    pub(super) fn new(store: &dyn EntityStore, shard_count: u32) -> Self {
+        let by_shard: Arc<[_]> = (0..shard_count).map(|it| store.partition_of(it)).collect();
+        let last = by_shard.iter().copied().max().unwrap_or(0);
+        Self { by_shard, last }
+    }
+
+    pub(super) const fn count(&self) -> usize {
+        self.last + 1
+    }
+
+    /// Returns a default value for each partition.
+    pub(super) fn defaults<T: Default>(&self) -> Vec<T> {
+        (0..self.count()).map(|_| T::default()).collect()
+    }
+
+    pub(super) fn of_shard(&self, shard: u32) -> usize {
+        self.by_shard.get(shard as usize).copied().unwrap_or(0)
+    }
+
+    /// Returns the partition that stores the entity or the saga `to`.
+    pub(super) fn of_recipient(&self, to: &Address) -> usize {
+        let shard_count = self.by_shard.len() as u32;
+        match to.0 {
+            _ if self.last == 0 => 0,
+            Destination::Entities(_) => self.of_shard(shard_of(&to.1, shard_count)),
+            Destination::Sagas(_) => self.of_shard(shard_of_saga(&to.1, shard_count)),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! A partition of a store that fails or hangs holds up no other.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::durable::store::{
+    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
+};
+use greenroom::durable::{DurableConfig, FeedItem, Projection, Schedule};
+use greenroom::journal::StorageError;
+use greenroom::prelude::*;
+use greenroom::testkit;
+use greenroom_protocols_core::sharding::shard_of;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::custom_store::CustomStore;
+use super::start_sharded_runtime;
+
+const SHARDS: u32 = 4;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A store with two partitions. During an outage, calls to the second fail after the given time.
+#[derive(Debug, Default)]
+struct Halves {
+    store: CustomStore,
+    outage: Mutex<Option<Duration>>,
+}
+
+impl Halves {
+    fn call<'a, T: 'a>(
+        &'a self,
+        shards: impl Iterator<Item = u32>,
+        call: impl FnOnce() -> StoreFuture<'a, T>,
+    ) -> StoreFuture<'a, T> {
+        let partitions: Vec<_> = shards.map(|it| self.partition_of(it)).collect();
+        assert!(partitions.iter().all(|it| *it == partitions[0]));
+        let Some(delay) = self.outage.lock().filter(|_| partitions[0] == 1) else {
+            return call();
+        };
+        Box::pin(async move {
+            sleep(delay).await;
+            Err(StorageError::new("the partition is down"))
+        })
+    }
+}
+
+impl EntityStore for Halves {
+    fn max_write_size(&self) -> usize {
+        self.store.max_write_size()
+    }
+
+    fn partition_of(&self, shard: u32) -> usize {
+        usize::from(shard >= SHARDS / 2)
+    }
+
+    fn claim<'a>(
+        &'a self,
+        name: &'a str,
+        shard_count: u32,
+        claims: &'a [(u32, Owner)],
+    ) -> StoreFuture<'a, Result<u64, Rejection>> {
+        let claim = || self.store.claim(name, shard_count, claims);
+        self.call(claims.iter().map(|it| it.0), claim)
+    }
+
+    fn write<'a>(
+        &'a self,
+        name: &'a str,
+        writes: &'a [Arc<ShardWrite>],
+    ) -> StoreFuture<'a, Result<(), Rejection>> {
+        self.call(writes.iter().map(|it| it.shard), || {
+            self.store.write(name, writes)
+        })
+    }
+
+    fn read<'a>(&'a self, name: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+        self.call(scans.iter().map(|it| it.shard), || {
+            self.store.read(name, scans)
+        })
+    }
+}
+
+struct Relay;
+
+#[entity(name = "relays", state = u64, event = u64)]
+impl Relay {
+    fn apply(count: &mut u64, added: &u64) {
+        *count += added;
+    }
+
+    /// Passes a message along `path`, whose last entity counts it.
+    #[message]
+    fn pass(&self, path: Vec<String>, ctx: &mut EntityContext<Self>) {
+        if let Some((next, rest)) = path.split_first() {
+            ctx.send::<Self>(next).pass(rest.to_vec());
+        } else {
+            ctx.persist(1);
+        }
+    }
+
+    #[message]
+    fn count_later(&self, ctx: &mut EntityContext<Self>) {
+        ctx.set_timer("later", Schedule::after(SECOND))
+            .pass(Vec::new());
+    }
+
+    #[message]
+    fn count(&self, ctx: &mut EntityContext<Self>) -> u64 {
+        *ctx.state()
+    }
+}
+
+fn keys<const N: usize>(store: &Halves, partition: usize) -> [String; N] {
+    let keys = (0..).map(|it: u32| it.to_string());
+    let mut keys = keys.filter(|it| store.partition_of(shard_of(it, SHARDS)) == partition);
+    [(); N].map(|()| keys.next().expect("there is no last key"))
+}
+
+#[allow(clippy::unwrap_used, reason = "the body of the test below")]
+async fn check_outage(system: System, delay: Duration) {
+    let store = Arc::new(Halves::default());
+    let runtime = start_sharded_runtime(&system, store.clone(), SHARDS).await;
+    // What waits for the second partition exceeds each of these limits.
+    let config = DurableConfig {
+        max_backlog: 200,
+        max_concurrent_recipients: 2,
+        max_attempts: 5,
+        ..DurableConfig::default()
+    };
+    let relays = runtime.start(config, |_| Relay).await.unwrap();
+    let ([sender, hub, ann, bob], down) = (keys(&store, 0), keys::<20>(&store, 1));
+    let pass = async |from: &String, path: &[&String]| {
+        let path = path.iter().copied().cloned().collect();
+        relays
+            .get(from)
+            .pass(path)
+            .timeout(30 * SECOND)
+            .await
+            .unwrap();
+    };
+    for key in &down {
+        pass(key, &[]).await;
+        relays.get(key).count_later().await.unwrap();
+    }
+
+    *store.outage.lock() = Some(delay);
+    let audit = Projection::at_least_once("audit", |_: FeedItem<Relay>| ready(Ok(())));
+    let audit = runtime.project(audit.concurrency(1)).unwrap();
+    // The last five wait at the hub, whose backlog for this recipient is full.
+    for _ in 0..25 {
+        pass(&sender, &[&hub, &down[0]]).await;
+        sleep(SECOND / 10).await;
+    }
+    for key in &down {
+        pass(&ann, &[key]).await;
+    }
+    relays.get(&down[1]).pass(Vec::new()).await.unwrap_err();
+    for round in 1..=3 {
+        pass(&ann, &[&bob]).await;
+        relays.get(&bob).count_later().await.unwrap();
+        sleep(2 * SECOND).await;
+        assert_eq!(relays.get(&bob).count().await.unwrap(), 2 * round);
+        audit.wait_for(&bob, SECOND).await.unwrap();
+        let history = relays.history(&bob, 0, 10).await.unwrap();
+        assert_eq!(history.len() as u64, 2 * round);
+        assert_eq!(relays.keys(None, 1).await.unwrap().len(), 1);
+        sleep(50 * SECOND).await;
+    }
+
+    *store.outage.lock() = None;
+    sleep(delay + 15 * SECOND).await;
+    assert_eq!(runtime.parked(1).await.unwrap(), []);
+    // The command to the second one has had an unknown outcome.
+    assert_eq!(relays.get(&down[0]).count().await.unwrap(), 28);
+    for key in &down[2..] {
+        assert_eq!(relays.get(key).count().await.unwrap(), 3);
+    }
+    assert_eq!(audit.status().await.unwrap().unwrap().remaining, 0);
+}
+
+#[test]
+fn partition_that_fails_or_hangs_holds_up_no_other() {
+    for delay in [SECOND, 60 * SECOND] {
+        testkit::run(1, async |system| check_outage(system, delay).await);
+    }
+}
