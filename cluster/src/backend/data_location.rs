@@ -42,17 +42,37 @@ const JOURNAL: &str = "greenroom/data-location";
 /// The location of a cluster without a database.
 const EMBEDDED: &str = "the replicated logs";
 
+/// The start of a location in PostgreSQL, which the ID of the databases follows.
+#[cfg(feature = "postgres")]
+const POSTGRES: &str = "the PostgreSQL schema with ID ";
+
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The time before the first warning and between two warnings. It outlasts an election.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 
+/// Returns the ID of the databases that is recorded next to the replicas in `store`, if any.
+#[cfg(feature = "postgres")]
+pub(super) async fn recorded_database_id(store: &JournalStore) -> Option<String> {
+    let location = storage::recorded_owner(store, JOURNAL).await?;
+    location.strip_prefix(POSTGRES).map(str::to_owned)
+}
+
 impl Data {
+    /// Returns the configuration key that selects the location.
+    fn key(&self) -> &'static str {
+        #[cfg(feature = "postgres")]
+        if let Self::Postgres(database) = self {
+            return database.key;
+        }
+        URL_KEY
+    }
+
     /// Describes where this node is configured to keep events. The text is stored.
     fn location(&self) -> String {
         #[cfg(feature = "postgres")]
         if let Self::Postgres(database) = self {
-            return format!("the PostgreSQL schema with ID {}", database.id);
+            return format!("{POSTGRES}{}", database.databases.id());
         }
         EMBEDDED.to_owned()
     }
@@ -62,7 +82,7 @@ impl Data {
         let location = self.location();
         match storage::claim(store, JOURNAL, &location).await? {
             None => Ok(()),
-            Some(recorded) => Err(location_mismatch(&recorded, &location)),
+            Some(recorded) => Err(location_mismatch(self.key(), &recorded, &location)),
         }
     }
 
@@ -73,10 +93,14 @@ impl Data {
         store: &ReplicatedEntityStore,
         should_record: bool,
     ) -> Result<Result<(), ClusterError>, Failure> {
-        // Read first: another node may record the location and claim shards at any time.
+        // Read first: another node may record the location and claim shards at any time. Once it
+        // is recorded, the check must not wait for a database that is unavailable.
         #[cfg(feature = "postgres")]
         let used_schema = match self {
-            Self::Postgres(database) if database.has_shard_epochs().await? => {
+            Self::Postgres(database)
+                if read_location(store).await?.is_none()
+                    && database.databases.has_shard_epochs().await? =>
+            {
                 Some(&database.schema)
             }
             _ => None,
@@ -84,7 +108,7 @@ impl Data {
         let location = self.location();
         let compare = |recorded: String| match recorded == location {
             true => Ok(()),
-            false => Err(location_mismatch(&recorded, &location)),
+            false => Err(location_mismatch(self.key(), &recorded, &location)),
         };
         if let Some(recorded) = read_location(store).await? {
             return Ok(compare(recorded));
@@ -98,9 +122,9 @@ impl Data {
                 "the schema {schema:?} is used by a cluster with other logs; choose another \
                  `cluster.name`, or restore that cluster's logs; if they are lost and none of its \
                  nodes is running, keep the events with `UPDATE {schema:?}.greenroom_shards SET \
-                 epoch = 0` and the same `sharding.shard_count`"
+                 epoch = 0` in each database and the same `sharding.shard_count`"
             );
-            return Ok(Err(ClusterError::config(URL_KEY, reason)));
+            return Ok(Err(ClusterError::config(self.key(), reason)));
         }
         // All nodes are the same owner, so the first write wins and the others count as repeats.
         let write = ShardWrite {
@@ -137,13 +161,13 @@ async fn read_location(store: &ReplicatedEntityStore) -> Result<Option<String>, 
     Ok(record.map(|(_, value)| String::from_utf8_lossy(value).into_owned()))
 }
 
-fn location_mismatch(recorded: &str, configured: &str) -> ClusterError {
+fn location_mismatch(key: &str, recorded: &str, configured: &str) -> ClusterError {
     let reason = format!(
         "the data is in {recorded}, but this node is configured for {configured}, and data is not \
          migrated; set the key as on the cluster's first start, or start a new cluster with \
          another `cluster.name` and empty data directories"
     );
-    ClusterError::config(URL_KEY, reason)
+    ClusterError::config(key, reason)
 }
 
 impl Backend {

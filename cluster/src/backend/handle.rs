@@ -47,7 +47,7 @@ impl Backend {
         let lease = None;
         #[cfg(feature = "postgres")]
         if let Data::Postgres(database) = &providers.data {
-            local.registry.add_check(Arc::clone(database).check());
+            database.register(&local.registry);
         }
         let providers = Arc::new(providers);
         let backend = Arc::new(Self {
@@ -119,9 +119,8 @@ impl Backend {
         #[cfg(feature = "postgres")]
         if let Data::Postgres(database) = &self.providers.data {
             let system = &self.providers.local.system;
-            return Ok(Arc::new(
-                PostgresEntityStore::open(system, &database.postgres).await?,
-            ));
+            let store = PostgresEntityStore::partitioned(system, &database.databases);
+            return Ok(Arc::new(store));
         }
         Ok(Arc::new(self.services().await?.events))
     }
@@ -136,7 +135,7 @@ impl Backend {
         self.check_data().await?;
         #[cfg(feature = "postgres")]
         if let Data::Postgres(database) = &self.providers.data {
-            return Ok(SagaStore::postgres(&database.postgres).await?);
+            return Ok(SagaStore::partitioned(&database.databases));
         }
         let store = self.services().await?.sagas;
         Ok(store.expect("the log runs unless there is a database"))

@@ -1,20 +1,20 @@
-//! [`Database`]: the PostgreSQL database of a cluster that sets `postgres.url`.
+//! [`Database`]: the PostgreSQL databases of a cluster that sets `postgres.url` or
+//! `postgres.databases`.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::future::join_all;
 use greenroom::System;
-use greenroom_protocols::durable::store::PostgresEntityStore;
+use greenroom_protocols::inspect::{Sample, Statistics};
 use greenroom_protocols::journal::{JournalStore, PostgresStorage};
-use greenroom_protocols::postgres::{Pool, Postgres, PostgresError};
+use greenroom_protocols::postgres::{Databases, PostgresError};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::node::{CHECK_TIMEOUT, Check};
-
-const URL_KEY: &str = "postgres.url";
+use crate::node::{CHECK_TIMEOUT, Registry};
 
 /// The start of the schema's name. A schema named just like the cluster could also be named like
 /// the role, and would then receive the application's own tables through the default `search_path`.
@@ -23,119 +23,132 @@ const SCHEMA_PREFIX: &str = "greenroom_";
 /// The longest cluster name, because PostgreSQL truncates identifiers to 63 bytes.
 const MAX_CLUSTER_NAME_LEN: usize = 63 - SCHEMA_PREFIX.len();
 
-const POOL_SIZE: usize = 4;
-
-/// The table with the random ID by which a cluster recognizes its schema at any address.
-const ID_SQL: &str =
-    "CREATE TABLE IF NOT EXISTS greenroom_schema_id AS SELECT gen_random_uuid()::text AS id";
-
-/// The cluster's schema in a PostgreSQL database.
+/// The cluster's schema in one or several PostgreSQL databases.
 #[derive(Debug)]
 pub(crate) struct Database {
-    /// The connection settings, with the cluster's schema and ID selected.
-    pub(crate) postgres: Postgres,
-    /// Connections for short transactions in the cluster's schema.
-    pub(crate) pool: Pool,
+    pub(crate) databases: Databases,
     /// The journals of all nodes. Those of one node are named `nodes/NODE/NAME`.
     pub(crate) journals: JournalStore,
     pub(crate) schema: String,
-    pub(crate) id: String,
-    /// The time of the first failed readiness check since the last successful one.
-    unavailable_since: Mutex<Option<Instant>>,
+    /// The configuration key that names the databases.
+    pub(crate) key: &'static str,
 }
 
 impl Database {
-    /// Connects and creates the schema, if `postgres.url` is set.
+    /// Checks the databases or creates the schema, if any are configured. `expected_id` is the ID
+    /// that this node has found in them before.
     pub(crate) async fn open(
         system: &System,
         config: &Config,
+        expected_id: Option<&str>,
     ) -> Result<Option<Arc<Self>>, ClusterError> {
-        let Some(postgres) = config.postgres.clone() else {
+        if !config.uses_postgres() {
             return Ok(None);
-        };
+        }
+        let (key, shard_count) = (config.postgres.key(), config.sharding.shard_count);
         if config.cluster_name.len() > MAX_CLUSTER_NAME_LEN {
-            let reason = format!("with `{URL_KEY}`, use at most {MAX_CLUSTER_NAME_LEN} bytes");
+            let reason = format!("with `{key}`, use at most {MAX_CLUSTER_NAME_LEN} bytes");
             return Err(ClusterError::config("cluster.name", reason));
         }
         let schema = format!("{SCHEMA_PREFIX}{}", config.cluster_name);
-        let postgres = postgres.schema(&schema).cluster_id(config.cluster_id);
-        let connect = async {
-            let pool = Pool::open(&postgres, POOL_SIZE, "10s").await?;
-            PostgresEntityStore::create_tables(&pool).await?;
-            pool.create_table("greenroom_schema_id", ID_SQL).await?;
-            let id = read_id(&pool).await?;
-            Ok((pool, id, PostgresStorage::open(&postgres).await?))
+        let list = config.postgres.list(shard_count).into_iter();
+        let list: Vec<_> = list
+            .map(|(it, shards)| (it.schema(&schema).cluster_id(config.cluster_id), shards))
+            .collect();
+        let open = async {
+            let databases = Databases::open(&list, shard_count, expected_id).await?;
+            let storage = PostgresStorage::open(&databases.unsharded()).await?;
+            Ok((databases, storage))
         };
-        let (pool, id, storage) = connect.await.map_err(|error: PostgresError| {
-            if matches!(error, PostgresError::IncompatibleSchema { .. }) {
-                return ClusterError::config(URL_KEY, error.to_string());
+        let (databases, storage) = open.await.map_err(|error: PostgresError| {
+            let is_refused = matches!(&error, PostgresError::Database { source, .. } if matches!(
+                **source,
+                PostgresError::IncompatibleSchema { .. } | PostgresError::Mismatch(_)
+            ));
+            if is_refused {
+                return ClusterError::config(key, error.to_string());
             }
             let remedy = format!(
                 "check that the server runs, and that the role may log in and may create or use \
                  the schema {schema:?}"
             );
-            ClusterError::config(URL_KEY, format!("{error}; {remedy}"))
+            ClusterError::config(key, format!("{error}; {remedy}"))
         })?;
         let journals = JournalStore::open(system, "postgres-journals", storage).await;
         Ok(Some(Arc::new(Self {
             journals: journals.map_err(|error| ClusterError::start("the journals", error))?,
-            postgres,
-            pool,
+            databases,
             schema,
-            id,
-            unavailable_since: Mutex::default(),
+            key,
         })))
     }
 
-    /// Returns whether the owner of a shard has ever used the schema.
-    pub(crate) async fn has_shard_epochs(&self) -> Result<bool, PostgresError> {
-        let transaction = self.pool.begin().await?;
-        let query = "SELECT EXISTS (SELECT FROM greenroom_shards WHERE epoch <> 0)";
-        let exists = transaction.query_typed_one(query, &[]).await?.try_get(0)?;
-        transaction.finish("ROLLBACK").await?;
-        Ok(exists)
-    }
-
-    /// Returns the readiness check, which reads from the schema.
-    pub(crate) fn check(self: Arc<Self>) -> Check {
-        Arc::new(move || {
-            let database = Arc::clone(&self);
-            async move {
-                let problem = match timeout(CHECK_TIMEOUT, read_id(&database.pool)).await {
-                    Ok(Ok(id)) if id == database.id => None,
-                    Ok(Ok(_)) => Some("PostgreSQL has another cluster's data".to_owned()),
-                    Ok(Err(error)) => Some(error.to_string()),
-                    Err(_) => Some("PostgreSQL does not respond".to_owned()),
-                };
-                database.log_outage(problem.as_deref());
-                problem
-            }
-            .boxed()
-        })
-    }
-
-    /// Logs the start and the end of an outage. A node that receives no requests during the outage
-    /// would otherwise become unready without saying why.
-    fn log_outage(&self, problem: Option<&str>) {
-        let mut since = self.unavailable_since.lock();
-        match (problem, *since) {
-            (Some(error), None) => {
-                tracing::warn!(error, "PostgreSQL readiness check failed");
-                *since = Some(Instant::now());
-            }
-            (None, Some(start)) => {
-                tracing::info!(outage = ?start.elapsed(), "reconnected to PostgreSQL");
-                *since = None;
-            }
-            _ => {}
+    /// Adds a metric for each database, and a readiness check that fails if all are unavailable.
+    pub(crate) fn register(&self, registry: &Registry) {
+        let mut probes = Vec::new();
+        for (position, database) in self.databases.list().iter().enumerate() {
+            let probe = Probe {
+                databases: self.databases.clone(),
+                position,
+                unavailable_since: Arc::default(),
+            };
+            registry.inspect(|it| it.statistics(&database.shards().to_string(), &probe));
+            probes.push(probe);
         }
+        registry.add_check(Arc::new(move || {
+            let checks = join_all(probes.iter().cloned().map(Probe::problem));
+            let all = |problems: Vec<_>| problems.into_iter().collect::<Option<Vec<String>>>();
+            checks.map(move |it| Some(all(it)?.join("; "))).boxed()
+        }));
     }
 }
 
-async fn read_id(pool: &Pool) -> Result<String, PostgresError> {
-    let transaction = pool.begin().await?;
-    let query = "SELECT id FROM greenroom_schema_id";
-    let id = transaction.query_typed_one(query, &[]).await?.try_get(0)?;
-    transaction.finish("ROLLBACK").await?;
-    Ok(id)
+/// Checks one database for readiness and for the metrics.
+#[derive(Clone)]
+struct Probe {
+    databases: Databases,
+    position: usize,
+    /// The time of the first failed check since the last successful one.
+    unavailable_since: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Probe {
+    /// Returns why the database is unavailable, and logs the start and the end of an outage. A node
+    /// that receives no requests during the outage would otherwise not mention it.
+    async fn problem(self) -> Option<String> {
+        let database = &self.databases.list()[self.position];
+        let (shards, problem) = match timeout(CHECK_TIMEOUT, database.check()).await {
+            Ok(result) => (database.shards(), result.err().map(|it| it.to_string())),
+            Err(_) => (database.shards(), Some("it does not respond".to_owned())),
+        };
+        let since = {
+            let mut since = self.unavailable_since.lock();
+            let now = problem.as_ref().map(|_| since.unwrap_or_else(Instant::now));
+            std::mem::replace(&mut *since, now)
+        };
+        match (&problem, since) {
+            (Some(error), None) => {
+                tracing::warn!(%shards, error, "PostgreSQL readiness check failed");
+            }
+            (None, Some(start)) => {
+                tracing::info!(%shards, outage = ?start.elapsed(), "reconnected to PostgreSQL");
+            }
+            _ => {}
+        }
+        problem.map(|it| format!("the PostgreSQL database for shards {shards}: {it}"))
+    }
+}
+
+impl Statistics for Probe {
+    const KIND: &'static str = "databases";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        let is_up = self.clone().problem().await.is_none();
+        let help = "Whether the PostgreSQL database responds, and is the expected one.";
+        Some(vec![Sample::new(
+            "greenroom_postgres_up",
+            help,
+            is_up.into(),
+        )])
+    }
 }

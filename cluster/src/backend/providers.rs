@@ -85,7 +85,9 @@ impl Providers {
             Logs::Etcd(_) => Data::None,
         };
         #[cfg(feature = "postgres")]
-        let data = Database::open(&local.system, config)
+        let expected_id = super::data_location::recorded_database_id(&stores.replicated).await;
+        #[cfg(feature = "postgres")]
+        let data = Database::open(&local.system, config, expected_id.as_deref())
             .await?
             .map_or(data, Data::Postgres);
         Ok(Self {
@@ -116,6 +118,18 @@ impl Providers {
         Ok(())
     }
 
+    /// Returns whether the node is ready only while the log `id` is available. It is not if the log
+    /// is in one of several databases, because the node can still serve the shards of the others.
+    pub(super) fn needs_log(&self, id: LogId<'_>) -> bool {
+        match (&self.logs, &self.data, id) {
+            #[cfg(all(feature = "etcd", feature = "postgres"))]
+            (Logs::Etcd(_), Data::Postgres(database), LogId::Decisions) => {
+                database.databases.list().len() == 1
+            }
+            _ => true,
+        }
+    }
+
     /// Starts this node's replica of the log `id`.
     pub(super) async fn start_replica<A: StateMachine>(
         &self,
@@ -129,7 +143,8 @@ impl Providers {
                 // This log holds the application's data, and etcd only what coordinates the nodes.
                 #[cfg(feature = "postgres")]
                 if let (Data::Postgres(database), LogId::Decisions) = (&self.data, id) {
-                    let store = PostgresLogStore::open(&database.postgres, name).await?;
+                    let store =
+                        PostgresLogStore::open(&database.databases.unsharded(), name).await?;
                     // A node without the database has another log of this name, and must not lead.
                     return Ok(etcd.start_log_in(&format!("postgres/{name}"), store));
                 }

@@ -79,7 +79,9 @@ impl Providers {
         self.register_log(id.name(), &log);
         let (name, checked) = (id.name().to_owned(), log.clone());
         let check = move || check_log(name.clone(), checked.clone()).boxed();
-        self.local.registry.add_check(Arc::new(check));
+        if self.needs_log(id) {
+            self.local.registry.add_check(Arc::new(check));
+        }
         Ok(log)
     }
 

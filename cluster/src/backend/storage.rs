@@ -275,7 +275,7 @@ pub(crate) async fn reassign(
     Ok(store.journal(BOOTSTRAP_JOURNAL).write(batch).await?)
 }
 
-async fn recorded_owner(store: &JournalStore, journal: &str) -> Option<String> {
+pub(super) async fn recorded_owner(store: &JournalStore, journal: &str) -> Option<String> {
     let records = store.journal(journal).read(OWNER_KEYSPACE, 1..=1).await;
     String::from_utf8(records.ok()?.pop()?.1).ok()
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::etcd::{self, Endpoints, Password};
 use super::expected_voters::CountOrNames;
+use super::postgres::{self, DatabaseList};
 use super::settings::Config;
 
 /// Derives a serde struct with optional fields for each section. A row has the form
@@ -95,7 +96,8 @@ document! {
         namespace: String => kubernetes.namespace = text,
     }
     postgres: PostgresSection {
-        url: Secret => postgres = postgres,
+        url: Secret => postgres.url = |Secret(url)| postgres::url(&url),
+        databases: DatabaseList => postgres.databases = DatabaseList::check,
     }
     admin: AdminSection {
         listen: String => admin.listen = admin_listen,
@@ -190,14 +192,4 @@ fn admin_listen(address: String) -> Result<String, String> {
         true => text(address),
         false => Err("enable the `axum` feature of greenroom".to_owned()),
     }
-}
-
-#[cfg(feature = "postgres")]
-fn postgres(Secret(url): Secret) -> Result<greenroom_protocols::postgres::Postgres, String> {
-    greenroom_protocols::postgres::Postgres::new(&text(url)?).map_err(|error| error.to_string())
-}
-
-#[cfg(not(feature = "postgres"))]
-fn postgres(_: Secret) -> Result<std::convert::Infallible, String> {
-    Err("enable the `postgres` feature of greenroom".to_owned())
 }

@@ -11,6 +11,7 @@ mod document;
 mod etcd;
 mod expected_voters;
 mod kubernetes;
+mod postgres;
 mod settings;
 mod sources;
 mod untyped;

@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use greenroom::remote::{IdentityError, TlsIdentity};
-#[cfg(feature = "postgres")]
-use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::replicated_log::RaftConfig;
 use greenroom_protocols::sharding::ShardingConfig;
 use greenroom_protocols::two_phase::TwoPhaseConfig;
@@ -15,12 +13,9 @@ use super::discovery::DiscoveryConfig;
 use super::etcd::EtcdConfig;
 use super::expected_voters::ExpectedVoters;
 use super::kubernetes::KubernetesConfig;
+use super::postgres::PostgresConfig;
 use super::sources::Origins;
 use crate::error::ClusterError;
-
-/// Without the feature, `postgres.url` is a known key that has no valid value.
-#[cfg(not(feature = "postgres"))]
-type Postgres = std::convert::Infallible;
 
 /// The most shards: four for each node of the largest cluster.
 const MAX_SHARDS: u32 = 4_096;
@@ -48,7 +43,7 @@ pub(crate) struct Config {
     pub(crate) tls: TlsConfig,
     pub(crate) etcd: EtcdConfig,
     pub(crate) kubernetes: KubernetesConfig,
-    pub(crate) postgres: Option<Postgres>,
+    pub(crate) postgres: PostgresConfig,
     pub(crate) raft: RaftConfig,
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
@@ -86,7 +81,7 @@ impl Default for Config {
             tls: TlsConfig::default(),
             etcd: EtcdConfig::default(),
             kubernetes: KubernetesConfig::default(),
-            postgres: None,
+            postgres: PostgresConfig::default(),
             raft: RaftConfig::default(),
             sharding: ShardingConfig::default(),
             weight: 1,
@@ -99,9 +94,9 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Returns whether `postgres.url` is set.
+    /// Returns whether `postgres.url` or `postgres.databases` is set.
     pub(crate) fn uses_postgres(&self) -> bool {
-        self.postgres.is_some()
+        self.postgres.is_enabled()
     }
 
     /// Returns whether the node has a Kubernetes Lease, but nowhere to keep shared state.
@@ -145,7 +140,7 @@ impl Config {
             let reason = "use a duration from 100 ms to 24 hours";
             return refuse("sharding.handoff_timeout", reason.to_owned());
         }
-        Ok(())
+        self.postgres.validate(self.sharding.shard_count)
     }
 }
 

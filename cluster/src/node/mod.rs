@@ -12,8 +12,6 @@ mod topology;
 
 pub(crate) use local::LocalNode;
 pub(crate) use log_id::LogId;
-#[cfg(feature = "postgres")]
-pub(crate) use registry::Check;
 pub(crate) use registry::{CHECK_TIMEOUT, Registry};
 pub(crate) use tasks::{SharedResult, Tasks};
 pub(crate) use topology::Topology;

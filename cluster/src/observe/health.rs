@@ -25,8 +25,8 @@ impl Cluster {
     /// component that is still starting, and can make a linearizable read from each of its logs. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
-    /// entities, shards must also have been assigned. If it uses PostgreSQL, the database must
-    /// respond.
+    /// entities, shards must also have been assigned. If it uses PostgreSQL, at least one of its
+    /// databases must respond.
     ///
     /// # Errors
     ///

@@ -6,7 +6,8 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, Either, select};
+use futures::TryFutureExt;
+use futures::future::{BoxFuture, Either, select, try_join};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -18,7 +19,7 @@ use super::record_format::verify_and_strip_trailer;
 use super::shared::{Claim, SharedStorage};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::OWNER_KEYSPACE;
-use crate::postgres::{Pool, Postgres, PostgresError, retry};
+use crate::postgres::{Databases, Pool, Postgres, PostgresError, Transaction, retry};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
@@ -76,6 +77,10 @@ const ADVANCE_SEQUENCE: &str = "
     ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1
     RETURNING name, sequence";
 
+/// The SQL statement that records the shard with which a journal moves.
+const REGISTER: &str =
+    "INSERT INTO greenroom_journal_shards VALUES ($1, $2) ON CONFLICT DO NOTHING";
+
 /// A [`Storage`] that holds journals in the table `greenroom_journal`. Nodes can share a database
 /// if they use different journal names. See [`postgres`](crate::postgres) for outages, fencing and
 /// an example.
@@ -84,7 +89,10 @@ pub struct PostgresStorage {
     pool: Arc<Pool>,
     reconnect_timeout: Duration,
     cluster_id: u8,
+    /// 0 until the first write, if the pool is lazy.
     epoch: i64,
+    /// The shard that the journals belong to. Those without one are kept with shard 0.
+    shard: Option<u32>,
     /// The number of writes to each journal, as far as this storage knows. A write succeeds only if
     /// the database agrees, so it never builds on records that another owner has changed.
     sequences: BTreeMap<String, i64>,
@@ -94,6 +102,8 @@ pub struct PostgresStorage {
 }
 
 impl PostgresStorage {
+    pub(crate) const SCHEMA_SQL: &str = SCHEMA_SQL;
+
     /// Connects, and creates the tables if they do not exist. Uses one connection.
     ///
     /// # Errors
@@ -104,22 +114,34 @@ impl PostgresStorage {
     ///
     /// If cancelled, the tables may have been created.
     pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
-        Self::with_pool(postgres, Pool::open(postgres, 1, "10s").await?).await
+        let mut storage = Self::new(postgres, Pool::open(postgres, 1, "10s").await?);
+        storage.create_tables().await?;
+        Ok(storage)
     }
 
-    async fn with_pool(postgres: &Postgres, mut pool: Pool) -> Result<Self, PostgresError> {
+    fn new(postgres: &Postgres, mut pool: Pool) -> Self {
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-        pool.create_table("greenroom_journal", SCHEMA_SQL).await?;
-        Ok(Self {
-            // Only the claim of a shared journal raises the epoch to the cluster ID. That cannot be
-            // undone, and a node with a wrong ID opens the database before it is refused.
-            epoch: pool.new_epoch(0).await?,
+        Self {
             pool: Arc::new(pool),
             reconnect_timeout: postgres.reconnect_timeout,
             cluster_id: postgres.cluster_id,
+            epoch: 0,
+            shard: None,
             sequences: BTreeMap::new(),
             unwritten: BTreeSet::new(),
-        })
+        }
+    }
+
+    async fn create_tables(&mut self) -> Result<(), PostgresError> {
+        if !self.pool.is_lazy() {
+            self.pool
+                .create_table("greenroom_journal", SCHEMA_SQL)
+                .await?;
+            // Only the claim of a shared journal raises the epoch to the cluster ID. That cannot be
+            // undone, and a node with a wrong ID opens the database before it is refused.
+            self.epoch = self.pool.new_epoch(0).await?;
+        }
+        Ok(())
     }
 
     /// Returns a storage with the same connections that writes as the owner with `epoch`.
@@ -129,6 +151,7 @@ impl PostgresStorage {
             reconnect_timeout: self.reconnect_timeout,
             cluster_id: self.cluster_id,
             epoch,
+            shard: self.shard,
             sequences: BTreeMap::new(),
             unwritten: BTreeSet::new(),
         }
@@ -164,6 +187,52 @@ impl PostgresStorage {
         Ok(row.try_get(1)?)
     }
 
+    /// Fails if the journals have moved to another database. With `locks`, they cannot move until
+    /// `transaction` ends.
+    async fn check_shard(
+        &self,
+        transaction: &Transaction,
+        locks: bool,
+    ) -> Result<(), PostgresError> {
+        let unfenced = self.pool.unfenced_shards(transaction, locks).await?;
+        let moved = PostgresError::Moved(unfenced.end);
+        match self.shard {
+            shard if unfenced.contains(&shard.unwrap_or(0)) => Ok(()),
+            Some(_) => Err(moved),
+            // An error of a node's own journal is fatal, so it waits for the restart instead.
+            None => Err(PostgresError::Unavailable(moved.to_string())),
+        }
+    }
+
+    /// Records the shard of `journal`, unless it has moved. Call it between learning the journal's
+    /// write sequence number and the first write. A later move changes that number, so the writes
+    /// need no check of their own.
+    async fn register(&self, journal: u64) -> Result<(), PostgresError> {
+        if !self.pool.is_lazy() {
+            return Ok(());
+        }
+        let (journal, shard) = (to_signed(journal), i64::from(self.shard.unwrap_or(0)));
+        let transaction = self.pool.begin().await?;
+        self.check_shard(&transaction, true).await?;
+        transaction
+            .execute_typed(REGISTER, &[(&journal, Type::INT8), (&shard, Type::INT8)])
+            .await?;
+        Ok(transaction.finish("COMMIT").await?)
+    }
+
+    /// Runs a query for records. A move deletes them only after its fence, so that is checked last.
+    async fn select(
+        &self,
+        query: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
+        let transaction = self.pool.begin().await?;
+        let rows = transaction.query_typed(query, parameters).err_into();
+        let (rows, ()) = try_join(rows, self.check_shard(&transaction, false)).await?;
+        transaction.finish("ROLLBACK").await?;
+        Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
+    }
+
     /// Reads records, and remembers their journal's write sequence number, so that a later write
     /// can detect that another owner has written in between.
     async fn read_tracked(
@@ -191,15 +260,21 @@ impl PostgresStorage {
     }
 
     async fn write_ops(&mut self, ops: &[WriteOp]) -> Result<(), StorageError> {
+        if self.epoch == 0 {
+            self.epoch = retry(self.reconnect_timeout, || self.pool.new_epoch(0)).await?;
+        }
         let mut journals = Vec::new();
         // Sorted, so that competing owners lock in the same order.
         for journal in ops.iter().map(WriteOp::journal).collect::<BTreeSet<_>>() {
             let name = owner_key(journal);
-            if !self.sequences.contains_key(&name) {
+            let is_new = !self.sequences.contains_key(&name);
+            if is_new {
                 let sequence = retry(self.reconnect_timeout, || self.take_over(&name)).await?;
                 self.sequences.insert(name.clone(), sequence);
             }
-            self.unwritten.remove(&name);
+            if self.unwritten.remove(&name) || is_new {
+                retry(self.reconnect_timeout, || self.register(journal)).await?;
+            }
             journals.push(name);
         }
         retry(self.reconnect_timeout, || {
@@ -229,6 +304,7 @@ impl PostgresStorage {
         {
             let (journal, sequence): (&str, i64) = (row.try_get(0)?, row.try_get(1)?);
             if sequence != self.sequences[journal] + 1 {
+                self.check_shard(&transaction, false).await?;
                 transaction.finish("ROLLBACK").await?;
                 let observed = self.read_owner(journal).await?;
                 let label = self.label(journal, ops).await?;
@@ -306,19 +382,12 @@ impl PostgresStorage {
             return Ok(Vec::new());
         };
         let indices: Vec<_> = keys.iter().map(|key| to_signed(key.index)).collect();
-        let transaction = self.pool.begin().await?;
-        let rows = transaction
-            .query_typed(
-                SELECT_EACH,
-                &[
-                    (&journal, Type::INT8),
-                    (&keyspace, Type::INT2),
-                    (&indices, Type::INT8_ARRAY),
-                ],
-            )
-            .await?;
-        transaction.finish("ROLLBACK").await?;
-        Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
+        let parameters: [(&(dyn ToSql + Sync), _); 3] = [
+            (&journal, Type::INT8),
+            (&keyspace, Type::INT2),
+            (&indices, Type::INT8_ARRAY),
+        ];
+        self.select(SELECT_EACH, &parameters).await
     }
 
     async fn read_range(
@@ -333,12 +402,7 @@ impl PostgresStorage {
         let mut parameters = range_parameters(&start, &end).to_vec();
         parameters.push((&rows, Type::INT8));
         parameters.push((&max_bytes, Type::INT8));
-        let transaction = self.pool.begin().await?;
-        let rows = transaction
-            .query_typed(&read_query(keys), &parameters)
-            .await?;
-        transaction.finish("ROLLBACK").await?;
-        Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
+        self.select(&read_query(keys), &parameters).await
     }
 }
 
@@ -443,6 +507,11 @@ impl Storage for PostgresStorage {
         keys: RangeInclusive<RecordKey>,
         max_bytes: usize,
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        // With this read, a store looks for an unfinished restore when it opens. It must not wait
+        // for one of several databases, which only the tools of PostgreSQL restore.
+        if self.pool.is_lazy() && keys == RecordKey::ALL && max_bytes == 0 {
+            return Ok(Vec::new());
+        }
         Ok(block_on(self.read_tracked(&keys, max_bytes))??)
     }
 
@@ -461,22 +530,52 @@ pub(crate) struct SharedPostgresStorage {
     storage: PostgresStorage,
     /// The number of the last acknowledged write to each journal. It outlives a claim, so that the
     /// next claim by this process notices if writes were lost in between.
-    acknowledged: Mutex<BTreeMap<u64, u64>>,
+    acknowledged: Arc<Mutex<BTreeMap<u64, u64>>>,
     /// The first loss of writes. It fails all later requests, because a journal that looks intact
     /// may have lost the writes of another process.
-    loss: OnceLock<StorageError>,
+    loss: Arc<OnceLock<StorageError>>,
+    /// The storage in each database, if the journals are divided by shard.
+    partitions: Option<(Databases, Vec<Self>)>,
 }
 
 impl SharedPostgresStorage {
     pub(crate) async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
-        let mut pool = Pool::open(postgres, 4, "10s").await?;
+        let mut shared = Self::new(postgres);
+        shared.storage.pool.create_schema(postgres).await?;
+        shared.storage.create_tables().await?;
+        Ok(shared)
+    }
+
+    pub(crate) fn partitioned(databases: &Databases) -> Self {
+        let list = databases.list().iter();
+        let partitions: Vec<_> = list.map(|it| Self::new(&it.postgres)).collect();
+        let mut first = partitions[0].with_shard(0);
+        first.partitions = Some((databases.clone(), partitions));
+        first
+    }
+
+    fn new(postgres: &Postgres) -> Self {
+        let mut pool = Pool::new(postgres, 4, "10s");
         // A takeover waits for the row locks of a former owner that froze within a transaction.
         pool.on_begin("SET LOCAL idle_in_transaction_session_timeout = '3s'");
-        Ok(Self {
-            storage: PostgresStorage::with_pool(postgres, pool).await?,
-            acknowledged: Mutex::default(),
-            loss: OnceLock::new(),
-        })
+        Self {
+            storage: PostgresStorage::new(postgres, pool),
+            acknowledged: Arc::default(),
+            loss: Arc::default(),
+            partitions: None,
+        }
+    }
+
+    /// Returns a storage with the same connections for the journals of `shard`.
+    fn with_shard(&self, shard: u32) -> Self {
+        let mut storage = self.storage.with_epoch(0);
+        storage.shard = Some(shard);
+        Self {
+            storage,
+            acknowledged: Arc::clone(&self.acknowledged),
+            loss: Arc::clone(&self.loss),
+            partitions: None,
+        }
     }
 
     fn check(&self) -> Result<(), StorageError> {
@@ -508,6 +607,7 @@ impl SharedStorage for SharedPostgresStorage {
         let claim = move || async move {
             let owner = storage.with_epoch(storage.pool.new_epoch(floor).await?);
             let sequence = owner.take_over(&owner_key(journal)).await?;
+            owner.register(journal).await?;
             Ok(Claim {
                 journal,
                 token: owner.epoch.cast_unsigned(),
@@ -556,5 +656,11 @@ impl SharedStorage for SharedPostgresStorage {
             let read = || self.storage.read_keys(&keys);
             Ok(retry(self.storage.reconnect_timeout, read).await?)
         })
+    }
+
+    fn for_shard(&self, shard: u32) -> Option<(usize, Arc<dyn SharedStorage>)> {
+        let (databases, partitions) = self.partitions.as_ref()?;
+        let position = databases.position(shard);
+        Some((position, Arc::new(partitions[position].with_shard(shard))))
     }
 }

@@ -2,20 +2,30 @@
 //!
 #![doc = include_str!("../../docs/postgres.md")]
 
+mod databases;
+mod placement;
 mod pool;
+mod shard_move;
+mod shard_range;
 mod tls;
 mod url;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use crate::durable::store::Rejection;
 use crate::journal::StorageError;
+pub use databases::{Database, Databases};
+use placement::Placement;
 pub(crate) use pool::retry;
 pub use pool::{Pool, Transaction};
+pub use shard_move::{MoveStep, move_shards};
+pub use shard_range::{InvalidShardRange, ShardRange};
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
 /// participant, and the number of writes of each event or entity store.
@@ -34,6 +44,8 @@ pub struct Postgres {
     pub(crate) max_connections: usize,
     pub(crate) reconnect_timeout: Duration,
     pub(crate) cluster_id: u8,
+    /// Set for one of [`Databases`].
+    placement: Option<Arc<Placement>>,
 }
 
 /// An error in configuring or using a database.
@@ -70,6 +82,21 @@ pub enum PostgresError {
         /// The name of the table.
         table: String,
     },
+    /// The database is not the one that a list of [`Databases`] or a [move](move_shards) needs. The
+    /// text says how to correct that.
+    #[error("{0}")]
+    Mismatch(String),
+    /// The shards of the database from this one on have [moved](move_shards).
+    #[error("{}", Rejection::Moved(*.0))]
+    Moved(u32),
+    /// An error in one of several databases.
+    #[error("{name}: {source}")]
+    Database {
+        /// Which one it is, such as `the database for shards 0-85`.
+        name: String,
+        /// The error.
+        source: Box<Self>,
+    },
 }
 
 impl PostgresError {
@@ -90,6 +117,11 @@ impl PostgresError {
         }
     }
 
+    fn in_database(self, name: String) -> Self {
+        let source = Box::new(self);
+        Self::Database { name, source }
+    }
+
     /// Returns whether the error is transient, so that a retry on a new connection may succeed.
     fn is_transient(&self) -> bool {
         // Connection failures, conflicts, shutdowns, too many connections, lock timeouts, a primary
@@ -97,6 +129,8 @@ impl PostgresError {
         const TRANSIENT: [&str; 7] = ["08", "40", "57", "53300", "55P03", "25006", "25P03"];
         match self {
             Self::Config { .. } | Self::DataLost(_) | Self::IncompatibleSchema { .. } => false,
+            Self::Mismatch(_) | Self::Moved(_) => false,
+            Self::Database { source, .. } => source.is_transient(),
             Self::Request(error) => error.code().is_none_or(|state| {
                 TRANSIENT
                     .iter()
@@ -146,6 +180,7 @@ impl Postgres {
             max_connections: 16,
             reconnect_timeout: Duration::from_secs(5 * 60),
             cluster_id: 0,
+            placement: None,
         })
     }
 

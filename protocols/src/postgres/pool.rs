@@ -1,14 +1,17 @@
 //! Pooled connections that keep no session state, so they also work behind a transaction pooler.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_postgres::{Manager, Object, PoolError, Runtime};
 use futures::FutureExt;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
+use super::placement::{Placement, Record};
 use super::{Postgres, PostgresError};
 use crate::host::{Retry, WarningLimiter};
 
@@ -20,13 +23,19 @@ use crate::host::{Retry, WarningLimiter};
 #[derive(Debug)]
 pub struct Pool {
     connections: deadpool_postgres::Pool,
-    /// The SQL that starts each transaction: `BEGIN`, followed by the transaction's settings.
-    begin_sql: String,
+    lock_timeout: String,
+    /// `BEGIN`, followed by the settings that depend on those of the server.
+    begin_sql: OnceCell<String>,
+    /// The further statements at the start of each transaction.
+    on_begin_sql: String,
+    /// If set, the database has all tables, and is verified before its first use.
+    placement: Option<Arc<Placement>>,
 }
 
 impl Pool {
     /// Creates a pool of up to `size` connections, and connects once to check the database.
-    /// `lock_timeout`, such as `"10s"`, applies unless the role or the server has one.
+    /// `lock_timeout`, such as `"10s"`, applies unless the role or the server has one. One of
+    /// several [`Databases`](super::Databases) is checked before its first use instead.
     ///
     /// # Errors
     ///
@@ -41,6 +50,16 @@ impl Pool {
         size: usize,
         lock_timeout: &str,
     ) -> Result<Self, PostgresError> {
+        let pool = Self::new(postgres, size, lock_timeout);
+        if !pool.is_lazy() {
+            pool.begin_sql().await?;
+            pool.create_schema(postgres).await?;
+        }
+        Ok(pool)
+    }
+
+    /// Creates a pool without connecting.
+    pub(crate) fn new(postgres: &Postgres, size: usize, lock_timeout: &str) -> Self {
         let config = &postgres.config;
         // `connect_timeout` covers only TCP, for each host. This also bounds TLS and
         // authentication.
@@ -54,35 +73,77 @@ impl Pool {
                 .runtime(Runtime::Tokio1)
                 .create_timeout(timeout)
                 .build()
-                .map_err(|error| PostgresError::config_caused_by(error.to_string(), error))?;
+                .expect("the runtime is set");
         let mut pool = Self {
             connections,
-            begin_sql: "BEGIN".to_owned(),
+            lock_timeout: lock_timeout.to_owned(),
+            begin_sql: OnceCell::new(),
+            on_begin_sql: String::new(),
+            placement: postgres.placement.clone(),
         };
-        for (name, unsafe_value, fallback) in [
-            ("synchronous_commit", "off", "on"),
-            ("lock_timeout", "0", lock_timeout),
-            // Releases the locks of a process that is frozen or gone.
-            ("idle_in_transaction_session_timeout", "0", "30s"),
-        ] {
-            let value = pool.setting(name).await?;
-            let value = if value == unsafe_value {
-                fallback
-            } else {
-                &value
-            };
-            pool.begin_sql += &format!("; SET LOCAL {name} = '{value}'");
-        }
         if let Some(schema) = &postgres.schema {
-            let sql = format!("CREATE SCHEMA IF NOT EXISTS {schema}");
-            pool.create("to_regnamespace", schema, &sql).await?;
             pool.on_begin(&format!("SET LOCAL search_path = {schema}"));
         }
-        Ok(pool)
+        pool
+    }
+
+    /// Returns whether the database is one of several [`Databases`](super::Databases), so that
+    /// opening a component must not wait for it.
+    pub(crate) const fn is_lazy(&self) -> bool {
+        self.placement.is_some()
+    }
+
+    pub(crate) async fn create_schema(&self, postgres: &Postgres) -> Result<(), PostgresError> {
+        let Some(schema) = &postgres.schema else {
+            return Ok(());
+        };
+        let sql = format!("CREATE SCHEMA IF NOT EXISTS {schema}");
+        self.create("to_regnamespace", schema, &sql).await
+    }
+
+    async fn begin_sql(&self) -> Result<&str, PostgresError> {
+        let read = || async {
+            let mut sql = "BEGIN".to_owned();
+            for (name, unsafe_value, fallback) in [
+                ("synchronous_commit", "off", "on"),
+                ("lock_timeout", "0", &self.lock_timeout),
+                // Releases the locks of a process that is frozen or gone.
+                ("idle_in_transaction_session_timeout", "0", "30s"),
+            ] {
+                let value = self.setting(name).await?;
+                let value = if value == unsafe_value {
+                    fallback
+                } else {
+                    &value
+                };
+                sql += &format!("; SET LOCAL {name} = '{value}'");
+            }
+            Ok::<_, PostgresError>(sql)
+        };
+        Ok(self.begin_sql.get_or_try_init(read).await?)
+    }
+
+    async fn verify(&self) -> Result<(), PostgresError> {
+        let Some(placement) = self.placement.as_ref().filter(|it| !it.is_verified()) else {
+            return Ok(());
+        };
+        // Boxed, because it would otherwise enlarge the future of every request.
+        Box::pin(async {
+            let transaction = self.begin_unverified().await?;
+            let record = Record::find(&transaction).await?;
+            transaction.finish("ROLLBACK").await?;
+            placement.verify(record.as_ref())
+        })
+        .await
     }
 
     /// Takes a connection from the pool without starting a transaction.
     pub(crate) async fn get(&self) -> Result<Object, PostgresError> {
+        self.verify().await?;
+        self.connect().await
+    }
+
+    async fn connect(&self) -> Result<Object, PostgresError> {
         self.connections.get().await.map_err(|error| match error {
             PoolError::Backend(error) => error.into(),
             error => PostgresError::Unavailable(error.to_string()),
@@ -90,7 +151,7 @@ impl Pool {
     }
 
     pub(crate) async fn setting(&self, name: &str) -> Result<String, PostgresError> {
-        let client = self.get().await?;
+        let client = self.connect().await?;
         let row = client.query_typed_one(&format!("SHOW {name}"), &[]).await?;
         Ok(row.try_get(0)?)
     }
@@ -98,7 +159,7 @@ impl Pool {
     /// Adds `statement` to the SQL that this pool runs at the start of every transaction from now
     /// on.
     pub(crate) fn on_begin(&mut self, statement: &str) {
-        self.begin_sql += &format!("; {statement}");
+        self.on_begin_sql += &format!("; {statement}");
     }
 
     /// Waits for a free connection, and starts a transaction.
@@ -111,9 +172,33 @@ impl Pool {
     ///
     /// If cancelled, the connection is closed.
     pub async fn begin(&self) -> Result<Transaction, PostgresError> {
-        let transaction = Transaction(Some(self.get().await?));
-        transaction.batch_execute(&self.begin_sql).await?;
+        self.verify().await?;
+        self.begin_unverified().await
+    }
+
+    async fn begin_unverified(&self) -> Result<Transaction, PostgresError> {
+        let sql = [self.begin_sql().await?, &self.on_begin_sql].concat();
+        let transaction = Transaction(Some(self.connect().await?));
+        transaction.batch_execute(&sql).await?;
         Ok(transaction)
+    }
+
+    /// Returns the shards that the database may serve, as `transaction` sees them. With `locks`, no
+    /// move can fence them until it ends. Takes one statement, or none unless the pool is lazy.
+    pub(crate) async fn unfenced_shards(
+        &self,
+        transaction: &Transaction,
+        locks: bool,
+    ) -> Result<Range<u32>, PostgresError> {
+        let Some(placement) = &self.placement else {
+            return Ok(0..u32::MAX);
+        };
+        let record = match locks {
+            true => Record::lock(transaction).await?,
+            false => Record::read(transaction).await?,
+        };
+        placement.verify(Some(&record))?;
+        Ok(record.unfenced)
     }
 
     /// Runs `sql` unless `table` exists, so a role without `CREATE` can use existing tables.
@@ -132,6 +217,9 @@ impl Pool {
 
     /// Runs `sql` unless the SQL function `lookup` finds the object `name`.
     async fn create(&self, lookup: &str, name: &str, sql: &str) -> Result<(), PostgresError> {
+        if self.is_lazy() {
+            return Ok(());
+        }
         let transaction = self.begin().await?;
         let is_missing = transaction
             .query_typed_one(

@@ -18,7 +18,7 @@ use crate::disk_map::DiskMap;
 use crate::host::Retry;
 use crate::journal::{Claim, RecordKey, SharedStorage, StorageError, WriteOp};
 #[cfg(feature = "postgres")]
-use crate::postgres::{Postgres, PostgresError};
+use crate::postgres::{Databases, Postgres, PostgresError};
 use crate::replicated_log::{
     LogProxy, ProposeError, Query, ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine,
 };
@@ -79,6 +79,15 @@ impl SagaStore {
     pub async fn postgres(postgres: &Postgres) -> Result<Self, PostgresError> {
         let storage = crate::journal::SharedPostgresStorage::open(postgres).await?;
         Ok(Self(Arc::new(storage)))
+    }
+
+    /// Returns a store that keeps each saga in the database of the shard in which it runs. Uses up
+    /// to four connections to each of `databases`, and opens them on first use.
+    #[cfg(feature = "postgres")]
+    #[must_use]
+    pub fn partitioned(databases: &Databases) -> Self {
+        let storage = crate::journal::SharedPostgresStorage::partitioned(databases);
+        Self(Arc::new(storage))
     }
 }
 

@@ -129,10 +129,10 @@ async fn changing_the_storage_is_refused() {
     let shop = || node(&dir.path().join("shop"), "shop");
     stop(&start(shop().postgres(&url)).await).await;
     let empty_database = url.replace("dbname=postgres", "dbname=template1");
-    for builder in [shop(), shop().postgres(empty_database)] {
-        let error = refusal(builder).await;
-        assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
-    }
+    let error = refusal(shop()).await;
+    assert_contains(&error, &["`postgres.url`: the data is in the PostgreSQL"]);
+    let error = refusal(shop().postgres(empty_database)).await;
+    assert_contains(&error, &["`postgres.url`", "it is empty"]);
     stop(&start(shop().postgres(&url)).await).await;
 
     let incompatible = "CREATE TABLE greenroom_shop.greenroom_events ()";

@@ -1,4 +1,4 @@
-//! [`PostgresEntityStore`]: an entity store in a PostgreSQL database.
+//! [`PostgresEntityStore`]: an entity store in one or several PostgreSQL databases.
 //!
 //! # Design
 //!
@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join, try_join3};
+use futures::TryFutureExt;
+use futures::future::{try_join, try_join3, try_join4};
 use greenroom::System;
 use parking_lot::Mutex;
 use tokio_postgres::Row;
@@ -19,7 +20,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::journal::StorageError;
-use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
+use crate::postgres::{Databases, Pool, Postgres, PostgresError, Transaction, retry};
 
 const CONNECTIONS: usize = 4;
 
@@ -62,7 +63,10 @@ const WRITE_COUNTERS: u64 = 1 << 16;
 /// If the log of the shard coordinator is lost, epochs start again and the store rejects all claims
 /// as [fenced](Rejection::Fenced). Stop all nodes, and run `UPDATE greenroom_shards SET epoch = 0`.
 #[derive(Debug, Clone)]
-pub struct PostgresEntityStore(Arc<Database>);
+pub struct PostgresEntityStore {
+    partitions: Arc<[Database]>,
+    databases: Option<Databases>,
+}
 
 #[derive(Debug)]
 struct Database {
@@ -105,17 +109,33 @@ impl PostgresEntityStore {
     ///
     /// If the future is dropped, the tables may have been created.
     pub async fn open(system: &System, postgres: &Postgres) -> Result<Self, PostgresError> {
-        let pool = with_timeout(open_pool(postgres)).await?;
-        Ok(Self(Arc::new(Database {
-            pool,
-            first_counter: system.random() % WRITE_COUNTERS,
-            counters: Mutex::default(),
-        })))
+        let database = Database::new(system, postgres);
+        with_timeout(Self::create_tables(&database.pool, postgres)).await?;
+        Ok(Self {
+            partitions: Arc::new([database]),
+            databases: None,
+        })
+    }
+
+    /// Returns a store with a [partition](EntityStore::partition_of) in each of `databases`. It
+    /// uses up to four connections to each, and opens them on first use.
+    #[must_use]
+    pub fn partitioned(system: &System, databases: &Databases) -> Self {
+        let list = databases.list().iter();
+        Self {
+            partitions: list.map(|it| Database::new(system, &it.postgres)).collect(),
+            databases: Some(databases.clone()),
+        }
+    }
+
+    /// Returns the database of a call, given its first shard. That rejects the shards of others.
+    fn database(&self, shard: Option<u32>) -> &Database {
+        &self.partitions[shard.map_or(0, |it| self.partition_of(it))]
     }
 
     /// Creates the missing tables, unless the schema has events in a format that is not read.
-    #[doc(hidden)]
-    pub async fn create_tables(pool: &Pool) -> Result<(), PostgresError> {
+    async fn create_tables(pool: &Pool, postgres: &Postgres) -> Result<(), PostgresError> {
+        pool.create_schema(postgres).await?;
         let table = "greenroom_events";
         let transaction = pool.begin().await?;
         let (query, name) = (
@@ -144,13 +164,18 @@ impl EntityStore for PostgresEntityStore {
         MAX_WRITE_SIZE
     }
 
+    fn partition_of(&self, shard: u32) -> usize {
+        self.databases.as_ref().map_or(0, |it| it.position(shard))
+    }
+
     fn claim<'a>(
         &'a self,
         entity_type: &'a str,
         shard_count: u32,
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        store_future(self.0.claim(entity_type, shard_count, claims))
+        let database = self.database(claims.first().map(|it| it.0));
+        store_future(database.claim(entity_type, shard_count, claims))
     }
 
     fn write<'a>(
@@ -158,18 +183,24 @@ impl EntityStore for PostgresEntityStore {
         entity_type: &'a str,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
-        store_future(self.0.write(entity_type, writes))
+        let database = self.database(writes.first().map(|it| it.shard));
+        store_future(database.write(entity_type, writes))
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        store_future(self.0.read(entity_type, scans))
+        let database = self.database(scans.first().map(|it| it.shard));
+        store_future(database.read(entity_type, scans))
     }
 }
 
 fn store_future<'a, T: 'a>(
     call: impl Future<Output = Result<Vec<T>, PostgresError>> + Send + 'a,
 ) -> StoreFuture<'a, T> {
-    Box::pin(async move { with_timeout(call).await.map_err(StorageError::from) })
+    let convert = |error| match error {
+        PostgresError::Moved(first) => StorageError::from_error(Rejection::Moved(first)),
+        error => StorageError::from(error),
+    };
+    Box::pin(async move { with_timeout(call).await.map_err(convert) })
 }
 
 /// Fails after [`CALL_TIMEOUT`]. Dropping `call` closes the connection of its transaction.
@@ -181,15 +212,18 @@ async fn with_timeout<T>(
         .map_err(|_| PostgresError::Unavailable(format!("no response within {CALL_TIMEOUT:?}")))?
 }
 
-async fn open_pool(postgres: &Postgres) -> Result<Pool, PostgresError> {
-    let mut pool = Pool::open(postgres, CONNECTIONS, LOCK_TIMEOUT).await?;
-    pool.on_begin(TRANSACTION_SETTINGS);
-    PostgresEntityStore::create_tables(&pool).await?;
-    Ok(pool)
-}
-
 // The statements in each `try_join` are pipelined: they run in order, in one round trip.
 impl Database {
+    fn new(system: &System, postgres: &Postgres) -> Self {
+        let mut pool = Pool::new(postgres, CONNECTIONS, LOCK_TIMEOUT);
+        pool.on_begin(TRANSACTION_SETTINGS);
+        Self {
+            pool,
+            first_counter: system.random() % WRITE_COUNTERS,
+            counters: Mutex::default(),
+        }
+    }
+
     async fn begin(&self) -> Result<Transaction, PostgresError> {
         retry(RECONNECT_TIMEOUT, || self.pool.begin()).await
     }
@@ -215,14 +249,16 @@ impl Database {
     ) -> Result<Vec<Result<u64, Rejection>>, PostgresError> {
         let (counter, name) = (self.counter(entity_type), entity_type.as_bytes());
         let transaction = self.begin().await?;
+        let unfenced = self.pool.unfenced_shards(&transaction, true).await?;
         let stored_count = register_type(&transaction, name, shard_count).await?;
         if stored_count != shard_count {
             transaction.finish("ROLLBACK").await?;
             return Ok(vec![Err(Rejection::ShardCount(stored_count)); claims.len()]);
         }
-        let shards: Vec<_> = claims.iter().map(|it| i64::from(it.0)).collect();
-        let epochs: Vec<_> = claims.iter().map(|it| it.1.epoch.cast_signed()).collect();
-        let tokens: Vec<_> = claims.iter().map(|it| it.1.token.cast_signed()).collect();
+        let allowed = || claims.iter().filter(|it| unfenced.contains(&it.0));
+        let shards: Vec<_> = allowed().map(|it| i64::from(it.0)).collect();
+        let epochs: Vec<_> = allowed().map(|it| it.1.epoch.cast_signed()).collect();
+        let tokens: Vec<_> = allowed().map(|it| it.1.token.cast_signed()).collect();
         let parameters: [Parameter<'_>; 4] = [
             (&name, Type::BYTEA),
             (&shards, Type::INT8_ARRAY),
@@ -236,10 +272,13 @@ impl Database {
         .await?;
         let count = counter.increment(&transaction).await?;
         counter.commit(transaction, count).await?;
-        let results = claims.iter().map(|&(shard, owner)| {
-            // The claim has been accepted if it is the stored one.
-            owned_sequence(&heads, shard, owner)
-        });
+        let results = claims
+            .iter()
+            .map(|&(shard, owner)| match unfenced.contains(&shard) {
+                // The claim has been accepted if it is the stored one.
+                true => owned_sequence(&heads, shard, owner),
+                false => Err(Rejection::Moved(unfenced.end)),
+            });
         Ok(results.collect())
     }
 
@@ -287,13 +326,25 @@ impl Database {
         let transaction = self.begin().await?;
         let acknowledged = counter.acknowledged();
         // The first statement is separate, so that the others take their snapshots after it. A
-        // standby could be promoted between an earlier snapshot and this check.
-        let (is_standby, count, rows) = try_join3(
-            transaction.query_typed_one("SELECT pg_is_in_recovery()", &[]),
-            transaction.query_typed_one(SELECT_COUNT, &counter_name),
-            transaction.query_typed(SCAN_RECORDS, &parameters),
+        // standby could be promoted between an earlier snapshot and this check. The shards are
+        // checked last, because a move deletes their records only after it has fenced them.
+        let (is_standby, count, rows, unfenced) = try_join4(
+            transaction
+                .query_typed_one("SELECT pg_is_in_recovery()", &[])
+                .err_into(),
+            transaction
+                .query_typed_one(SELECT_COUNT, &counter_name)
+                .err_into(),
+            transaction
+                .query_typed(SCAN_RECORDS, &parameters)
+                .err_into(),
+            self.pool.unfenced_shards(&transaction, false),
         )
         .await?;
+        if scans.iter().any(|it| !unfenced.contains(&it.shard)) {
+            transaction.finish("ROLLBACK").await?;
+            return Err(PostgresError::Moved(unfenced.end));
+        }
         let pages = rows.iter().map(decode_page);
         let pages = pages.collect::<Result<Vec<_>, _>>()?;
         if is_standby.try_get::<_, bool>(0)? {

@@ -1,0 +1,92 @@
+//! [`ShardRange`]: the shards that one database holds.
+
+use std::fmt;
+use std::ops::Range;
+use std::str::FromStr;
+
+use thiserror::Error;
+
+/// One or more consecutive shards. As text, it is the first and the last one, such as `0-85`.
+///
+/// ```
+/// # use greenroom::postgres::ShardRange;
+/// let shards: ShardRange = "0-85".parse()?;
+/// assert!(shards.contains(85) && !shards.contains(86));
+/// # Ok::<_, Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardRange {
+    pub(super) start: u32,
+    /// Exclusive, and greater than `start`.
+    pub(super) end: u32,
+}
+
+/// The error of parsing or checking [`ShardRange`]s.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("{0}")]
+pub struct InvalidShardRange(String);
+
+impl ShardRange {
+    /// Returns the shards from `first` to `last`, inclusive, or `None` if `last` is less than
+    /// `first` or is `u32::MAX`.
+    #[must_use]
+    pub fn new(first: u32, last: u32) -> Option<Self> {
+        let end = last.checked_add(1)?;
+        (first < end).then_some(Self { start: first, end })
+    }
+
+    /// Returns whether `shard` is in the range.
+    #[must_use]
+    pub fn contains(self, shard: u32) -> bool {
+        self.shards().contains(&shard)
+    }
+
+    pub(super) const fn shards(self) -> Range<u32> {
+        self.start..self.end
+    }
+
+    /// Checks that `ranges` have each of `shard_count` shards once, in ascending order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if they have a gap, overlap, are out of order, or end at another shard.
+    pub fn check_list(
+        ranges: impl IntoIterator<Item = Self>,
+        shard_count: u32,
+    ) -> Result<(), InvalidShardRange> {
+        let invalid = |problem: String| {
+            Err(InvalidShardRange(format!(
+                "{problem}; list each of the {shard_count} shards once, in ascending order from 0"
+            )))
+        };
+        let mut next = 0;
+        for range in ranges {
+            if range.start != next {
+                return invalid(format!("the entry for shards {range} must start at {next}"));
+            }
+            next = range.end;
+        }
+        match next == shard_count && next > 0 {
+            true => Ok(()),
+            false => invalid(format!("the list has {next} shards")),
+        }
+    }
+}
+
+impl FromStr for ShardRange {
+    type Err = InvalidShardRange;
+
+    fn from_str(text: &str) -> Result<Self, InvalidShardRange> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        let parse = || Self::new(first.trim().parse().ok()?, last.trim().parse().ok()?);
+        // The text is not quoted, because it could be a misplaced URL.
+        let expected = "expected the first and the last shard, such as \"0-85\"";
+        parse().ok_or_else(|| InvalidShardRange(expected.to_owned()))
+    }
+}
+
+impl fmt::Display for ShardRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.start, self.end - 1)
+    }
+}
