@@ -12,6 +12,7 @@ mod output;
 mod parked;
 mod projections;
 mod sagas;
+mod shards;
 mod status;
 mod transactions;
 
@@ -64,6 +65,9 @@ enum Command {
     /// List or resolve in-doubt transactions
     #[command(subcommand)]
     Transactions(transactions::Transactions),
+    /// Move shards to another PostgreSQL database
+    #[command(subcommand)]
+    Shards(shards::Shards),
     /// Save, verify or restore a backup
     #[command(subcommand)]
     Backup(backup::Backup),
@@ -91,6 +95,7 @@ async fn main() -> ExitCode {
         Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
+        Command::Shards(command) => command.run(&output).await,
         Command::Backup(command) => command.run(connection, &output).await,
         Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
         Command::Journal(command) => command.run(&output),

@@ -18,6 +18,7 @@ mod projections;
 mod recovery;
 mod rig;
 mod sagas;
+mod shards;
 mod timers;
 mod transactions;
 mod unfinished_work;
