@@ -4,6 +4,9 @@
 mod admin;
 mod conformance;
 mod cron;
+// Pausing a server needs `/proc`.
+#[cfg(target_os = "linux")]
+mod databases;
 #[cfg(unix)]
 mod discovery;
 // Other systems have only one loopback address.

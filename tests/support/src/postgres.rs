@@ -85,6 +85,28 @@ impl Server {
         self.run("pg_ctl", &["-m", "immediate", "stop"]);
     }
 
+    /// Stops all processes of the server with SIGSTOP, so that connections hang until the result is
+    /// dropped. Needs Linux.
+    pub fn pause(&self) -> Paused {
+        let file = fs::read_to_string(self.dir.path().join("data/postmaster.pid"));
+        let file = file.expect("the server runs");
+        let parent = file
+            .lines()
+            .next()
+            .expect("the file starts with the process ID");
+        // First, so that it starts no further children.
+        send_signal("STOP", parent);
+        let (mut ids, line) = (parent.to_owned(), format!("\nPPid:\t{parent}\n"));
+        for process in fs::read_dir("/proc").expect("list the processes").flatten() {
+            if fs::read_to_string(process.path().join("status")).is_ok_and(|it| it.contains(&line))
+            {
+                ids += &format!(" {}", process.file_name().display());
+            }
+        }
+        send_signal("STOP", &ids);
+        Paused(ids)
+    }
+
     /// Dumps `schema`, whose name must need no quotes.
     pub fn dump(&self, schema: &str) -> Dump {
         let file = NamedTempFile::new().expect("create a temporary file");
@@ -199,6 +221,21 @@ impl Drop for Server {
             self.kill();
         }
     }
+}
+
+/// The IDs of the processes of a [paused](Server::pause) server, which continue on drop.
+pub struct Paused(String);
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        send_signal("CONT", &self.0);
+    }
+}
+
+/// Ignores failures, because a process may have exited.
+fn send_signal(name: &str, ids: &str) {
+    let command = format!("kill -{name} {ids}");
+    drop(Command::new("sh").args(["-c", &command]).status());
 }
 
 /// A PgBouncer process, which is killed on drop.
