@@ -105,6 +105,16 @@ groups:
           summary: "A transaction of {{ $labels.participant }} has been in doubt for over a minute."
           description: It holds its locks until it is decided. Restart or reconnect its coordinator.
 
+      # With several databases, the nodes stay ready.
+      - alert: GreenroomDatabaseDown
+        expr: min by (job, name) (greenroom_postgres_up) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node cannot use the PostgreSQL database for shards {{ $labels.name }}."
+          description: Its entities and sagas are unavailable. Look for "PostgreSQL readiness check failed" in the logs.
+
       - alert: GreenroomMessagesParked
         expr: sum by (job, name) (greenroom_entity_parked) > 0
         labels:

@@ -5,6 +5,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'greenroom_component_up{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_postgres_up{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 7x30 }
@@ -43,6 +44,7 @@ tests:
       - { series: 'greenroom_shards_unassigned{job="shop"}', values: 1x30 }
       - { series: 'greenroom_sagas_stuck{job="shop"}', values: 1x30 }
       - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
+      - { series: 'greenroom_postgres_up{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 0+1x30 }
@@ -68,6 +70,7 @@ tests:
           - { labels: '{alertname="GreenroomShardsUnassigned"}', value: 1 }
           - { labels: '{alertname="GreenroomSagasStuck"}', value: 1 }
           - { labels: '{alertname="GreenroomTransactionInDoubt"}', value: 1 }
+          - { labels: '{alertname="GreenroomDatabaseDown"}', value: 1 }
           - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
           - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
           - { labels: '{alertname="GreenroomCommandsRefused"}', value: 1 }

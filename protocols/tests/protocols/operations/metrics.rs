@@ -304,6 +304,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "log_proxy",
             "paxos",
             "pbft",
+            "postgres_",
             "projection_",
             "sagas_concurrency_limit",
             "sagas_queued",
