@@ -49,6 +49,8 @@ pub(super) struct Feed {
     pub(super) end: u64,
     /// The start and the end when the head was last stored.
     stored: Option<(u64, u64)>,
+    /// The generation of the shard's owner, which is also in the head.
+    generation: u64,
 }
 
 /// An event or a deletion.
@@ -101,7 +103,17 @@ impl Feed {
             durable: end,
             end,
             stored: Some((start, end)),
+            generation: head.generation,
         })
+    }
+
+    /// Returns the generation of a new owner, which its first write stores.
+    ///
+    /// The stored one keeps it rising if a clock is behind. The clock, `now` in milliseconds, does
+    /// so if the shard was restored from a backup but the recipients of its messages were not.
+    pub(super) fn begin_generation(&mut self, now: u64) -> u64 {
+        (self.generation, self.stored) = (now.max(self.generation + 1), None);
+        self.generation
     }
 
     /// Returns the head, if it must be stored.
@@ -115,6 +127,7 @@ impl Feed {
             format: FORMAT,
             feed_start: self.start,
             feed_near_end: self.end,
+            generation: self.generation,
         })
     }
 }

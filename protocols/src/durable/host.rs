@@ -188,7 +188,7 @@ impl Host {
 
     pub(super) fn next_id(&self, ownership: Ownership) -> MessageId {
         let counter = self.next_message.fetch_add(1, Ordering::Relaxed);
-        (ownership.first_sequence, counter)
+        (ownership.generation, counter)
     }
 
     pub(super) fn max_commit_size(&self) -> usize {

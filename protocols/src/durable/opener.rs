@@ -87,16 +87,13 @@ impl Host {
         let results = claim.await;
         let results = &results.map_err(|error| self.describe_error("open", error));
         let open = async |(index, &(shard, owner)): (usize, &(u32, Owner))| {
-            let mut ownership = Ownership {
+            let ownership = Ownership {
                 shard,
                 owner,
-                first_sequence: 0,
+                generation: 0,
             };
             let result = match results.as_ref().map(|results| results[index]) {
-                Ok(Ok(sequence)) => {
-                    ownership.first_sequence = sequence;
-                    self.load(ownership).await
-                }
+                Ok(Ok(sequence)) => self.load(ownership, sequence).await,
                 Ok(Err(rejection @ Rejection::Fenced(_))) if failures < QUIET_ATTEMPTS => {
                     Err(Refusal::Unavailable(rejection.to_string()))
                 }
@@ -131,10 +128,10 @@ impl Host {
     }
 
     /// Reads the cursors, calls and undelivered messages of a claimed shard, and opens it.
-    async fn load(&self, ownership: Ownership) -> Result<(), Refusal> {
+    async fn load(&self, mut ownership: Ownership, sequence: u64) -> Result<(), Refusal> {
         let partition = self.partitions().of_shard(ownership.shard);
         let mut shard = Shard::new(ownership.shard, partition, ownership.owner);
-        (shard.ownership, shard.acknowledged) = (ownership, ownership.first_sequence);
+        shard.acknowledged = sequence;
         self.state.lock().shard(ownership)?.acknowledged = shard.acknowledged;
         let (mut keys, mut messages) = (ShardKey::all(), Vec::new());
         'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
@@ -179,6 +176,8 @@ impl Host {
             }
         }
         self.find_feed_end(ownership, &mut shard.feed).await?;
+        ownership.generation = shard.feed.begin_generation(self.wall_time());
+        shard.ownership = ownership;
         self.on_feed_grown(&mut shard);
         let mut state = self.state.lock();
         state.install(shard, messages)?;

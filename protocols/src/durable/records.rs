@@ -65,8 +65,8 @@ pub(super) struct CallId {
     pub(super) number: u64,
 }
 
-/// The ID of a message or a timer: the sequence number that its shard had when the owner claimed
-/// it, and a counter of that owner. The IDs of one sender increase.
+/// The ID of a message or a timer: a number that rises with each owner of its shard, which is
+/// called its generation, and a counter of that owner. The IDs of one sender increase.
 pub(super) type MessageId = (u64, u64);
 
 /// The place of a message or a timer in the queue of its shard.
@@ -125,6 +125,8 @@ pub(super) struct StoredHead {
     pub(super) feed_start: u64,
     /// An offset near the end of the feed, from which the end is searched.
     pub(super) feed_near_end: u64,
+    /// The generation of the last owner that has written. See [`MessageId`].
+    pub(super) generation: u64,
 }
 
 /// The progress of a projection in one shard.

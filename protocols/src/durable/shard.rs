@@ -31,8 +31,8 @@ pub(super) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
 pub(super) struct Ownership {
     pub(super) shard: u32,
     pub(super) owner: Owner,
-    /// The sequence number of the shard when it was claimed.
-    pub(super) first_sequence: u64,
+    /// The first part of the IDs of its messages. It is 0 until the shard is open.
+    pub(super) generation: u64,
 }
 
 /// Changes that must be in the same write.
@@ -176,7 +176,7 @@ impl Shard {
             ownership: Ownership {
                 shard,
                 owner,
-                first_sequence: 0,
+                generation: 0,
             },
             partition,
             is_open: false,

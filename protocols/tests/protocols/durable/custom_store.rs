@@ -10,7 +10,8 @@ use greenroom::durable::store::{
 };
 use greenroom::durable::{DurableConfig, EntityRuntime, FeedItem, Projection};
 use greenroom::journal::StorageError;
-use greenroom::{System, testkit};
+use greenroom::prelude::*;
+use greenroom::testkit;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -23,13 +24,13 @@ pub(crate) struct CustomStore {
     is_down: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct EntityType {
     shard_count: Option<u32>,
     shards: BTreeMap<u32, Shard>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Shard {
     owner: Option<Owner>,
     sequence: u64,
@@ -235,4 +236,36 @@ fn shard_in_another_format_is_refused_and_keeps_its_records() {
             );
         });
     }
+}
+
+struct Sender;
+
+#[entity(name = "senders", state = u64)]
+impl Sender {
+    #[message]
+    fn forward(&self, amount: u64, ctx: &mut EntityContext<Self>) {
+        ctx.send::<Sum>("ann").add(amount);
+    }
+}
+
+#[test]
+fn new_messages_arrive_if_the_sender_is_restored_or_its_clock_is_behind() {
+    let store = Arc::new(CustomStore::default());
+    // The clock of each run starts at the same time.
+    let run = |minutes: u64, amount| {
+        testkit::run(amount, async |system| {
+            sleep(Duration::from_mins(minutes)).await;
+            let runtime = start_runtime(&system, store.clone()).await;
+            let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
+            let senders = runtime.start(DurableConfig::default(), |_| Sender).await;
+            senders.unwrap().get("bea").forward(amount).await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            sums.unwrap().get("ann").add(0).await.unwrap()
+        })
+    };
+    assert_eq!(run(1, 1), 1);
+    let backup = store.types.lock()["senders"].clone();
+    assert_eq!(run(0, 2), 3);
+    store.types.lock().insert("senders".to_owned(), backup);
+    assert_eq!(run(2, 4), 7);
 }
