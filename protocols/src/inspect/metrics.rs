@@ -179,6 +179,7 @@ fn report_removed_log(labels: &Labels, name: &str) {
     let labels = labels.with("group", name).0;
     gauge!("greenroom_raft_has_leader", labels.clone()).set(f64::NAN);
     gauge!("greenroom_raft_is_leader", labels.clone()).set(0.0);
+    gauge!("greenroom_raft_throttling", labels.clone()).set(0.0);
     gauge!("greenroom_raft_max_follower_lag_entries", labels).set(0.0);
 }
 

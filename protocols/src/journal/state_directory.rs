@@ -37,9 +37,12 @@ impl StateDirectory {
         path
     }
 
-    /// Deletes the directory at `path` unless it is retained, and returns whether it did.
+    /// Deletes the directory at `path` unless any of it is retained, and returns whether it did.
     pub(crate) fn remove(&self, path: &Path) -> io::Result<bool> {
-        let is_retained = |it: &Weak<Path>| it.upgrade().is_some_and(|it| path.starts_with(it));
+        let is_retained = |it: &Weak<Path>| {
+            it.upgrade()
+                .is_some_and(|it| path.starts_with(&it) || it.starts_with(path))
+        };
         if self.retained.lock().iter().any(is_retained) {
             return Ok(false);
         }

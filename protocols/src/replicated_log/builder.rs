@@ -42,6 +42,7 @@ use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::shared_raft::SharedRaft;
+use super::snapshot_directory::SnapshotId;
 use super::snapshot_file::at;
 use super::snapshot_progress::Snapshots;
 use super::snapshot_schedule::SnapshotSchedule;
@@ -411,9 +412,11 @@ impl ReplicaOptions {
         resolver: Resolver,
     ) -> Result<RaftHandle, StartError> {
         let snapshot = journal.state().snapshot.clone();
+        let latest = snapshot.as_deref().and_then(SnapshotId::of);
         let loaded = store.clone().load(snapshot, None).await?;
         // Only now, so that a damaged journal is left as it is.
-        store.clone().remove_obsolete(true).await?;
+        let latest = latest.map_or(0, |latest| latest.index);
+        store.clone().remove_obsolete(latest, u64::MAX).await?;
         let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
         schedule.on_loaded(loaded.cost, loaded.can_link);
         let started_at = Instant::now();

@@ -1,10 +1,14 @@
 //! [`RaftHandle::discard`]: deletes a replica that has left its log.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
 use super::raft_handle::RaftHandle;
 use crate::host::Retry;
-use crate::journal::{Journal, JournalError, WriteBatch};
+use crate::journal::{Journal, JournalError, StorageError, WriteBatch};
 
 /// How often the journal is checked, and for how long, while tasks of the replica still use it.
 /// They end at their next read or write.
@@ -13,7 +17,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl RaftHandle {
     /// Stops this replica, and atomically deletes all of its `journal`. The node can then join the
-    /// log again as a new replica. Backups no longer include the log.
+    /// log again as a new replica. Backups no longer include the log, and this waits for
+    /// those that do.
     ///
     /// Call it only once the removal of the replica from the log is committed. Before that, it
     /// equals the loss of a disk.
@@ -39,6 +44,19 @@ impl RaftHandle {
         journal.remove_barrier();
         let mut batch = WriteBatch::default();
         (0..=u8::MAX).for_each(|keyspace| batch.delete_range(keyspace, ..));
-        journal.write(batch).await
+        journal.write(batch).await?;
+        let Some((directory, snapshots)) = journal.directory() else {
+            return Ok(());
+        };
+        // A backup that has begun keeps its snapshot.
+        loop {
+            let (directory, snapshots) = (Arc::clone(directory), snapshots.clone());
+            let removed = spawn_blocking(move || directory.remove(&snapshots)).await;
+            let removed = removed.map_err(|_| JournalError::Closed)?;
+            if removed.map_err(StorageError::from_error)? {
+                return Ok(());
+            }
+            sleep(RELEASE_INTERVAL).await;
+        }
     }
 }

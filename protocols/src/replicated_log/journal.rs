@@ -401,8 +401,7 @@ impl ReplicaJournal {
     /// Deletes the chunks of snapshots that a crash has interrupted, except for one whose transfer
     /// from the leader can resume.
     pub(super) async fn delete_unfinished_snapshots(&self) -> Result<(), JournalError> {
-        let latest = self.state.snapshot.as_ref();
-        let first = chunk_index(latest.map_or(0, |it| it.last_included.index) + 1, 0);
+        let first = chunk_index(self.snapshot_index() + 1, 0);
         if self
             .journal
             .read(SNAPSHOTS_KEYSPACE, first..)
@@ -471,6 +470,12 @@ impl ReplicaJournal {
 
     pub(super) const fn state(&self) -> &PersistentState<Bytes> {
         &self.state
+    }
+
+    /// Returns the index of the latest snapshot that has been submitted, or 0.
+    pub(super) fn snapshot_index(&self) -> u64 {
+        let snapshot = self.state.snapshot.as_ref();
+        snapshot.map_or(0, |snapshot| snapshot.last_included.index)
     }
 
     /// Returns the members with which the log was bootstrapped.

@@ -13,6 +13,7 @@ use super::any_state::AnyState;
 use super::entry_loader::LoaderStep;
 use super::error::StartError;
 use super::replica_io::{Background, ReplicaContext, ReplicaHost};
+use super::snapshot_directory::SnapshotId;
 use super::snapshot_store::Saved;
 use crate::host::DriverMsg;
 
@@ -60,7 +61,7 @@ impl ReplicaHost {
         match result {
             Background::Released(state_machine) => self.resume(state_machine, ctx)?,
             Background::Saved(index, Ok(Saved { digest, cost })) => {
-                self.snapshots.save = None;
+                (self.snapshots.save, self.snapshots.saved_index) = (None, index);
                 self.snapshots.schedule.size = cost;
                 self.logger.snapshot_taken(index, digest.length);
                 return Ok(Some(Input::SnapshotTaken { index, digest }));
@@ -108,11 +109,20 @@ impl ReplicaHost {
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let snapshots = &mut self.snapshots;
-        let is_unused = !raft.is_compaction_deferred() && !snapshots.is_restoring;
-        let is_due = |index: &mut u64| is_unused && *index < raft.snapshot_index();
-        if snapshots.cleaned_index.take_if(is_due).is_some() {
-            ctx.pipe_to_self(snapshots.store.clone().remove_obsolete(false), |index| {
-                Background::into_message(index.and_then(|it| Ok(Background::Cleaned(it?))))
+        let is_unused = !raft.is_compaction_deferred()
+            && !snapshots.is_restoring
+            // Otherwise, Raft has adopted a snapshot that it has not begun to persist.
+            && self.journal.snapshot_index() == raft.snapshot_index();
+        // A witness has snapshots without data, and Raft may have ignored the last one saved.
+        let latest = self.journal.state().snapshot.as_deref();
+        let latest = latest.and_then(SnapshotId::of).map_or(0, |it| it.index);
+        let last = latest.max(snapshots.saved_index);
+        let is_due = |index: &mut u64| is_unused && *index < last;
+        if let Some(cleaned) = snapshots.cleaned_index.take_if(is_due) {
+            let remove = snapshots.store.clone().remove_obsolete(latest, last);
+            ctx.pipe_to_self(remove, move |result| {
+                let index = result.and_then(|is_done| Ok(if is_done? { last } else { cleaned }));
+                Background::into_message(index.map(Background::Cleaned))
             })?;
         }
         Ok(())

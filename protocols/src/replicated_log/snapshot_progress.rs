@@ -33,6 +33,8 @@ pub(super) struct Snapshots {
     pub(super) latest_index: u64,
     /// Whether Raft would ignore a snapshot, because a follower is catching up.
     pub(super) is_postponed: bool,
+    /// The index of the last snapshot that this replica has written.
+    pub(super) saved_index: u64,
     /// The index up to which obsolete snapshots have been deleted, or `None` while that is done.
     pub(super) cleaned_index: Option<u64>,
 }
@@ -48,6 +50,7 @@ impl Snapshots {
             backlog: 0,
             latest_index: 0,
             is_postponed: false,
+            saved_index: 0,
             cleaned_index: Some(0),
         }
     }

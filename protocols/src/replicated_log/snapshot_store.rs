@@ -302,15 +302,19 @@ impl SnapshotStore {
         Ok(exists.then(|| chunks.concat().into()))
     }
 
-    /// Deletes the directories of the snapshots before the latest durable one, and all others too
-    /// if the replica `is_starting`. Returns the index up to which no obsolete snapshot is left.
-    pub(super) async fn remove_obsolete(self, is_starting: bool) -> Result<u64, StartError> {
+    /// Deletes the directories of the snapshots up to index `last`, except for the latest, which is
+    /// at `index`. With `u64::MAX`, also deletes unfinished ones. Returns `false` if it must be
+    /// repeated, because that snapshot is not durable yet or a backup needs another.
+    pub(super) async fn remove_obsolete(self, index: u64, last: u64) -> Result<bool, StartError> {
         let Some((directory, root)) = self.journal.directory() else {
-            return Ok(u64::MAX);
+            return Ok(true);
         };
         let header = self.journal.read(META_KEYSPACE, 0..=0).await?;
         let latest = header.first().and_then(|(_, it)| snapshot_in_header(it));
-        let (index, directory) = (latest.map_or(0, |it| it.index), Arc::clone(directory));
+        if latest.map_or(0, |latest| latest.index) != index {
+            return Ok(false);
+        }
+        let directory = Arc::clone(directory);
         let latest = latest.map(|latest| latest.path(&root));
         let remove = move || {
             let mut is_complete = true;
@@ -322,7 +326,7 @@ impl SnapshotStore {
             let (kept, others): (Vec<_>, _) = (paths.collect::<io::Result<Vec<_>>>()?.into_iter())
                 .partition(|path| Some(path) == latest.as_ref());
             for path in others {
-                if is_starting || SnapshotId::index_of(&path).is_some_and(|it| it < index) {
+                if SnapshotId::index_of(&path).unwrap_or(u64::MAX) <= last {
                     is_complete &= directory.remove(&path).map_err(at(&path))?;
                 }
             }
@@ -334,7 +338,7 @@ impl SnapshotStore {
             batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(index, 0));
             self.journal.write(batch).await?;
         }
-        Ok(if is_complete { index } else { 0 })
+        Ok(is_complete)
     }
 }
 

@@ -35,7 +35,7 @@ async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(Duration::from_secs(120), wait).await.expect(what);
+    timeout(Duration::from_secs(60), wait).await.expect(what);
 }
 
 /// Opens the storage in `path`, which a previous run closes on a thread of its own.
@@ -56,7 +56,7 @@ impl Replica {
         let journals = JournalStore::open(&system, "journals", open(path).await).await?;
         let mut log = ReplicatedLog::<EntityStoreState>::builder(&node, "events")
             .initial_member("ann".parse()?, MemberKind::Voter, "ann")
-            .snapshot_every(10);
+            .snapshot_every(55);
         if name != "ann" {
             log = log.initial_member(name.parse()?, MemberKind::Learner, "");
         }
@@ -118,21 +118,20 @@ async fn wait_until_linked(replica: &Replica, path: &Path) {
         let chunks = journal.read(SNAPSHOTS_KEYSPACE, ..).await;
         chunks.expect("the journal is readable").is_empty() && snapshots(path).len() == 1
     };
-    eventually("earlier snapshots are deleted", is_linked).await;
+    eventually(&format!("{path:?} has one snapshot"), is_linked).await;
 }
 
 /// Returns the directory of the snapshot that the stopped replica in `path` starts from.
-async fn latest_snapshot(path: &Path) -> PathBuf {
-    let mut prefix = String::new();
+async fn latest_snapshot(path: &Path) -> Option<PathBuf> {
+    let mut prefix = None;
     let dumped = dump_journal(&mut open(path).await, "events", |item| {
         if let JournalItem::Snapshot { index, .. } = item {
-            prefix = format!("/{index}-");
+            prefix = Some(format!("/{index}-"));
         }
     });
     dumped.expect("the journal is intact");
-    let is_latest = |it: &PathBuf| it.to_string_lossy().contains(&prefix);
-    let latest = snapshots(path).into_iter().find(is_latest);
-    latest.expect("the snapshot is in a directory")
+    let (prefix, mut snapshots) = (prefix?, snapshots(path).into_iter());
+    snapshots.find(|it| it.to_string_lossy().contains(&prefix))
 }
 
 #[tokio::test]
@@ -140,12 +139,12 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     let (parent, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::default());
     let [first, second, restored] = ["ann", "bea", "new"].map(|it| parent.path().join(it));
     let ann = Replica::start(&network, "ann", &first).await.unwrap();
-    ann.write(1..=100).await;
+    ann.write(1..=115).await;
     let mut copy = Vec::new();
     let (bea, backed_up, ()) = tokio::join!(
         Replica::start(&network, "bea", &second),
         backup::write(&ann.journals, &mut copy),
-        ann.write(101..=150),
+        ann.write(116..=150),
     );
     let (bea, _) = (bea.unwrap(), backed_up.unwrap());
     ann.write(151..=151).await;
@@ -167,7 +166,7 @@ async fn state_is_linked_at_a_restart_and_reaches_followers_and_backups() {
     restore.run(&copy[..], &mut open(&restored).await).unwrap();
     dump_journal(&mut open(&restored).await, "events", |_| ()).unwrap();
     let ann = Replica::alone(&restored).await.unwrap();
-    assert!(ann.count().await.unwrap() >= 100);
+    assert!(ann.count().await.unwrap() >= 115);
     wait_until_linked(&ann, &restored).await;
 }
 
@@ -177,15 +176,26 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
     let (path, moved) = (directory.path().join("ann"), directory.path().join("moved"));
     let replica = Replica::alone(&path).await.unwrap();
     replica.write(1..=70).await;
-    wait_until_linked(&replica, &path).await;
     replica.stop().await;
+    // The stop may come before the journal refers to the snapshot.
+    let has_snapshot = async || {
+        if latest_snapshot(&path).await.is_some() {
+            return true;
+        }
+        let replica = Replica::alone(&path).await.unwrap();
+        wait_until_linked(&replica, &path).await;
+        sleep(Duration::from_millis(500)).await;
+        replica.stop().await;
+        false
+    };
+    eventually("a snapshot is taken", has_snapshot).await;
     let names = |error: &dyn std::fmt::Display, path: &Path| {
         let error = format!("{error:#}");
         assert!(error.contains(path.to_str().unwrap()), "{error}");
     };
     // The first records, a table, and the rest of the records.
     for name in ["manifest", "0", "1", "2"] {
-        let file = latest_snapshot(&path).await.join(name);
+        let file = latest_snapshot(&path).await.unwrap().join(name);
         let intact = fs::read(&file).unwrap();
         let handle = fs::File::options().write(true).open(&file).unwrap();
         let mut flipped = intact.clone();
@@ -193,7 +203,7 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
         for damaged in [&intact[..intact.len() - 1], &flipped] {
             fs::write(&file, damaged).unwrap();
             let recovered = backup::force_new_cluster(1, &mut open(&path).await);
-            names(&recovered.unwrap_err(), &file);
+            names(&recovered.expect_err(name), &file);
             match Replica::alone(&path).await {
                 Err(error) => names(&error, &file),
                 // A start does not read the tables.
@@ -210,7 +220,7 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
         // A later snapshot may have replaced the name.
         handle.write_all_at(&intact, 0).unwrap();
     }
-    let snapshot = latest_snapshot(&path).await;
+    let snapshot = latest_snapshot(&path).await.unwrap();
     fs::rename(&snapshot, &moved).unwrap();
     names(&Replica::alone(&path).await.err().unwrap(), &snapshot);
     fs::rename(&moved, &snapshot).unwrap();

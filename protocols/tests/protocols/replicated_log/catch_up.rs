@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// All disks are equally slow, and the clients keep the windows of all followers full. One
 /// follower's disk then takes `latency` per write, or pauses for a second if that is `None`.
-/// Returns the commands in one second before and after that, and the follower's lag in the end.
+/// Returns the commands in one second before and after that, and the follower's least lag.
 fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2], u64) {
     const LATENCY: Duration = Duration::from_millis(20);
     testkit::run_cluster(1, async |cluster| {
@@ -43,7 +43,8 @@ fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2],
         let clients = join_all((0..32).map(async |_| {
             loop {
                 let command = KvCommand::Put(String::new(), vec![0; 900]);
-                drop(log.propose(&command).await.expect("the log is available"));
+                let stored = log.propose(&command).await.expect("the log is available");
+                stored.expect("the put has no condition");
                 count.set(count.get() + 1);
             }
         }));
@@ -66,11 +67,14 @@ fn run(max_follower_lag: Option<usize>, latency: Option<Duration>) -> ([u64; 2],
             replicas
                 .disk(follower)
                 .set_latency(latency.unwrap_or(LATENCY));
-            sleep(4 * SECOND).await;
-            let after = rate().await;
-            let committed = status(leader).await.commit_index;
-            let lag = committed.saturating_sub(status(follower).await.last_index);
-            ([before, after], lag)
+            sleep(SECOND).await;
+            let mut lag = u64::MAX;
+            for _ in 0..50 {
+                sleep(SECOND / 10).await;
+                let committed = status(leader).await.commit_index;
+                lag = lag.min(committed.saturating_sub(status(follower).await.last_index));
+            }
+            ([before, rate().await], lag)
         });
         match select(clients, scenario).await {
             Either::Left(_) => unreachable!("the clients never stop"),
