@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
 use std::{fs, io, thread};
 
@@ -34,6 +36,10 @@ const TABLE_SIZE: u64 = 16 << 20;
 /// reads from each of them.
 const MAX_UNCOMPACTED_RUNS: usize = 32;
 
+/// The number of buffers that are written after a start before compaction begins. They cover the
+/// entries since the snapshot, which clients wait for.
+const REPLAYED_BUFFERS: usize = 8;
+
 /// The size up to which a tree that is mostly tombstones is rewritten at once. Otherwise, scans
 /// would pass over the remains of a queue until enough new data has arrived.
 const MAX_FULL_COMPACTION_SIZE: u64 = 128 << 20;
@@ -54,6 +60,8 @@ pub(super) struct Tree {
     files: Arc<Files>,
     /// Wakes the thread that compacts, which ends when this is dropped.
     compactor: SyncSender<()>,
+    /// The number of writes that do not wake that thread.
+    quiet_writes: AtomicUsize,
 }
 
 struct Files {
@@ -132,6 +140,11 @@ impl Tree {
             .open()
             .map_err(io_error)?;
         counter.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
+        let quiet_writes = if tables.is_empty() {
+            0
+        } else {
+            REPLAYED_BUFFERS
+        };
         let files = Arc::new(Files {
             tree,
             tables: Mutex::new(tables),
@@ -142,7 +155,11 @@ impl Tree {
         let compact = move || without_panic(|| compacted.compact(&wakeups)).unwrap_or_else(fail);
         let thread = thread::Builder::new().name("greenroom-compaction".to_owned());
         thread.spawn(compact)?;
-        Ok(Self { files, compactor })
+        Ok(Self {
+            files,
+            compactor,
+            quiet_writes: quiet_writes.into(),
+        })
     }
 
     /// Durably applies `changes`, and returns the resulting version.
@@ -163,7 +180,10 @@ impl Tree {
         }
         table.finish().map_err(io_error)?;
         let checkpoint = self.checkpoint();
-        let _ = self.compactor.try_send(());
+        let count_down = |count: usize| count.checked_sub(1);
+        if (self.quiet_writes.try_update(Relaxed, Relaxed, count_down)).is_err() {
+            let _ = self.compactor.try_send(());
+        }
         checkpoint
     }
 

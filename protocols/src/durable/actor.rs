@@ -294,7 +294,7 @@ impl EntityActor {
     ) -> Result<Option<Bytes>, Refusal> {
         let (host, ownership) = (&self.host, self.ownership);
         let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
-        if host.check_call(ownership, (command.id, command.attempt), remaining)? {
+        if host.check_call(ownership, command, remaining)? {
             let call = host
                 .get(ownership, ShardKey::Call(command.id).encode())
                 .await?;

@@ -237,12 +237,14 @@ impl Unsent {
             .map(identify)
             .transpose()
             .map_err(CommandError::Invalid)?;
-        let (payload, mut id, mut attempt) = (Bytes::from(payload), None, 0);
+        let (payload, mut call) = (Bytes::from(payload), None);
         let command = |runtime: &EntityRuntime, remaining, reply| {
-            attempt += 1;
+            let call = call.get_or_insert_with(|| runtime.0.session.open(remaining));
+            call.attempts += 1;
             let command = Command {
-                id: *id.get_or_insert_with(|| runtime.next_call(remaining)),
-                attempt,
+                id: call.id,
+                finished: call.finished,
+                attempt: call.attempts,
                 remaining: millis(remaining).saturating_add(2),
                 request: request.clone(),
                 payload: payload.clone(),

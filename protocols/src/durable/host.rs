@@ -28,8 +28,9 @@ use super::reader::Read;
 use super::records::{CallId, MessageId, ShardKey};
 use super::runtime::EntityRuntime;
 use super::schedule::unix_millis;
+use super::session::Sessions;
 use super::shard::{Call, Commit, Ownership, Shard, WRITE_OVERHEAD, Waiter};
-use super::wire::Refusal;
+use super::wire::{Command, Refusal};
 use crate::host::WarningLimiter;
 
 /// The size of a partition's unacknowledged writes at which its entities wait before a command.
@@ -86,9 +87,7 @@ pub(super) struct State {
     pub(super) shards: BTreeMap<u32, Shard>,
     pub(super) partitions: Vec<Partition>,
     pub(super) dispatcher: Dispatcher,
-    /// The latest deadline among the forgotten calls of each session, and when it was set. A call
-    /// with an earlier one has timed out, whatever the clocks of the two nodes say.
-    pub(super) expired_sessions: BTreeMap<u64, (u64, Duration)>,
+    pub(super) sessions: Sessions,
     /// The projections that this node runs.
     pub(super) projections: BTreeMap<Arc<str>, Running>,
     pub(super) counters: Counters,
@@ -152,7 +151,7 @@ impl Host {
                 shards: BTreeMap::new(),
                 partitions: partitions.defaults(),
                 dispatcher: Dispatcher::new(config.clone(), partitions),
-                expired_sessions: BTreeMap::new(),
+                sessions: BTreeMap::new(),
                 projections: BTreeMap::new(),
                 counters: Counters::default(),
                 warnings: WarningLimiter::new(WARNING_INTERVAL),
@@ -237,13 +236,20 @@ impl Host {
     pub(super) fn check_call(
         &self,
         ownership: Ownership,
-        (id, attempt): (CallId, u32),
+        command: &Command,
         remaining: Option<Duration>,
     ) -> Result<bool, Refusal> {
         let late = || Refusal::Unavailable("the request was delayed for too long".to_owned());
         let mut state = self.state.lock();
-        let expired = state.expired_sessions.get(&id.session);
-        if expired.is_some_and(|(deadline, _)| id.deadline <= *deadline) {
+        let (id, attempt) = (command.id, command.attempt);
+        let (finished, idle_since) = state.sessions.entry(id.session).or_insert_with(|| {
+            // Also forgets the sessions that have stored no call.
+            self.wake.expiry.notify_one();
+            Default::default()
+        });
+        finished.extend(command.finished);
+        *idle_since = None;
+        if finished.deadline > 0 && id.deadline <= finished.deadline {
             return Err(late());
         }
         let shard = state.shard(ownership)?;

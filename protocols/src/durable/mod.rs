@@ -22,6 +22,7 @@ mod reader;
 mod records;
 mod runtime;
 mod schedule;
+mod session;
 mod shard;
 mod statistics;
 pub mod store;

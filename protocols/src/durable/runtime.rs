@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -18,7 +17,6 @@ use greenroom::{ActorRef, AskError, Entities, EntityError, Failure, SpawnError, 
 use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
 
 use super::actor::EntityActor;
 use super::client::DurableEntities;
@@ -28,8 +26,7 @@ use super::entity::DurableEntity;
 use super::host::Host;
 use super::instance::{Factory, erase};
 use super::partitions::Partitions;
-use super::records::CallId;
-use super::schedule::millis;
+use super::session::Session;
 use super::store::EntityStore;
 use super::wire::{Messages, Receipt, Refusal, Request, Response};
 use crate::saga::{SagaError, Sagas};
@@ -54,9 +51,7 @@ pub(super) struct Shared {
     /// Held while an entity type is added or replaced.
     starting: tokio::sync::Mutex<()>,
     observer: OnceLock<Box<Observer>>,
-    session: u64,
-    started_at: Instant,
-    next_call: AtomicU64,
+    pub(super) session: Arc<Session>,
 }
 
 #[derive(Default)]
@@ -99,9 +94,7 @@ impl EntityRuntime {
             registry: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
-            session: sharding.unique_number(system),
-            started_at: Instant::now(),
-            next_call: AtomicU64::new(0),
+            session: Session::new(sharding.unique_number(system)),
         }));
         let guard = ClearOnDrop(runtime.clone());
         system.spawn_task(async move {
@@ -256,14 +249,6 @@ impl EntityRuntime {
 
     pub(super) fn hosts(&self) -> Vec<Arc<Host>> {
         self.0.registry.read().hosts.values().cloned().collect()
-    }
-
-    pub(super) fn next_call(&self, timeout: Duration) -> CallId {
-        CallId {
-            session: self.0.session,
-            deadline: millis(self.0.started_at.elapsed().saturating_add(timeout)),
-            number: self.0.next_call.fetch_add(1, Ordering::Relaxed),
-        }
     }
 
     async fn find(&self, name: &str, key: &str) -> Result<ActorRef<Request>, EntityError> {

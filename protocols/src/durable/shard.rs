@@ -10,6 +10,7 @@ use super::feed::Feed;
 use super::opener::dispatchable;
 use super::projection::Cursor;
 use super::records::{CallId, FeedEntry, Position, Queued, ShardKey, Trim, encode, feed_row};
+use super::session::Sessions;
 use super::store::{Owner, ShardWrite};
 use super::wire::Refusal;
 
@@ -251,14 +252,22 @@ impl Shard {
         batches.find_map(|batch| batch.write.changes.get(key))
     }
 
-    /// Forgets the calls that can no longer be resent.
-    /// Returns the first and the last of each session.
+    /// Forgets the calls that have timed out or are finished. Returns the first and the last of
+    /// each session.
     ///
-    /// The calls of a session are ordered by its deadlines, so none is live before an expired one.
-    pub(super) fn expire_calls(&mut self, now: Duration) -> Vec<(CallId, CallId)> {
+    /// The calls of a session are ordered by its deadlines, so none is live before one that has
+    /// timed out.
+    pub(super) fn expire_calls(
+        &mut self,
+        now: Duration,
+        sessions: &mut Sessions,
+    ) -> Vec<(CallId, CallId)> {
         let (mut expired, mut next) = (Vec::<(_, CallId)>::new(), Some(CallId::from([0; 3])));
         while let Some((&id, call)) = next.and_then(|next| self.calls.range(next..).next()) {
-            if call.expires_at > now {
+            let (finished, idle_since) = sessions.entry(id.session).or_default();
+            if call.expires_at <= now {
+                (finished.deadline, *idle_since) = (finished.deadline.max(id.deadline), None);
+            } else if id.number >= finished.below {
                 next = id.session.checked_add(1).map(|it| CallId::from([it, 0, 0]));
                 continue;
             }

@@ -8,6 +8,7 @@ use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
 use super::records::{Body, CallId, Position};
+use super::session::Finished;
 
 pub(super) type Response<T> = Reply<Result<T, Refusal>>;
 
@@ -52,6 +53,8 @@ impl RemoteMessage for Request {
 pub(super) struct Command {
     #[serde(rename = "i")]
     pub(super) id: CallId,
+    #[serde(rename = "f")]
+    pub(super) finished: Finished,
     /// Counts from 1.
     #[serde(rename = "a")]
     pub(super) attempt: u32,

@@ -174,25 +174,21 @@ impl Host {
     /// Deletes the calls that can no longer be resent, and returns whether others remain.
     fn expire_calls(&self) -> bool {
         let (now, mut expired) = (self.uptime(), Vec::new());
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
         for shard in state.shards.values_mut() {
-            let ownership = shard.ownership;
-            expired.extend(
-                shard
-                    .expire_calls(now)
-                    .into_iter()
-                    .map(|id| (ownership, id)),
+            let (ownership, calls) = (
+                shard.ownership,
+                shard.expire_calls(now, &mut state.sessions),
             );
+            expired.extend(calls.into_iter().map(|ids| (ownership, ids)));
         }
         for (ownership, (first, last)) in expired {
-            let session = state.expired_sessions.entry(last.session).or_default();
-            *session = (session.0.max(last.deadline), now);
             let mut commit = Commit::default();
             commit.delete_range(ShardKey::calls(first, last));
-            drop(self.push(&mut state, ownership, commit));
+            drop(self.push(state, ownership, commit));
         }
-        let sessions = &mut state.expired_sessions;
-        sessions.retain(|_, (_, set_at)| now - *set_at < SESSION_RETENTION);
+        let sessions = &mut state.sessions;
+        sessions.retain(|_, (_, since)| now - *since.get_or_insert(now) < SESSION_RETENTION);
         state.shards.values().any(|shard| !shard.calls.is_empty())
     }
 }

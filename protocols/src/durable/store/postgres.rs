@@ -455,8 +455,15 @@ impl<'a> Batch<'a> {
             (&self.values, Type::BYTEA_ARRAY),
         ];
         let shards: [Parameter<'_>; 2] = [(&name, Type::BYTEA), (&self.shards, Type::INT8_ARRAY)];
+        // Most writes delete nothing, and the server would still plan the statement.
+        let delete = async {
+            match self.range_shards.is_empty() {
+                true => Ok(()),
+                false => execute(transaction, DELETE_RANGES, &ranges).await,
+            }
+        };
         try_join3(
-            execute(transaction, DELETE_RANGES, &ranges),
+            delete,
             execute(transaction, PUT_RECORDS, &records),
             execute(transaction, ADVANCE_SHARDS, &shards),
         )

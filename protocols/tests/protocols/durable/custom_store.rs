@@ -269,3 +269,25 @@ fn new_messages_arrive_if_the_sender_is_restored_or_its_clock_is_behind() {
     store.types.lock().insert("senders".to_owned(), backup);
     assert_eq!(run(2, 4), 7);
 }
+
+#[test]
+fn replies_are_deleted_once_a_later_call_says_that_they_have_arrived() {
+    testkit::run(1, async |system| {
+        let store = Arc::new(CustomStore::default());
+        let runtime = start_runtime(&system, store.clone()).await;
+        let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
+        let sum = sums.unwrap().get("ann");
+        // The first call may be resent while the shard opens.
+        sum.add(1).await.unwrap();
+        sleep(Duration::from_secs(10)).await;
+        for _ in 0..100 {
+            sum.add(1).await.unwrap();
+        }
+        for (seconds, expected) in [(0, 100), (2, 1), (5, 0)] {
+            sleep(Duration::from_secs(seconds)).await;
+            let records = store.types.lock()["sums"].shards[&0].records.clone();
+            let calls = records.keys().filter(|key| key[0] == 1).count();
+            assert_eq!(calls, expected, "after {seconds} s");
+        }
+    });
+}

@@ -1,0 +1,146 @@
+//! [`Session`]: the calls of one process, and which of them will not be sent again.
+//!
+//! # Design
+//!
+//! A shard stores the reply to a call so that a further attempt does not execute it again. Keeping
+//! all replies until their calls time out would make them most of what a busy store holds in memory
+//! and replays at a start. Each call therefore says which earlier ones are finished, as in RIFL
+//! (Lee et al., "Implementing Linearizability at Large Scale and Low Latency", 2015).
+//!
+//! A shard's next owner does not learn that. So a call that was sent twice counts as finished only
+//! after its deadline, because one of its attempts may still be on its way.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::records::CallId;
+use super::schedule::millis;
+
+/// The calls of a session that need no stored reply.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub(super) struct Finished {
+    /// Each call with a lower number was sent only once, or has timed out.
+    pub(super) below: u64,
+    /// The calls with this deadline or an earlier one have timed out.
+    pub(super) deadline: u64,
+}
+
+/// What a host knows to be finished in each session, and since when it has not heard of it. It also
+/// raises the deadline to that of a call that it forgets, whatever the clocks of the two nodes say.
+pub(super) type Sessions = BTreeMap<u64, (Finished, Option<Duration>)>;
+
+pub(super) struct Session {
+    id: u64,
+    started_at: Instant,
+    calls: Mutex<Calls>,
+}
+
+#[derive(Default)]
+struct Calls {
+    next: u64,
+    open: BTreeSet<u64>,
+    /// The lowest number and the latest deadline among the closed calls that were sent twice.
+    resent: Option<(u64, u64)>,
+    /// The deadline of `resent` when it last passed.
+    passed_deadline: u64,
+}
+
+/// A call that may be sent again until this is dropped.
+pub(super) struct OpenCall {
+    session: Arc<Session>,
+    pub(super) id: CallId,
+    /// What was finished when the call began.
+    pub(super) finished: Finished,
+    pub(super) attempts: u32,
+}
+
+impl Session {
+    pub(super) fn new(id: u64) -> Arc<Self> {
+        Arc::new(Self {
+            id,
+            started_at: Instant::now(),
+            calls: Mutex::default(),
+        })
+    }
+
+    pub(super) fn open(self: &Arc<Self>, timeout: Duration) -> OpenCall {
+        let (now, mut calls) = (self.started_at.elapsed(), self.calls.lock());
+        if let Some((_, deadline)) = calls.resent.take_if(|it| it.1 < millis(now)) {
+            calls.passed_deadline = deadline;
+        }
+        let number = calls.next;
+        calls.next += 1;
+        calls.open.insert(number);
+        let unfinished = [calls.open.first().copied(), calls.resent.map(|it| it.0)];
+        OpenCall {
+            session: Arc::clone(self),
+            id: CallId {
+                session: self.id,
+                deadline: millis(now.saturating_add(timeout)),
+                number,
+            },
+            finished: Finished {
+                below: unfinished.into_iter().flatten().fold(number, u64::min),
+                deadline: calls.passed_deadline,
+            },
+            attempts: 0,
+        }
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        let (id, mut calls) = (self.id, self.session.calls.lock());
+        calls.open.remove(&id.number);
+        if self.attempts > 1 {
+            let (number, deadline) = calls.resent.unwrap_or((id.number, id.deadline));
+            calls.resent = Some((number.min(id.number), deadline.max(id.deadline)));
+        }
+    }
+}
+
+impl Finished {
+    pub(super) fn extend(&mut self, other: Self) {
+        self.below = self.below.max(other.below);
+        self.deadline = self.deadline.max(other.deadline);
+    }
+}
+
+impl From<(u64, u64)> for Finished {
+    fn from((below, deadline): (u64, u64)) -> Self {
+        Self { below, deadline }
+    }
+}
+
+impl From<Finished> for (u64, u64) {
+    fn from(finished: Finished) -> Self {
+        (finished.below, finished.deadline)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn call_is_finished_once_it_is_closed_and_a_resent_one_after_its_deadline() {
+        let (session, timeout) = (Session::new(7), Duration::from_secs(5));
+        let finished = || <(u64, u64)>::from(session.open(timeout).finished);
+        let (first, mut second) = (session.open(timeout), session.open(timeout));
+        assert_eq!(finished(), (0, 0));
+        drop(first);
+        assert_eq!(finished(), (1, 0));
+        second.attempts = 2;
+        drop(second);
+        tokio::time::advance(timeout).await;
+        assert_eq!(finished(), (1, 0));
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert_eq!(finished(), (5, 5_000));
+    }
+}
