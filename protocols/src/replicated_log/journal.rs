@@ -515,7 +515,7 @@ impl ReplicaJournal {
     ) -> Result<(), JournalError> {
         let mut batch = WriteBatch::default();
         let seq = write.seq;
-        let last = self.last_index();
+        let (last, previous_snapshot) = (self.last_index(), self.snapshot_index());
         let first = write.entries.first().map(|entry| entry.id.index);
         let compacted = write
             .compaction
@@ -544,7 +544,8 @@ impl ReplicaJournal {
             self.put_header(&mut batch);
         }
         if let Some(compacted) = compacted {
-            batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(compacted, 0));
+            let oldest = compacted.max(previous_snapshot);
+            batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(oldest, 0));
             self.compact(&mut batch);
         }
         if let Some(first) = first {

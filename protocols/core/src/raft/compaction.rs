@@ -60,7 +60,12 @@ impl<C> Raft<C> {
             configuration: Configuration::clone(self.log.configuration_at(index)),
             digest: (!self.lacks_state_machine()).then_some(digest),
         });
-        self.log.compact(previous_index);
+        // Snapshots of a large state can be frequent, but are far more to send than these entries.
+        let retained = self.config.max_uncommitted_size;
+        self.log.compact(match digest.length > retained as u64 {
+            true => previous_index.min(self.log.last_index_before(retained)),
+            false => previous_index,
+        });
         self.outputs.write_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
     }

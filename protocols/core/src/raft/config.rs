@@ -58,7 +58,8 @@ pub struct RaftConfig {
     /// Default: 1, because a disk gains more from larger batches than from starting them earlier.
     pub max_inflight_writes: usize,
     /// The maximum total size of uncommitted proposals, in bytes, above which the leader refuses
-    /// new ones. The leader also retains at least this much log for a follower that is catching up.
+    /// new ones. The leader also retains at least this much log for a follower that is catching up,
+    /// and every replica does so at all times if the snapshot is larger than this.
     ///
     /// Default: 64 MiB.
     pub max_uncommitted_size: usize,

@@ -179,6 +179,17 @@ impl<C> RaftLog<C> {
         index >= self.compacted.index && sizes.all(|total| total <= max_size)
     }
 
+    /// Returns the highest index after which the entries total at least `size` bytes, or the
+    /// compaction point if there is none.
+    pub(super) fn last_index_before(&self, size: usize) -> u64 {
+        let mut remaining = self.total_size;
+        let surplus = self.entries.iter().take_while(|entry| {
+            remaining -= entry.size();
+            remaining >= size
+        });
+        self.compacted.index + surplus.count() as u64
+    }
+
     /// Appends `entry`. Panics unless it has the next index and its term does not decrease.
     pub(super) fn push(&mut self, entry: Arc<Entry<C>>) {
         let last = self.last_entry_id();

@@ -244,3 +244,21 @@ impl TestNode {
         }
     }
 }
+
+#[test]
+fn log_is_kept_for_an_absent_follower_if_the_snapshot_is_larger() {
+    for (length, compacted) in [(64 << 20, 199), (65 << 20, 136)] {
+        let mut leader = TestNode::leader(3);
+        for index in 2..=200 {
+            let (id, size, command) = (index, 1 << 20, 'a');
+            leader.input(Input::Propose { id, size, command });
+            for follower in [1, 2] {
+                leader.receive_persisted(follower, 1, PersistedMessage::AppendAccepted(index));
+            }
+            let checksum = 0;
+            let digest = SnapshotDigest { length, checksum };
+            leader.input(Input::SnapshotTaken { index, digest });
+        }
+        assert_eq!(leader.raft.log.compacted().index, compacted, "{length}");
+    }
+}
