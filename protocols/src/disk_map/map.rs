@@ -12,12 +12,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::scratch::ScratchDirectory;
-use super::tree::{Changes, Checkpoint, Tree, without_panic};
+use super::tree::{Changes, SharedCheckpoint, Tree, without_panic};
 use crate::journal::StorageError;
 use crate::replicated_log::SnapshotFile;
 
 /// The memory that a buffered change needs besides its key and value.
 const CHANGE_OVERHEAD: usize = 96;
+
+/// How many times the size of the buffer its removals may free before it is written.
+const REMOVED_FACTOR: usize = 2;
 
 /// Encodes a key or a value of a built-in state machine.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -36,8 +39,10 @@ pub(crate) struct DiskMap {
     flushing: Arc<Changes>,
     /// The tree with all changes except `buffer`, once they are written. It is `None` inside if
     /// that has failed.
-    pub(super) checkpoint: Option<Arc<OnceLock<Option<Checkpoint>>>>,
+    pub(super) checkpoint: Option<Arc<OnceLock<Option<SharedCheckpoint>>>>,
     buffer_size: usize,
+    /// The size of the written values that `buffer` removes.
+    removed_size: usize,
     /// The size of the buffered changes above which they are written.
     buffer_limit: usize,
     /// Whether the tree belongs to another map, which goes on changing it.
@@ -78,7 +83,7 @@ impl Disk {
         Ok(self.tree.get_or_init(|| tree))
     }
 
-    fn write(self: &Arc<Self>, parent: &Path, changes: &Changes) -> io::Result<Checkpoint> {
+    fn write(self: &Arc<Self>, parent: &Path, changes: &Changes) -> io::Result<SharedCheckpoint> {
         let tree = match self.tree.get() {
             Some(tree) => tree,
             None => self.open(ScratchDirectory::create(parent)?, BTreeMap::new())?,
@@ -239,7 +244,8 @@ impl DiskMap {
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
         // Scans pass over tombstones, so a record that was never written must not leave one.
-        if self.read_written(key, |_| ()).is_some() {
+        if let Some(size) = self.read_written(key, <[u8]>::len) {
+            self.removed_size += size;
             self.change(key, None);
         } else if let Some(previous) = self.buffer.remove(key) {
             self.buffer_size -= change_size(key, previous.as_deref());
@@ -274,7 +280,9 @@ impl DiskMap {
         if let Some(previous) = self.buffer.insert(key.into(), value.map(Arc::from)) {
             self.buffer_size -= change_size(key, previous.as_deref());
         }
-        if self.buffer_size > self.buffer_limit && !self.is_fork {
+        // A few tombstones can stand for much space, which only their compaction frees.
+        let size = self.buffer_size.max(self.removed_size / REMOVED_FACTOR);
+        if size > self.buffer_limit && !self.is_fork {
             self.flush();
         }
     }
@@ -288,6 +296,7 @@ impl DiskMap {
             return;
         }
         (self.flushing, self.buffer_size) = (Arc::new(take(&mut self.buffer)), 0);
+        self.removed_size = 0;
         let (disk, changes) = (Arc::clone(&self.disk), Arc::clone(&self.flushing));
         let checkpoint = Arc::clone(self.checkpoint.insert(Arc::default()));
         let result = Arc::clone(&checkpoint);
@@ -413,6 +422,24 @@ mod tests {
         map.insert(b"buffered", &[]);
         map.remove_range(&[], Bound::Unbounded);
         assert_eq!(map.buffer, Changes::from([(b"written"[..].into(), None)]));
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "compaction runs in real time")]
+    fn removed_values_leave_the_next_snapshot_without_further_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut map = DiskMap::new(directory.path(), BUFFER_SIZE);
+        let values = (0..u8::MAX).map(|key| ([key], vec![key; BUFFER_SIZE / 16]));
+        values.for_each(|(key, value)| map.insert(&key, &value));
+        let mut map = copy_through_snapshot(&map, directory.path());
+        map.remove_range(&[], Bound::Unbounded);
+        let is_reclaimed = |_| {
+            thread::sleep(std::time::Duration::from_millis(20));
+            let checkpoint = map.checkpoint.as_ref().unwrap().wait().as_ref().unwrap();
+            let files = checkpoint.lock().files.clone();
+            files.iter().map(SnapshotFile::length).sum::<u64>() < 4 * BUFFER_SIZE as u64
+        };
+        assert!((0..1_500).any(is_reclaimed));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::io;
 use std::mem::take;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 use super::map::DiskMap;
 use super::scratch::ScratchDirectory;
-use super::tree::Manifest;
+use super::tree::{Checkpoint, Manifest};
 use crate::replicated_log::{SnapshotReader, SnapshotWriter};
 
 /// The size at which a block ends. A record per change would spend most of the time in the codec.
@@ -26,13 +27,16 @@ impl DiskMap {
         maps: &[&Self],
         writer: &mut SnapshotWriter<'_>,
     ) -> Result<(), CodecError> {
-        let (mut manifests, mut files) = (Vec::new(), Vec::new());
+        let mut checkpoints = Vec::new();
         for map in maps {
             let checkpoint = map.checkpoint.as_ref().and_then(|it| it.wait().as_ref());
+            checkpoints.push(checkpoint.map(|it| Arc::clone(&it.lock())));
             map.check_in_snapshot()?;
-            manifests.push(checkpoint.map(|checkpoint| checkpoint.manifest.clone()));
-            files.extend(checkpoint.into_iter().flat_map(|it| &it.files));
         }
+        let manifest = |it: &Option<Arc<Checkpoint>>| Some(it.as_ref()?.manifest.clone());
+        let manifests: Vec<_> = checkpoints.iter().map(manifest).collect();
+        let files = checkpoints.iter().flatten().flat_map(|it| &it.files);
+        let files: Vec<_> = files.collect();
         writer.write(VERSION, &manifests)?;
         writer.write_files(&files)?;
         maps.iter().try_for_each(|map| map.write_buffer(writer))

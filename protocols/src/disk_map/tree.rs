@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
+use std::sync::{Arc, Weak};
 use std::{fs, io, thread};
 
 use bytes::Bytes;
@@ -41,8 +41,9 @@ const MAX_UNCOMPACTED_RUNS: usize = 32;
 const REPLAYED_BUFFERS: usize = 8;
 
 /// The size up to which a tree that is mostly tombstones is rewritten at once. Otherwise, scans
-/// would pass over the remains of a queue until enough new data has arrived.
-const MAX_FULL_COMPACTION_SIZE: u64 = 128 << 20;
+/// would pass over the remains of a queue until enough new data has arrived. A larger tree
+/// would take so long that writes had to wait.
+const MAX_FULL_COMPACTION_SIZE: u64 = 1 << 30;
 
 /// Nothing reads an old version of the tree: a snapshot refers to its files instead.
 const LATEST: SeqNo = SeqNo::MAX;
@@ -68,6 +69,8 @@ struct Files {
     tree: AnyTree,
     /// The tables of a recent version, by ID.
     tables: Mutex<BTreeMap<u64, SnapshotFile>>,
+    /// The checkpoint of the last write. It is locked during the next one.
+    latest: Mutex<Weak<Mutex<Arc<Checkpoint>>>>,
     directory: ScratchDirectory,
 }
 
@@ -86,6 +89,9 @@ pub(super) struct Checkpoint {
     pub(super) files: Vec<SnapshotFile>,
     _tables: Vec<Table>,
 }
+
+/// A checkpoint that compaction replaces by one with the same entries, until the next write.
+pub(super) type SharedCheckpoint = Arc<Mutex<Arc<Checkpoint>>>;
 
 fn io_error(error: lsm_tree::Error) -> io::Error {
     match error {
@@ -148,6 +154,7 @@ impl Tree {
         let files = Arc::new(Files {
             tree,
             tables: Mutex::new(tables),
+            latest: Mutex::default(),
             directory,
         });
         let (compactor, wakeups) = mpsc::sync_channel(1);
@@ -163,13 +170,14 @@ impl Tree {
     }
 
     /// Durably applies `changes`, and returns the resulting version.
-    pub(super) fn write(&self, changes: &Changes) -> io::Result<Checkpoint> {
+    pub(super) fn write(&self, changes: &Changes) -> io::Result<SharedCheckpoint> {
         let tree = &self.files.tree;
         while tree.l0_run_count() >= MAX_UNCOMPACTED_RUNS {
             // The thread takes one wakeup after each step.
             let woken = self.compactor.send(());
             woken.map_err(|_| io::Error::other("the compaction has failed"))?;
         }
+        let mut latest = self.files.latest.lock();
         let mut table = tree.ingestion().map_err(io_error)?;
         for (key, value) in changes {
             let written = match value {
@@ -179,38 +187,19 @@ impl Tree {
             written.map_err(io_error)?;
         }
         table.finish().map_err(io_error)?;
-        let checkpoint = self.checkpoint();
+        let checkpoint = Arc::new(Mutex::new(self.files.checkpoint()?));
+        *latest = Arc::downgrade(&checkpoint);
         let count_down = |count: usize| count.checked_sub(1);
-        if (self.quiet_writes.try_update(Relaxed, Relaxed, count_down)).is_err() {
+        let is_quiet = self.quiet_writes.try_update(Relaxed, Relaxed, count_down);
+        if is_quiet.is_err() || self.files.is_sparse() {
             let _ = self.compactor.try_send(());
         }
-        checkpoint
+        Ok(checkpoint)
     }
 
-    pub(super) fn checkpoint(&self) -> io::Result<Checkpoint> {
-        let Files {
-            tree, directory, ..
-        } = &*self.files;
-        let read = |name: &str| fs::read(directory.path().join(name)).map(Bytes::from);
-        loop {
-            let version = tree.current_version();
-            let (current_file, version_file) = (read(CURRENT), read(&format!("v{}", version.id())));
-            // A compaction replaces both files. This call waits for one that is doing so.
-            if tree.current_version().id() != version.id() {
-                continue;
-            }
-            let tables: Vec<_> = version.iter_tables().cloned().collect();
-            return Ok(Checkpoint {
-                manifest: Manifest {
-                    version: version.id(),
-                    version_file: version_file?,
-                    current_file: current_file?,
-                    tables: tables.iter().map(Table::id).collect(),
-                },
-                files: self.files.describe(&tables)?,
-                _tables: tables,
-            });
-        }
+    /// Returns the version of a tree that has not been written to since it was opened.
+    pub(super) fn checkpoint(&self) -> io::Result<SharedCheckpoint> {
+        Ok(Arc::new(Mutex::new(self.files.checkpoint()?)))
     }
 
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Slice>> {
@@ -227,6 +216,36 @@ impl Tree {
 }
 
 impl Files {
+    fn checkpoint(&self) -> io::Result<Arc<Checkpoint>> {
+        let (tree, directory) = (&self.tree, &self.directory);
+        let read = |name: &str| fs::read(directory.path().join(name)).map(Bytes::from);
+        loop {
+            let version = tree.current_version();
+            let (current_file, version_file) = (read(CURRENT), read(&format!("v{}", version.id())));
+            // A compaction replaces both files. This call waits for one that is doing so.
+            if tree.current_version().id() != version.id() {
+                continue;
+            }
+            let tables: Vec<_> = version.iter_tables().cloned().collect();
+            return Ok(Arc::new(Checkpoint {
+                manifest: Manifest {
+                    version: version.id(),
+                    version_file: version_file?,
+                    current_file: current_file?,
+                    tables: tables.iter().map(Table::id).collect(),
+                },
+                files: self.describe(&tables)?,
+                _tables: tables,
+            }));
+        }
+    }
+
+    /// Returns whether a full compaction would free much, and not take long.
+    fn is_sparse(&self) -> bool {
+        self.tree.tombstone_count() * 4 > self.tree.approximate_len() as u64
+            && self.tree.disk_space() <= MAX_FULL_COMPACTION_SIZE
+    }
+
     /// Returns the files of `tables`. Reads the new ones to compute their checksums.
     fn describe(&self, tables: &[Table]) -> io::Result<Vec<SnapshotFile>> {
         let mut known = self.tables.lock();
@@ -252,16 +271,19 @@ impl Files {
                 _ => {}
             }
             let before = tree.current_version().id();
-            let is_sparse = tree.tombstone_count() * 4 > tree.approximate_len() as u64;
-            let compacted = match is_sparse && tree.disk_space() <= MAX_FULL_COMPACTION_SIZE {
+            let compacted = match self.is_sparse() {
                 true => tree.major_compact(TABLE_SIZE, LATEST),
                 false => tree.compact(strategy.clone(), LATEST),
             };
             compacted.map_err(io_error)?;
-            let after = tree.current_version();
-            is_idle = after.id() == before;
-            // A checksum that is computed much later could cover damage.
-            self.describe(&after.iter_tables().cloned().collect::<Vec<_>>())?;
+            is_idle = tree.current_version().id() == before;
+            // This frees the replaced tables. It also computes the checksums of the new ones, which
+            // could otherwise cover damage that occurs before the next write.
+            let latest = self.latest.lock();
+            if let Some(shared) = latest.upgrade().filter(|_| !is_idle) {
+                let checkpoint = self.checkpoint()?;
+                *shared.lock() = checkpoint;
+            }
         }
     }
 }

@@ -42,7 +42,6 @@ use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::shared_raft::SharedRaft;
-use super::snapshot_directory::SnapshotId;
 use super::snapshot_file::at;
 use super::snapshot_progress::Snapshots;
 use super::snapshot_schedule::SnapshotSchedule;
@@ -166,7 +165,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// It takes one sooner if the commands since the last snapshot add up to both 32 MiB and half
     /// the size of that snapshot. It takes one later if the state is large: after no fewer commands
     /// than one for each 4 KiB by which the last snapshot exceeds 4 MiB, up to 262,144. The files
-    /// that a snapshot [links](super#states-on-disk) do not count.
+    /// that a snapshot [links](super#states-on-disk) do not count, and 12 MiB of commands then
+    /// suffice.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
         self.options.snapshot_every = commands.max(1);
         self
@@ -411,14 +411,9 @@ impl ReplicaOptions {
         store: SnapshotStore,
         resolver: Resolver,
     ) -> Result<RaftHandle, StartError> {
-        let snapshot = journal.state().snapshot.clone();
-        let latest = snapshot.as_deref().and_then(SnapshotId::of);
-        let loaded = store.clone().load(snapshot, None).await?;
-        // Only now, so that a damaged journal is left as it is.
-        let latest = latest.map_or(0, |latest| latest.index);
-        store.clone().remove_obsolete(latest, u64::MAX).await?;
+        let loaded = store.recover(journal.state().snapshot.clone()).await?;
         let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
-        schedule.on_loaded(loaded.cost, loaded.can_link);
+        schedule.on_loaded(&loaded);
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
         let state = journal.state().clone();

@@ -62,7 +62,7 @@ impl ReplicaHost {
             Background::Released(state_machine) => self.resume(state_machine, ctx)?,
             Background::Saved(index, Ok(Saved { digest, cost })) => {
                 (self.snapshots.save, self.snapshots.saved_index) = (None, index);
-                self.snapshots.schedule.size = cost;
+                self.snapshots.schedule.set_size(digest.length, cost);
                 self.logger.snapshot_taken(index, digest.length);
                 return Ok(Some(Input::SnapshotTaken { index, digest }));
             }
@@ -80,7 +80,7 @@ impl ReplicaHost {
             }
             Background::Restored(index, loaded) => {
                 let (loaded, schedule) = (loaded?, &mut self.snapshots.schedule);
-                schedule.on_loaded(loaded.cost, loaded.can_link);
+                schedule.on_loaded(&loaded);
                 (self.applied_index, self.snapshots.is_restoring) = (index, false);
                 self.logger.snapshot_installed(index);
                 self.resume(loaded.state, ctx)?;

@@ -78,7 +78,7 @@ impl SnapshotFile {
         })
     }
 
-    pub(super) fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.checksums.digest.length
     }
 

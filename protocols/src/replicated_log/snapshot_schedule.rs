@@ -1,7 +1,12 @@
 //! [`SnapshotSchedule`]: decides when a replica takes its next snapshot.
 
+use super::snapshot_store::Loaded;
+
 /// The smallest total size of commands that triggers a snapshot regardless of their number.
 const MIN_THRESHOLD_BYTES: u64 = 32 << 20;
+
+/// The same if the snapshot links files. That is cheap, and a start applies these commands again.
+const LINKED_THRESHOLD_BYTES: u64 = 12 << 20;
 
 /// The snapshot size up to which the configured number of entries always triggers the next one.
 const SMALL_SNAPSHOT_BYTES: u64 = 4 << 20;
@@ -20,7 +25,8 @@ pub(super) struct SnapshotSchedule {
     /// The configured number of entries between snapshots.
     every: u64,
     /// The size of the latest snapshot without the files that it links, in bytes.
-    pub(super) size: u64,
+    size: u64,
+    is_linked: bool,
     entries: u64,
     bytes: u64,
 }
@@ -30,16 +36,23 @@ impl SnapshotSchedule {
         Self {
             every,
             size,
+            is_linked: false,
             entries: 0,
             bytes: 0,
         }
     }
 
-    /// Starts over after a snapshot of `size` bytes was loaded. If the journal holds files that the
-    /// next one `can_link`, that one is due with the next entry.
-    pub(super) const fn on_loaded(&mut self, size: u64, can_link: bool) {
-        (self.size, self.entries) = (size, 0);
-        self.bytes = if can_link { u64::MAX / 2 } else { 0 };
+    /// Records that the latest snapshot has `length` bytes, of which `cost` are not linked.
+    pub(super) const fn set_size(&mut self, length: u64, cost: u64) {
+        (self.size, self.is_linked) = (cost, cost < length);
+    }
+
+    /// Starts over after a snapshot was loaded. If the journal holds files that the next one
+    /// can link, that one is due with the next entry.
+    pub(super) const fn on_loaded(&mut self, loaded: &Loaded) {
+        self.set_size(loaded.length, loaded.cost);
+        self.entries = 0;
+        self.bytes = if loaded.can_link { u64::MAX / 2 } else { 0 };
     }
 
     pub(super) fn record_applied(&mut self, command_size: u32) {
@@ -55,8 +68,12 @@ impl SnapshotSchedule {
     /// few commands do not cause a large state to be rewritten.
     pub(super) fn is_due(&self) -> bool {
         let entries = self.size.saturating_sub(SMALL_SNAPSHOT_BYTES) / SNAPSHOT_BYTES_PER_ENTRY;
+        let min_bytes = match self.is_linked {
+            true => LINKED_THRESHOLD_BYTES,
+            false => MIN_THRESHOLD_BYTES,
+        };
         self.entries >= self.every.max(entries.min(MAX_POSTPONED_ENTRIES))
-            || self.bytes >= (self.size / 2).max(MIN_THRESHOLD_BYTES)
+            || self.bytes >= (self.size / 2).max(min_bytes)
     }
 }
 

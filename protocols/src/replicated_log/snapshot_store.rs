@@ -60,6 +60,7 @@ pub(super) struct Saved {
 /// A state machine that was read from a snapshot.
 pub(super) struct Loaded {
     pub(super) state: Box<dyn AnyState>,
+    pub(super) length: u64,
     /// The bytes that were read, which excludes linked files.
     pub(super) cost: u64,
     /// Whether the journal holds files that the next snapshot would link instead.
@@ -185,6 +186,19 @@ impl SnapshotStore {
         Ok(Ok(digest))
     }
 
+    /// Loads the latest `snapshot` at a start, and deletes all others.
+    pub(super) async fn recover(
+        &self,
+        snapshot: Option<Arc<SnapshotMeta>>,
+    ) -> Result<Loaded, StartError> {
+        let latest = snapshot.as_deref().and_then(SnapshotId::of);
+        let loaded = self.clone().load(snapshot, None).await?;
+        // Only now, so that a damaged journal is left as it is.
+        let latest = latest.map_or(0, |latest| latest.index);
+        self.clone().remove_obsolete(latest, u64::MAX).await?;
+        Ok(loaded)
+    }
+
     /// Drops `previous`, and then decodes `snapshot`. Returns a new state if there is no snapshot
     /// or, as on a witness, it has no data.
     pub(super) async fn load(
@@ -196,6 +210,7 @@ impl SnapshotStore {
         else {
             return Ok(Loaded {
                 state: (self.state_type.create)(&self.scratch_directory),
+                length: 0,
                 cost: 0,
                 can_link: false,
             });
@@ -208,6 +223,7 @@ impl SnapshotStore {
             reader.linked_files = linked_files;
             Ok::<_, StartError>(Loaded {
                 state: read_state(&mut reader, index)?,
+                length: digest.length,
                 cost,
                 can_link: has_root && reader.has_copied_files,
             })
