@@ -187,7 +187,8 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// Fails if the database is unavailable, or [does not match](PostgresError::Mismatch).
+    /// Fails if the database is unavailable or [does not match](PostgresError::Mismatch), or if all
+    /// its shards have [moved](PostgresError::Moved).
     ///
     /// # Cancel safety
     ///
@@ -199,7 +200,11 @@ impl Database {
             false => Record::find(&transaction).await?,
         };
         transaction.finish("ROLLBACK").await?;
-        self.placement.verify(record.as_ref())
+        self.placement.verify(record.as_ref())?;
+        match record.filter(|record| record.unfenced.is_empty()) {
+            Some(record) => Err(PostgresError::Moved(record.unfenced.end)),
+            None => Ok(()),
+        }
     }
 }
 

@@ -114,17 +114,12 @@ async fn move_under_load(
                 .expect("the move completes");
         }
         // The source is empty now, which must not look like an entity without events.
-        let error = counters
-            .history(&long, 0, 1)
-            .await
-            .expect_err("the shard has moved");
-        assert_contains(&error.to_string(), &["moved to another database"]);
-        let error = counters
-            .get(&shop.key(&moved))
-            .add(1)
-            .await
-            .expect_err("the shard has moved");
-        assert_contains(&error.to_string(), &["moved to another database"]);
+        let read = counters.history(&long, 0, 1).await.map(drop);
+        let added = counters.get(&shop.key(&moved)).add(1).await.map(drop);
+        for result in [read, added] {
+            let error = result.expect_err("the shard has moved");
+            assert_contains(&error.to_string(), &["moved to another database"]);
+        }
         shop.send(&kept, &moved).await
     };
     let waiting = tokio::select! {
@@ -143,22 +138,11 @@ async fn move_under_load(
         })
         .await;
     }
-    assert_eq!(
-        counters
-            .history(&long, 0, 2_000)
-            .await
-            .expect("read the history")
-            .len(),
-        1_100
-    );
+    let history = counters.history(&long, 0, 2_000).await;
+    assert_eq!(history.expect("read the history").len(), 1_100);
     assert_eq!(add(counters, &long, 0).await, 1_100);
-    assert!(
-        orders
-            .outcome(order.to_string())
-            .await
-            .expect("the saga has moved")
-            .is_some()
-    );
+    let outcome = orders.outcome(order.to_string()).await;
+    assert!(outcome.expect("the saga has moved").is_some());
     shop.expect_one(&waiting).await;
     shop.exercise(&[moved, kept]).await;
 }
