@@ -69,12 +69,13 @@ async fn list(client: &Client, output: &Output) -> Result<()> {
         "LAG",
         "PAUSED",
         "FAILING",
+        "DELETED",
         "ERROR",
     ];
     output.print(&list, || table(header, list.items.iter().map(row)))
 }
 
-fn row(status: &ProjectionStatus) -> [String; 8] {
+fn row(status: &ProjectionStatus) -> [String; 9] {
     let shards = |count: u32| or_dash((count > 0).then(|| format!("{count}/{}", status.shards)));
     [
         status.entity_type.clone(),
@@ -84,6 +85,7 @@ fn row(status: &ProjectionStatus) -> [String; 8] {
         format!("{}s", status.lag_ms / 1_000),
         shards(status.paused_shards),
         shards(status.failing_shards),
+        status.deleted.to_string(),
         or_dash(status.error.as_ref()),
     ]
 }

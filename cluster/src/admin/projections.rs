@@ -37,18 +37,14 @@ pub(super) async fn control(
         Ok(()) => return Ok(Json(())),
         Err(CommandError::Invalid(error)) => return Err(ApiError::not_found(error)),
         // The messages of these errors describe a command to a single entity.
-        Err(
-            CommandError::Failed(cause)
-            | CommandError::Unavailable(cause)
-            | CommandError::Unknown(cause),
-        ) => cause,
+        Err(CommandError::Failed(cause)) => return Err(ApiError::refused(cause)),
+        Err(CommandError::Unavailable(cause) | CommandError::Unknown(cause)) => cause,
         Err(error) => error.to_string(),
     };
     let remedy = match command.action {
         ProjectionAction::Rebuild => "pause it and clear its read model before you repeat this",
         _ => "repeat this once the cause is fixed",
     };
-    // Not a 409 even if a shard has refused, because the others may have been changed.
     Err(ApiError::unavailable(format!(
         "{cause}; the projection may have changed in some shards, so {remedy}"
     )))

@@ -252,6 +252,30 @@ fn retention_deletes_the_events_in_a_snapshot_after_its_time() {
 }
 
 #[test]
+fn events_that_an_earlier_retention_has_left_are_deleted_after_the_next_snapshot() {
+    let config = |event_retention| DurableConfig {
+        event_retention,
+        snapshot_interval: 10,
+        ..DurableConfig::default()
+    };
+    for (first, second) in [(HOUR, None), (HOUR * 8_760, Some(HOUR))] {
+        ledgers(1, config(Some(first)), &[]).run(0..1, async |sim| {
+            begin(sim).await.book(1, 1..=10).await;
+            for retention in [second, Some(HOUR)] {
+                let start = move |it| Member::start(it, config(retention), &[], Arc::default());
+                sim.rolling_restart(start).await;
+                skip(sim, HOUR * 2).await;
+            }
+            let node = sim.node(0).await;
+            node.book(1, 11..=20).await;
+            node.book(1, 21..=25).await;
+            skip(sim, HOUR * 2).await;
+            assert_eq!(node.history(1).await, events(21..=25), "{first:?}");
+        });
+    }
+}
+
+#[test]
 fn retention_waits_for_a_paused_projection_and_for_an_absent_one_until_it_is_removed() {
     ledgers(1, retention(), &["audit"]).run(0..1, async |sim| {
         let node = begin(sim).await;

@@ -159,6 +159,46 @@ fn wait_for_tells_of_a_failure_that_happens_while_it_waits() {
 }
 
 /// Makes the third of five events of the entity 0 fail, before one event of each other entity.
+#[test]
+fn wait_for_ignores_a_later_item_that_fails_in_the_same_shard() {
+    audited(1).configure(shards(1)).run(0..1, async |sim| {
+        let node = begin(sim).await;
+        node.world.lock().broken = Some(((2, 1), Flaw::Error));
+        node.book(1, [1]).await;
+        node.book(2, [1]).await;
+        sleep(ms(1_000)).await;
+        let audit = node.ledgers.projection("audit");
+        assert_eq!(audit.wait_for(&1, ms(3_000)).await, Ok(()));
+        assert_error(audit.wait_for(&2, ms(3_000)).await, "is failing");
+        node.world.lock().broken = None;
+    });
+}
+
+#[test]
+fn items_that_keep_timing_out_leave_a_handler_to_the_other_shards() {
+    let simulation = ledgers(1, DurableConfig::default(), &[]).configure(shards(64));
+    simulation.run(0..1, async |sim| {
+        let node = begin(sim).await;
+        let repaired_at = tokio::time::Instant::now() + ms(20_000);
+        let hang = move |item: FeedItem<Ledger>| async move {
+            if item.key >= 1_000 {
+                tokio::time::sleep_until(repaired_at).await;
+            }
+            Ok(())
+        };
+        let projection = Projection::at_least_once("audit", hang).timeout(ms(2_000));
+        add_projection(sim, projection.concurrency(2)).await;
+        join(node.book(1_000, [1]), node.book(1_001, [1])).await;
+        sleep(ms(3_000)).await;
+        for key in 1..4 {
+            node.book(key, [1]).await;
+            let audit = node.ledgers.projection("audit");
+            assert_eq!(audit.wait_for(&key, ms(200)).await, Ok(()));
+            sleep(ms(700)).await;
+        }
+    });
+}
+
 async fn fail_and_recover(sim: &Sim, flaw: Flaw, reason: &str) {
     const OTHERS: u32 = 36;
     let node = begin(sim).await;

@@ -47,6 +47,8 @@ pub(super) struct EntityActor {
     /// The sequence number of the write with the last commit, which each response waits for. It is
     /// `u64::MAX` at first, because an earlier actor may have left commits.
     last_write: u64,
+    /// The end of the shard's feed after the last commit, or `u64::MAX` if that is not known.
+    feed_end: u64,
     activation: Option<Box<Activation>>,
 }
 
@@ -79,7 +81,7 @@ impl Actor for EntityActor {
                 Request::Project(request, reply) => match self.enter().await {
                     Ok(()) => self
                         .host
-                        .control(self.ownership, &request.0, request.1, reply),
+                        .control(self.ownership, self.feed_end, &request, reply),
                     Err(refusal) => reply.send(Err(refusal)),
                 },
             }
@@ -115,6 +117,7 @@ impl EntityActor {
                 ..Ownership::default()
             },
             last_write: u64::MAX,
+            feed_end: u64::MAX,
             activation: None,
         }
     }
@@ -123,6 +126,7 @@ impl EntityActor {
         let ownership = self.host.enter(self.ownership.shard).await?;
         if ownership != self.ownership {
             (self.ownership, self.last_write, self.activation) = (ownership, u64::MAX, None);
+            self.feed_end = u64::MAX;
         }
         Ok(())
     }
@@ -219,7 +223,7 @@ impl EntityActor {
             }
             let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
             let is_message = matches!(origin, Origin::Message(_));
-            self.last_write = host.commit(self.ownership, commit, is_message)?;
+            (self.last_write, self.feed_end) = host.commit(self.ownership, commit, is_message)?;
             for part in snapshot {
                 self.last_write = host.push(&mut host.state.lock(), self.ownership, part)?;
             }

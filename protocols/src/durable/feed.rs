@@ -9,7 +9,7 @@
 //! A deletion of events is an entry in the shard's queue, like a timer. If it is due while a
 //! projection still needs the events, it is postponed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use futures::future::try_join_all;
 use super::host::Host;
 use super::records::{
     EntityKeys, FORMAT, Marks, Position, Queued, ShardKey, StoredEvent, StoredHead, Trim, decode,
-    decode_feed_row, encode, feed_from, feed_row, last_number,
+    decode_feed_row, encode, feed_from, feed_row, last_number, successor,
 };
 use super::schedule::{MAX_MILLIS, millis};
 use super::shard::{Commit, Ownership, Shard};
@@ -39,6 +39,12 @@ pub(super) const MAX_PAGE_SIZE: usize = 1 << 20;
 /// The most ranges of events that are read at once, each of which can fill a response.
 const MAX_RANGES: usize = 64;
 
+/// The size of the latest rows that a shard with projections keeps in memory.
+const TAIL_SIZE: usize = 4 << 10;
+
+/// The key and the value of a row of the feed.
+type Row = (Vec<u8>, Vec<u8>);
+
 /// The offsets of a shard's feed.
 #[derive(Debug, Default)]
 pub(super) struct Feed {
@@ -51,6 +57,9 @@ pub(super) struct Feed {
     stored: Option<(u64, u64)>,
     /// The generation of the shard's owner, which is also in the head.
     generation: u64,
+    /// The latest durable rows, which spare a projection that keeps up a read from the store.
+    tail: VecDeque<Row>,
+    tail_size: usize,
 }
 
 /// An event or a deletion.
@@ -104,6 +113,7 @@ impl Feed {
             end,
             stored: Some((start, end)),
             generation: head.generation,
+            ..Self::default()
         })
     }
 
@@ -114,6 +124,15 @@ impl Feed {
     pub(super) fn begin_generation(&mut self, now: u64) -> u64 {
         (self.generation, self.stored) = (now.max(self.generation + 1), None);
         self.generation
+    }
+
+    /// Adds a durable row to the tail.
+    pub(super) fn remember(&mut self, key: Vec<u8>, value: &[u8]) {
+        self.tail_size += key.len() + value.len();
+        self.tail.push_back((key, value.to_vec()));
+        while let Some((key, value)) = self.tail.pop_front_if(|_| self.tail_size > TAIL_SIZE) {
+            self.tail_size -= key.len() + value.len();
+        }
     }
 
     /// Returns the head, if it must be stored.
@@ -130,6 +149,34 @@ impl Feed {
             generation: self.generation,
         })
     }
+}
+
+/// Returns the items at `offsets` that the consecutive `rows` have, up to the first that they lack.
+fn items_at<'a>(
+    offsets: &Range<u64>,
+    rows: impl Iterator<Item = &'a Row>,
+) -> Result<Vec<Item>, Refusal> {
+    let mut items = Vec::new();
+    for (key, value) in rows {
+        for (offset, entry) in decode_feed_row(key, value)? {
+            let next = offsets.start + items.len() as u64;
+            if offset > next || next == offsets.end {
+                return Ok(items);
+            }
+            let entity = Arc::<str>::from(entry.entity);
+            let item = |index| Item {
+                entity: Arc::clone(&entity),
+                number: entry.first + index,
+                time: entry.time,
+                content: match index < entry.events {
+                    true => Content::Absent,
+                    false => Content::Deletion,
+                },
+            };
+            items.extend((next - offset..entry.len().min(offsets.end - offset)).map(item));
+        }
+    }
+    Ok(items)
 }
 
 impl Host {
@@ -158,27 +205,16 @@ impl Host {
         ownership: Ownership,
         offsets: Range<u64>,
     ) -> Result<Vec<Item>, Refusal> {
-        let (mut items, len) = (Vec::new(), (offsets.end - offsets.start) as usize);
-        let rows = self.scan(ownership, feed_from(offsets.start), len).await?;
-        'rows: for (key, value) in &rows.records {
-            for (offset, entry) in decode_feed_row(key, value)? {
-                let next = offsets.start + items.len() as u64;
-                if offset > next || next == offsets.end {
-                    break 'rows;
-                }
-                let entity = Arc::<str>::from(entry.entity);
-                items.extend(
-                    (next - offset..entry.len().min(offsets.end - offset)).map(|index| Item {
-                        entity: Arc::clone(&entity),
-                        number: entry.first + index,
-                        time: entry.time,
-                        content: match index < entry.events {
-                            true => Content::Absent,
-                            false => Content::Deletion,
-                        },
-                    }),
-                );
-            }
+        let (keys, len) = (feed_from(offsets.start), offsets.end - offsets.start);
+        let mut items = {
+            let mut state = self.state.lock();
+            let tail = &state.shard(ownership)?.feed.tail;
+            let first = tail.partition_point(|(key, _)| *key < keys.start);
+            items_at(&offsets, tail.range(first..))?
+        };
+        if items.is_empty() {
+            let rows = self.scan(ownership, keys, len as usize).await?;
+            items = items_at(&offsets, rows.records.iter())?;
         }
         match items.is_empty() {
             true => Err(Refusal::failed(format_args!(
@@ -237,9 +273,9 @@ impl Host {
             EntityKeys(&first.entity),
             first.number..first.number + len as u64,
         );
-        let page = self
-            .scan(ownership, keys.events(numbers.clone()), len)
-            .await?;
+        // With this end, a store can tell if the range is a single key.
+        let range = keys.event(numbers.start)..successor(&keys.event(numbers.end - 1));
+        let page = self.scan(ownership, range, len).await?;
         let mut contents = Vec::new();
         for (number, (key, value)) in numbers.clone().zip(&page.records) {
             if last_number(key)? != number {
@@ -311,7 +347,13 @@ impl Host {
             if trim.is_deletion || feed.start >= trim.offset {
                 let step = trim.events.start..trim.events.end.min(trim.events.start + TRIM_STEP);
                 trim.events.start = step.end;
-                commit.delete_range(EntityKeys(&trim.entity).events(step));
+                // Earlier events are left if their trim was due under another retention.
+                let first = if trim.events.is_empty() {
+                    0
+                } else {
+                    step.start
+                };
+                commit.delete_range(EntityKeys(&trim.entity).events(first..step.end));
             }
             now
         };

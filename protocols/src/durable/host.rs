@@ -283,14 +283,14 @@ impl Host {
         shard.calls.insert(id, call);
     }
 
-    /// Adds the commit of an entity to the next write, and returns its sequence number.
-    /// The handler of a message has twice the limit of undelivered messages.
+    /// Adds the commit of an entity to the next write, and returns its sequence number and the
+    /// end of the feed. The handler of a message has twice the limit of undelivered messages.
     pub(super) fn commit(
         &self,
         ownership: Ownership,
         commit: Commit,
         is_message: bool,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<(u64, u64), Refusal> {
         let (mut state, backlog_factor) = (self.state.lock(), 1 + usize::from(is_message));
         let mut routes = commit.messages.iter().map(|(route, _)| route);
         if let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor)) {
@@ -307,7 +307,7 @@ impl Host {
         }
         let sequence = self.push(&mut state, ownership, commit)?;
         state.counters.commits += 1;
-        Ok(sequence)
+        Ok((sequence, state.shard(ownership)?.feed.end))
     }
 
     /// Adds `commit` to the next write, and returns its sequence number.

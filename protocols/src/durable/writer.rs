@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::host::{Host, MAX_UNWRITTEN_SIZE, State, not_owned};
-use super::records::ShardKey;
+use super::records::{ShardKey, feed_row};
 use super::shard::{Commit, Waiter, lower};
 use super::store::{Rejection, ShardWrite};
 use super::wire::Refusal;
@@ -118,6 +118,12 @@ impl Host {
         shard.acknowledged = write.sequence;
         if shard.feed.durable < batch.feed_end {
             shard.feed.durable = batch.feed_end;
+            let key = (!shard.cursors.is_empty()).then(|| feed_row(batch.feed_end));
+            if let Some(key) = key
+                && let Some(Some(row)) = write.changes.get(&key)
+            {
+                shard.feed.remember(key, row);
+            }
             self.on_feed_grown(shard);
         }
         if let Some(position) = batch.first_due {

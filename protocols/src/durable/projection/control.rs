@@ -51,6 +51,8 @@ pub struct ProjectionStatus {
     pub remaining: u64,
     /// The age of the oldest of those, in milliseconds.
     pub lag_ms: u64,
+    /// The number of items that the retention has deleted, which a rebuild would lack.
+    pub deleted: u64,
     /// The number of shards of the entity type.
     pub shards: u32,
     /// The number of shards in which the projection is paused.
@@ -97,6 +99,9 @@ impl<E: DurableEntity> DurableEntities<E> {
 impl<E: DurableEntity> ProjectionRef<E> {
     /// Waits up to `timeout` until the projection has handled the events of all commands to the
     /// entity `key` that have replied. Call it after a command to read your own write.
+    ///
+    /// If the entity has committed nothing since it was activated, this waits for all items that
+    /// its shard has so far.
     ///
     /// # Errors
     ///
@@ -182,8 +187,9 @@ impl EntityRuntime {
     ///
     /// # Errors
     ///
-    /// Fails with [`CommandError::Invalid`] if no node has run the projection, and otherwise if a
-    /// shard is unavailable or refuses. The action may then have been applied to some shards, so
+    /// Fails with [`CommandError::Invalid`] if no node has run the projection, and with
+    /// [`CommandError::Failed`] if a shard refuses a rebuild or a removal, which then changes
+    /// nothing. If a shard is unavailable, the action may have been applied to the others, so
     /// repeat it. Before repeating a rebuild, pause the projection and clear its read model again.
     ///
     /// # Cancel safety
@@ -220,7 +226,14 @@ impl EntityRuntime {
             let ask = |key| self.ask_shard([entity_type, name], Ok(key), control, CONTROL_TIMEOUT);
             let asks: Vec<_> = self.shard_keys().map(ask).collect();
             let answers = stream::iter(asks).buffer_unordered(CONCURRENT_SHARDS);
-            answers.try_collect::<()>().await?;
+            let is_check = matches!(control, Control::CheckRebuild | Control::CheckRemove);
+            answers
+                .try_collect::<()>()
+                .await
+                .map_err(|error| match error {
+                    CommandError::Failed(cause) if !is_check => CommandError::Unknown(cause),
+                    error => error,
+                })?;
         }
         Ok(())
     }
@@ -344,6 +357,7 @@ impl ProjectionStatus {
         let cursor = shard.cursors.get(&self.name).cloned().unwrap_or_default();
         self.handled += cursor.offset;
         self.remaining += shard.feed.end.saturating_sub(cursor.offset);
+        self.deleted += shard.feed.start;
         self.paused_shards += u32::from(cursor.is_paused);
         self.failing_shards += u32::from(cursor.error.is_some());
         self.error = self.error.take().or(cursor.error);

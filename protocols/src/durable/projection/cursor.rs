@@ -123,17 +123,18 @@ impl Host {
         }
     }
 
-    /// Handles a request about the projection `name` in one shard.
+    /// Handles a request about the projection `name` in one shard. The events of the entity that
+    /// has received it are before `feed_end`.
     pub(in crate::durable) fn control(
         &self,
         ownership: Ownership,
-        name: &str,
-        control: Control,
+        feed_end: u64,
+        &(ref name, control): &(String, Control),
         reply: Response<()>,
     ) {
         let (mut state, mut reply) = (self.state.lock(), Some(reply));
         let result = match control {
-            Control::Wait => self.wait(&mut state, ownership, name, &mut reply),
+            Control::Wait => self.wait(&mut state, ownership, (name, feed_end), &mut reply),
             Control::CheckRebuild => self.check_rebuild(&mut state, ownership, name),
             Control::CheckRemove => self.check_remove(&state, name),
             Control::Remove => self.remove(&mut state, ownership, name),
@@ -153,16 +154,16 @@ impl Host {
         &self,
         state: &mut State,
         ownership: Ownership,
-        name: &str,
+        (name, feed_end): (&str, u64),
         reply: &mut Option<Response<()>>,
     ) -> Result<(), Refusal> {
         let is_running = state.projections.contains_key(name);
         let shard = state.shard(ownership)?;
-        let cursor = shard.cursors.get_mut(name);
+        let (cursor, target) = (shard.cursors.get_mut(name), feed_end.min(shard.feed.end));
         let cursor = cursor.filter(|_| is_running);
         let problem = match cursor {
             None => "does not run on the entity's node".to_owned(),
-            Some(cursor) if cursor.is_verified && cursor.stored.offset >= shard.feed.end => {
+            Some(cursor) if cursor.is_verified && cursor.stored.offset >= target => {
                 return Ok(());
             }
             // The caller asks again, and learns the reason if its time runs out.
@@ -179,7 +180,7 @@ impl Host {
                 if waiters.len() == waiters.capacity() {
                     waiters.retain(|(_, reply)| reply.is_awaited());
                 }
-                waiters.extend(reply.take().map(|reply| (shard.feed.end, reply)));
+                waiters.extend(reply.take().map(|reply| (target, reply)));
                 return Ok(());
             }
         };

@@ -96,6 +96,14 @@ impl Host {
         let (mut state, mut items_left) = (self.state.lock(), 0);
         let shards = state.shards.values_mut();
         let mut shards: Vec<_> = shards.filter(|it| it.partition == partition).collect();
+        // Items that keep timing out must leave a round for the other shards.
+        let cursors = shards
+            .iter()
+            .filter_map(|it| it.cursors.get(&definition.name));
+        let retrying = cursors
+            .filter(|it| it.is_running && it.failures > 0)
+            .count();
+        let mut retries_left = (definition.concurrency - 1).max(1).saturating_sub(retrying);
         let served = shards.partition_point(|it| it.ownership.shard <= *last_shard);
         shards.rotate_left(served);
         for Shard {
@@ -117,6 +125,12 @@ impl Host {
             if cursor.retry_at > now {
                 retry_at = Some(cursor.retry_at.min(retry_at.unwrap_or(Duration::MAX)));
                 continue;
+            }
+            if cursor.failures > 0 {
+                let Some(left) = retries_left.checked_sub(1) else {
+                    continue;
+                };
+                retries_left = left;
             }
             let has_room = |it: &Vec<Part>| it.len() < definition.mode.shards_per_round();
             if items_left == 0 || cursor.failures > 0 || !rounds.last().is_some_and(has_room) {
@@ -277,7 +291,7 @@ impl Host {
     fn advance(&self, definition: &Definition, cursor: &mut Cursor, part: &Part, end: u64) {
         cursor.stored.offset = part.offset + part.handled as u64;
         cursor.is_verified = part.is_verified;
-        let next = part.items.get(part.handled).or(part.items.last());
+        let next = part.items.get(part.handled).or_else(|| part.items.last());
         let since = next.map(|it| it.time).or(cursor.behind_since);
         cursor.behind_since =
             (cursor.stored.offset < end).then(|| since.unwrap_or_else(|| self.wall_time()));
