@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use deadpool_postgres::{Manager, Object, PoolError, Runtime};
 use futures::FutureExt;
+use futures::future::try_join3;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
-use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Error};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error, Row};
 
 use super::placement::{Placement, Record};
 use super::{Postgres, PostgresError};
@@ -183,6 +184,28 @@ impl Pool {
         Ok(transaction)
     }
 
+    /// Runs one statement as a transaction, in one round trip. It tries to connect for up to
+    /// `reconnect_timeout`. The transaction can commit even if this fails or is cancelled.
+    pub(crate) async fn commit_one(
+        &self,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+        reconnect_timeout: Duration,
+    ) -> Result<Row, PostgresError> {
+        let connect = || async { Ok((self.begin_sql().await?, self.get().await?)) };
+        let (begin, connection) = retry(reconnect_timeout, connect).await?;
+        let mut transaction = Transaction(Some(connection));
+        // After an error, `COMMIT` rolls back.
+        let ((), row, ()) = try_join3(
+            transaction.batch_execute(&[begin, &self.on_begin_sql].concat()),
+            transaction.query_typed_one(sql, parameters),
+            transaction.batch_execute("COMMIT"),
+        )
+        .await?;
+        transaction.0 = None;
+        Ok(row)
+    }
+
     /// Returns the shards that the database may serve, as `transaction` sees them. With `locks`, no
     /// move can fence them until it ends. Takes one statement, or none unless the pool is lazy.
     pub(crate) async fn unfenced_shards(
@@ -213,6 +236,11 @@ impl Pool {
     /// If cancelled, the table may have been created.
     pub async fn create_table(&self, table: &str, sql: &str) -> Result<(), PostgresError> {
         self.create("to_regclass", table, sql).await
+    }
+
+    /// Like [`create_table`](Self::create_table), for a function.
+    pub(crate) async fn create_function(&self, name: &str, sql: &str) -> Result<(), PostgresError> {
+        self.create("to_regproc", name, sql).await
     }
 
     /// Runs `sql` unless the SQL function `lookup` finds the object `name`.

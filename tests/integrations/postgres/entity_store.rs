@@ -89,6 +89,15 @@ async fn postgres_store_passes_conformance_suite() -> ActorResult {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn postgres_store_passes_conformance_suite_behind_pgbouncer() -> ActorResult {
+    let (server, _admin) = start().await?;
+    let pooler = server.pgbouncer();
+    run_conformance_suite(&open_at(&pooler.connection_string).await?).await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn new_owner_waits_for_in_flight_write_and_fences_old_owner() -> ActorResult {
     let (server, admin) = start().await?;

@@ -5,6 +5,9 @@
 //! Each call is one transaction. A claim or a write locks the rows of its shards in ascending order
 //! and its [`Counter`] last, so transactions cannot deadlock. The lock on a shard also protects its
 //! records.
+//!
+//! A write is one call of a PL/pgSQL function, which keeps the plans of its statements. Planning
+//! them took longer than running them, and prepared statements do not work behind every pooler.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +15,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use futures::future::{try_join, try_join3, try_join4};
+use futures::future::{try_join, try_join4};
 use greenroom::System;
 use parking_lot::Mutex;
 use tokio_postgres::Row;
@@ -54,8 +57,8 @@ const WRITE_COUNTERS: u64 = 1 << 16;
 ///
 /// The store uses the tables `greenroom_entity_types`, `greenroom_shards`, `greenroom_records` and
 /// `greenroom_owners`, by which it notices [lost writes](crate::postgres#lost-writes). Missing
-/// tables are created. If the store's role may not create tables, run
-/// [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role.
+/// tables are created, and so is the function `greenroom_write_v1`. If the store's role may not
+/// create them, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role.
 ///
 /// One store serves all entity types of a node, and one write can have up to 3 MiB. Clones share
 /// their connections.
@@ -94,7 +97,7 @@ type Heads = BTreeMap<i64, (Owner, u64)>;
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl PostgresEntityStore {
-    /// The SQL statements that create the store's tables.
+    /// The SQL statements that create the store's tables and its function.
     pub const SCHEMA_SQL: &'static str = SCHEMA_SQL;
 
     /// Opens the store, which uses up to four connections. See the [`postgres`](crate::postgres)
@@ -155,7 +158,7 @@ impl PostgresEntityStore {
         for table in TABLES {
             pool.create_table(table, SCHEMA_SQL).await?;
         }
-        Ok(())
+        pool.create_function("greenroom_write_v1", SCHEMA_SQL).await
     }
 }
 
@@ -265,13 +268,16 @@ impl Database {
             (&epochs, Type::INT8_ARRAY),
             (&tokens, Type::INT8_ARRAY),
         ];
-        let ((), heads) = try_join(
-            execute(&transaction, CLAIM_SHARDS, &parameters),
+        let (_, heads) = try_join(
+            transaction
+                .execute_typed(CLAIM_SHARDS, &parameters)
+                .err_into(),
             lock_shards(&transaction, name, &shards),
         )
         .await?;
         let count = counter.increment(&transaction).await?;
-        counter.commit(transaction, count).await?;
+        transaction.finish("COMMIT").await?;
+        counter.acknowledge(count);
         let results = claims
             .iter()
             .map(|&(shard, owner)| match unfenced.contains(&shard) {
@@ -288,23 +294,34 @@ impl Database {
         writes: &[Arc<ShardWrite>],
     ) -> Result<Vec<Result<(), Rejection>>, PostgresError> {
         let (counter, name) = (self.counter(entity_type), entity_type.as_bytes());
-        let shards: Vec<_> = writes.iter().map(|it| i64::from(it.shard)).collect();
-        let transaction = self.begin().await?;
-        let heads = lock_shards(&transaction, name, &shards).await?;
-        let mut batch = Batch::default();
-        let mut results = Vec::with_capacity(writes.len());
-        for write in writes {
-            results.push(batch.admit(&heads, write));
-        }
-        // Repeats are counted too. Their first commit may not have reached a synchronous standby,
-        // and only a transaction that changes something waits for it.
-        let ((), count) = try_join(
-            batch.apply(&transaction, name),
-            counter.increment(&transaction),
-        )
-        .await?;
-        counter.commit(transaction, count).await?;
-        Ok(results)
+        let (batch, acknowledged) = (Batch::new(writes), counter.acknowledged());
+        let parameters: [Parameter<'_>; 13] = [
+            (&name, Type::BYTEA),
+            (&counter.name, Type::TEXT),
+            (&acknowledged, Type::INT8),
+            (&batch.shards, Type::INT8_ARRAY),
+            (&batch.epochs, Type::INT8_ARRAY),
+            (&batch.tokens, Type::INT8_ARRAY),
+            (&batch.sequences, Type::INT8_ARRAY),
+            (&batch.range_shards, Type::INT8_ARRAY),
+            (&batch.range_starts, Type::BYTEA_ARRAY),
+            (&batch.range_ends, Type::BYTEA_ARRAY),
+            (&batch.record_shards, Type::INT8_ARRAY),
+            (&batch.keys, Type::BYTEA_ARRAY),
+            (&batch.values, Type::BYTEA_ARRAY),
+        ];
+        let row = self.pool.commit_one(WRITE, &parameters, RECONNECT_TIMEOUT);
+        let row = row.await.map_err(|it| counter.explain(it, acknowledged))?;
+        counter.acknowledge(row.try_get(0)?);
+        let skipped = decode_skipped(&row)?;
+        let result = |write: &Arc<ShardWrite>| match skipped.get(&i64::from(write.shard)) {
+            None => Ok(()),
+            Some(None) => Err(Rejection::Fenced(0)),
+            Some(Some((owner, _))) if *owner != write.owner => Err(Rejection::Fenced(owner.epoch)),
+            Some(Some((_, sequence))) if *sequence >= write.sequence => Ok(()),
+            Some(Some((_, sequence))) => Err(Rejection::Gap(*sequence)),
+        };
+        Ok(writes.iter().map(result).collect())
     }
 
     async fn read(&self, entity_type: &str, scans: &[Scan]) -> Result<Vec<Page>, PostgresError> {
@@ -377,7 +394,7 @@ impl Counter {
         Ok(())
     }
 
-    /// Checks and counts `transaction`, and returns the value to pass to [`Self::commit`].
+    /// Checks and counts `transaction`, and returns the value to [acknowledge](Self::acknowledge).
     async fn increment(&self, transaction: &Transaction) -> Result<i64, PostgresError> {
         let acknowledged = self.acknowledged();
         let parameters: [Parameter<'_>; 1] = [(&self.name, Type::TEXT)];
@@ -387,18 +404,32 @@ impl Counter {
         Ok(count)
     }
 
-    async fn commit(&self, transaction: Transaction, count: i64) -> Result<(), PostgresError> {
-        transaction.finish("COMMIT").await?;
+    /// Converts the error by which the write function reports missing transactions.
+    fn explain(&self, error: PostgresError, acknowledged: i64) -> PostgresError {
+        let PostgresError::Request(cause) = &error else {
+            return error;
+        };
+        let loss = cause.as_db_error().filter(|it| it.code().code() == "GR001");
+        let stored = loss.and_then(|it| it.detail()?.parse().ok());
+        let explained = stored.and_then(|it| self.check(it, acknowledged).err());
+        explained.unwrap_or(error)
+    }
+
+    /// Records the value that a committed transaction has stored.
+    fn acknowledge(&self, count: i64) {
         // Concurrent calls can get their responses in any order.
         self.acknowledged.fetch_max(count, Ordering::AcqRel);
-        Ok(())
     }
 }
 
-/// The accepted writes of one call, as columns for `unnest`.
+/// The writes of one call, as columns for `unnest`.
 #[derive(Default)]
 struct Batch<'a> {
+    /// In ascending order, in which the rows are locked.
     shards: Vec<i64>,
+    epochs: Vec<i64>,
+    tokens: Vec<i64>,
+    sequences: Vec<i64>,
     range_shards: Vec<i64>,
     range_starts: Vec<&'a [u8]>,
     range_ends: Vec<Vec<u8>>,
@@ -408,15 +439,19 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Adds `write`, unless it is rejected or a repeat.
-    fn admit(&mut self, heads: &Heads, write: &'a ShardWrite) -> Result<(), Rejection> {
-        let sequence = owned_sequence(heads, write.shard, write.owner)?;
+    fn new(writes: &'a [Arc<ShardWrite>]) -> Self {
+        let (mut batch, mut writes) = (Self::default(), Vec::from_iter(writes));
+        writes.sort_unstable_by_key(|it| it.shard);
+        writes.into_iter().for_each(|write| batch.push(write));
+        batch
+    }
+
+    fn push(&mut self, write: &'a ShardWrite) {
         let shard = i64::from(write.shard);
-        match write.sequence.saturating_sub(sequence) {
-            0 => return Ok(()),
-            1 => self.shards.push(shard),
-            _ => return Err(Rejection::Gap(sequence)),
-        }
+        self.shards.push(shard);
+        self.epochs.push(write.owner.epoch.cast_signed());
+        self.tokens.push(write.owner.token.cast_signed());
+        self.sequences.push(write.sequence.cast_signed());
         for keys in &write.deleted_ranges {
             self.delete(shard, &keys.start, keys.end.clone());
         }
@@ -432,7 +467,6 @@ impl<'a> Batch<'a> {
                 self.delete(shard, key, end);
             }
         }
-        Ok(())
     }
 
     fn delete(&mut self, shard: i64, start: &'a [u8], end: Vec<u8>) {
@@ -440,45 +474,25 @@ impl<'a> Batch<'a> {
         self.range_starts.push(start);
         self.range_ends.push(end);
     }
-
-    async fn apply(&self, transaction: &Transaction, name: &[u8]) -> Result<(), PostgresError> {
-        let ranges: [Parameter<'_>; 4] = [
-            (&name, Type::BYTEA),
-            (&self.range_shards, Type::INT8_ARRAY),
-            (&self.range_starts, Type::BYTEA_ARRAY),
-            (&self.range_ends, Type::BYTEA_ARRAY),
-        ];
-        let records: [Parameter<'_>; 4] = [
-            (&name, Type::BYTEA),
-            (&self.record_shards, Type::INT8_ARRAY),
-            (&self.keys, Type::BYTEA_ARRAY),
-            (&self.values, Type::BYTEA_ARRAY),
-        ];
-        let shards: [Parameter<'_>; 2] = [(&name, Type::BYTEA), (&self.shards, Type::INT8_ARRAY)];
-        // Most writes delete nothing, and the server would still plan the statement.
-        let delete = async {
-            match self.range_shards.is_empty() {
-                true => Ok(()),
-                false => execute(transaction, DELETE_RANGES, &ranges).await,
-            }
-        };
-        try_join3(
-            delete,
-            execute(transaction, PUT_RECORDS, &records),
-            execute(transaction, ADVANCE_SHARDS, &shards),
-        )
-        .await?;
-        Ok(())
-    }
 }
 
-async fn execute(
-    transaction: &Transaction,
-    sql: &str,
-    parameters: &[Parameter<'_>],
-) -> Result<(), PostgresError> {
-    transaction.execute_typed(sql, parameters).await?;
-    Ok(())
+/// Returns the shards that the write function has skipped, with their heads if they were claimed.
+fn decode_skipped(row: &Row) -> Result<BTreeMap<i64, Option<(Owner, u64)>>, PostgresError> {
+    let numbers: Vec<Option<i64>> = row.try_get(1)?;
+    let entries = numbers
+        .as_chunks()
+        .0
+        .iter()
+        .filter_map(|[shard, head @ ..]: &[_; 4]| {
+            let head = match head.map(|it| it.map(i64::cast_unsigned)) {
+                [Some(epoch), Some(token), Some(sequence)] => {
+                    Some((Owner { epoch, token }, sequence))
+                }
+                _ => None,
+            };
+            Some(((*shard)?, head))
+        });
+    Ok(entries.collect())
 }
 
 /// Stores `shard_count` if the entity type is new, and returns the stored number.
@@ -554,6 +568,17 @@ const TABLES: [&str; 4] = [
 ];
 
 /// Names are stored as `bytea`, because PostgreSQL's `text` cannot hold every string.
+///
+/// The function applies each write that has the stored owner and the next sequence number. For each
+/// other one it returns four numbers: the shard, and the stored epoch, token and sequence number.
+/// Nodes of several releases share it, so a change needs a new name.
+///
+/// It also counts a call that skips all writes. Their first commit may not have reached a
+/// synchronous standby, and only a transaction that changes something waits for it.
+///
+/// `LATERAL` and `OFFSET 0` force one index lookup per shard or range, in the order of the arrays.
+/// The rows to delete cannot move, because their shards are locked. `tableoid` is needed if the
+/// table has been partitioned.
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_entity_types (
         entity_type bytea PRIMARY KEY, shard_count bigint NOT NULL
@@ -568,7 +593,56 @@ const SCHEMA_SQL: &str = "
     );
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
-    )";
+    );
+    CREATE OR REPLACE FUNCTION greenroom_write_v1(
+        type_name bytea, counter text, acknowledged bigint,
+        shards bigint[], epochs bigint[], tokens bigint[], sequences bigint[],
+        range_shards bigint[], lows bytea[], highs bytea[],
+        record_shards bigint[], keys bytea[], new_values bytea[],
+        OUT write_count bigint, OUT skipped_heads bigint[]
+    ) LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
+    DECLARE
+        skipped bigint[] := '{}';
+        found_head record;
+    BEGIN
+        skipped_heads := '{}';
+        FOR found_head IN
+            SELECT it.shard, head.* FROM unnest(shards, epochs, tokens, sequences)
+                AS it(shard, epoch, token, sequence)
+            LEFT JOIN LATERAL (
+                SELECT epoch, token, sequence FROM greenroom_shards
+                    WHERE entity_type = type_name AND shard = it.shard FOR UPDATE
+            ) head ON true
+            WHERE (head.epoch, head.token, head.sequence + 1)
+                IS DISTINCT FROM (it.epoch, it.token, it.sequence)
+        LOOP
+            skipped := skipped || found_head.shard;
+            skipped_heads := skipped_heads
+                || ARRAY[found_head.shard, found_head.epoch, found_head.token, found_head.sequence];
+        END LOOP;
+        IF cardinality(range_shards) > 0 THEN
+            DELETE FROM greenroom_records it
+            USING unnest(range_shards, lows, highs) AS span(shard, low, high), LATERAL (
+                SELECT tableoid, ctid FROM greenroom_records
+                    WHERE entity_type = type_name AND shard = span.shard
+                        AND key >= low AND key < high OFFSET 0
+            ) inside
+            WHERE span.shard <> ALL (skipped)
+                AND it.ctid = inside.ctid AND it.tableoid = inside.tableoid;
+        END IF;
+        INSERT INTO greenroom_records
+            SELECT type_name, * FROM unnest(record_shards, keys, new_values) AS it(shard, key, value)
+                WHERE it.shard <> ALL (skipped)
+            ON CONFLICT (entity_type, shard, key) DO UPDATE SET value = excluded.value;
+        UPDATE greenroom_shards SET sequence = sequence + 1
+            WHERE entity_type = type_name AND shard = ANY (shards) AND shard <> ALL (skipped);
+        INSERT INTO greenroom_owners AS it VALUES (counter, 0, 1)
+            ON CONFLICT (name) DO UPDATE SET sequence = it.sequence + 1
+            RETURNING sequence INTO write_count;
+        IF write_count <= acknowledged THEN
+            RAISE 'acknowledged writes are missing' USING ERRCODE = 'GR001', DETAIL = write_count - 1;
+        END IF;
+    END $$";
 
 /// A statement must see what was committed while an earlier one waited for a lock. The other
 /// settings make plans independent of statistics, which are missing or stale while a table grows.
@@ -603,24 +677,8 @@ const LOCK_SHARDS: &str = "
     SELECT shard, epoch, token, sequence FROM greenroom_shards
         WHERE entity_type = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
 
-const ADVANCE_SHARDS: &str = "
-    UPDATE greenroom_shards SET sequence = sequence + 1
-        WHERE entity_type = $1 AND shard = ANY ($2)";
-
-/// Deletes ranges of keys. `OFFSET 0` forces one index lookup per range. With a plain join, the
-/// planner may compare every record of the entity type with every range. The rows cannot move,
-/// because their shards are locked. `tableoid` is needed if the table has been partitioned.
-const DELETE_RANGES: &str = "
-    DELETE FROM greenroom_records it
-    USING unnest($2, $3, $4) AS keys(shard, low, high), LATERAL (
-        SELECT tableoid, ctid FROM greenroom_records
-            WHERE entity_type = $1 AND shard = keys.shard AND key >= low AND key < high OFFSET 0
-    ) found
-    WHERE it.ctid = found.ctid AND it.tableoid = found.tableoid";
-
-const PUT_RECORDS: &str = "
-    INSERT INTO greenroom_records SELECT $1, * FROM unnest($2, $3, $4)
-        ON CONFLICT (entity_type, shard, key) DO UPDATE SET value = excluded.value";
+const WRITE: &str = "
+    SELECT * FROM greenroom_write_v1($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)";
 
 /// Returns one row per scan: the shard's sequence number, the keys, the values, and whether records
 /// were left out. It is one statement, so all of them come from one snapshot.
