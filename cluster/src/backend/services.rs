@@ -50,7 +50,8 @@ impl Services {
         membership: &Membership,
     ) -> SharedResult<Self> {
         let (tasks, providers) = (&providers.local.tasks, Arc::clone(providers));
-        let (sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
+        let (mut sharding, two_phase) = (config.sharding.clone(), config.two_phase.clone());
+        sharding.partition_starts = config.postgres.partition_starts();
         let membership = membership.clone();
         tasks.spawn_shared("start of the built-in logs", async move {
             if matches!(providers.logs, Logs::None) {

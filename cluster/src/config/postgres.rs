@@ -48,6 +48,15 @@ impl PostgresConfig {
         self.databases.clone().unwrap_or_else(only)
     }
 
+    /// Returns the first shard of each database after the first one.
+    pub(crate) fn partition_starts(&self) -> Vec<u32> {
+        let later = self.databases.iter().flatten().skip(1);
+        #[cfg(feature = "postgres")]
+        return later.map(|it| it.1.first()).collect();
+        #[cfg(not(feature = "postgres"))]
+        later.map(|it| match it.1 {}).collect()
+    }
+
     pub(super) fn validate(&self, shard_count: u32) -> Result<(), ClusterError> {
         if self.url.is_some() && self.databases.is_some() {
             let reason = "both `postgres.url` and `postgres.databases` are set; remove one";

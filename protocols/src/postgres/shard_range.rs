@@ -41,6 +41,12 @@ impl ShardRange {
         self.shards().contains(&shard)
     }
 
+    /// Returns the first shard of the range.
+    #[must_use]
+    pub const fn first(self) -> u32 {
+        self.start
+    }
+
     pub(super) const fn shards(self) -> Range<u32> {
         self.start..self.end
     }

@@ -151,7 +151,8 @@ impl Testbed {
             let owners: Vec<Option<String>> = node.call(&Request::Owners)?;
             let name = name(index);
             let owned = owners.iter().flatten().filter(|it| **it == name).count();
-            if owners.contains(&None) || owned < SHARDS * 9 / 10 / self.hosts {
+            // A share is rounded down once more if it is part of a database's range.
+            if owners.contains(&None) || owned + 1 < SHARDS * 9 / 10 / self.hosts {
                 return Ok(Some(format!("shards are moving, and {name} has {owned}")));
             }
         }

@@ -21,6 +21,12 @@ pub struct ShardingConfig {
     pub lease_duration: Duration,
     /// The algorithm that ranks the nodes for each shard. Default: [`Hashing::Rendezvous`].
     pub hashing: Hashing,
+    /// The first shard of each partition of the storage after the first one, in ascending order.
+    /// Each node then gets shards from as few partitions as possible, so that it writes larger
+    /// batches to fewer databases. In return, a node that joins or leaves also moves some shards
+    /// between other nodes. Only the value on the coordinator's node applies. A `Cluster` sets it
+    /// from `postgres.databases`. Default: empty.
+    pub partition_starts: Vec<u32>,
     /// The number of messages that a node buffers for each shard of an entity type while the shard
     /// has no owner or an entity's mailbox is full. One entity can take half of the buffer. It may
     /// differ between nodes. Default: 2,048.
@@ -36,6 +42,7 @@ impl Default for ShardingConfig {
             shard_count: 256,
             lease_duration: Duration::from_millis(1_500),
             hashing: Hashing::default(),
+            partition_starts: Vec::new(),
             buffer_size: 2_048,
             handoff_timeout: Duration::from_secs(20),
         }

@@ -25,7 +25,7 @@ use greenroom_machine::Machine;
 use super::config::ShardingConfig;
 use super::hashing::hash;
 use super::message::{LeaseGrant, LeaseRenewal};
-use super::rebalance::{Assignment, WeightedNode, rebalance_partial};
+use super::rebalance::{Assignment, WeightedNode, rebalance_partitions};
 use super::shard_map::{Owner, ShardMap, ShardMapCommand};
 
 /// The sans-I/O state machine that assigns shards to nodes. It runs on the leader of the replicated
@@ -380,8 +380,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 let owner = self.active_owner(&entity_type, shard as u32)?;
                 Some(&owner.node)
             };
-            let (shard_count, hashing) = (self.config.shard_count, self.config.hashing);
-            let targets = rebalance_partial(&hosts, shard_count, owner_of, hashing);
+            let targets = rebalance_partitions(&hosts, &self.config, owner_of);
             self.plans.insert(entity_type, Plan { hosts, targets });
         }
     }

@@ -2,7 +2,8 @@
 
 use std::hash::Hash;
 
-use super::hashing::Hashing;
+use super::config::ShardingConfig;
+use super::hashing::{Hashing, hash};
 
 /// A candidate owner of shards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -68,8 +69,58 @@ pub fn rebalance<N: Hash + Eq + Clone>(
     rebalance_partial(members, shard_count, |shard| current.get(shard), hashing)
 }
 
+/// Like [`rebalance_partial`], but gives each node shards from as few
+/// [partitions](ShardingConfig::partition_starts) as possible.
+///
+/// The nodes divide the shard numbers into intervals by weight, and each partition is balanced among
+/// the nodes whose intervals overlap it. So fewer nodes than partitions use more than one. The order
+/// of the nodes ignores the current owners, or a plan could undo the moves of the previous one.
+pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
+    members: &[WeightedNode<N>],
+    config: &ShardingConfig,
+    owner_of: impl Fn(usize) -> Option<&'a N>,
+) -> Assignment<N> {
+    let shard_count = config.shard_count;
+    if config.partition_starts.is_empty() {
+        return rebalance_partial(members, shard_count, owner_of, config.hashing);
+    }
+    let mut members = Vec::from_iter(members);
+    members.sort_by_cached_key(|member| hash(&member.node));
+    let total_weight: u128 = members.iter().map(|it| u128::from(it.weight)).sum();
+    let mut weight_so_far = 0;
+    let mut advance = |weight: u32| {
+        weight_so_far += u128::from(weight);
+        (weight_so_far * u128::from(shard_count) / total_weight.max(1)) as u32
+    };
+    let intervals: Vec<_> = members
+        .iter()
+        .map(|it| advance(0)..advance(it.weight))
+        .collect();
+    let (mut assignment, mut start) = (Vec::new(), 0);
+    for &end in config.partition_starts.iter().chain([&shard_count]) {
+        let end = end.clamp(start, shard_count);
+        let hosts = members
+            .iter()
+            .zip(&intervals)
+            .map(|(member, it)| WeightedNode {
+                node: member.node.clone(),
+                weight: it.end.min(end).saturating_sub(it.start.max(start)),
+            });
+        let hosts: Vec<_> = hosts.collect();
+        let owner_of = |shard| owner_of(start as usize + shard);
+        assignment.extend(rebalance_partial(
+            &hosts,
+            end - start,
+            owner_of,
+            config.hashing,
+        ));
+        start = end;
+    }
+    assignment
+}
+
 /// Like [`rebalance`], but any shard may lack a current owner.
-pub(super) fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
+fn rebalance_partial<'a, N: Hash + Eq + Clone + 'a>(
     members: &[WeightedNode<N>],
     shard_count: u32,
     owner_of: impl Fn(usize) -> Option<&'a N>,

@@ -1,8 +1,11 @@
 //! Properties of shard assignment under membership and weight changes.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::*;
+use crate::sharding::rebalance::rebalance_partitions;
 
 fn members(weights: &BTreeMap<u8, u32>) -> Vec<WeightedNode<u8>> {
     let members = weights.iter();
@@ -103,4 +106,43 @@ fn keys_are_spread_evenly() {
         counts.iter().all(|count| (900..1_100).contains(count)),
         "{counts:?}"
     );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn nodes_get_balanced_shares_of_few_partitions(
+        weights in proptest::collection::vec(1..4_u32, 2..24),
+        starts in proptest::collection::btree_set(1..256_u32, 1..6),
+    ) {
+        let config = ShardingConfig {
+            partition_starts: starts.iter().copied().collect(),
+            ..ShardingConfig::default()
+        };
+        let all = members(&(0..).zip(weights).collect());
+        let mut old = Vec::new();
+        // The nodes join one by one, and then the first one leaves.
+        let joins = (1..=all.len()).map(|count| &all[..count]);
+        for members in joins.chain([&all[1..]]) {
+            let new = rebalance_partitions(members, &config, |shard| old.get(shard));
+            prop_assert_eq!(new.len(), 256);
+            prop_assert_eq!(&rebalance_partitions(members, &config, |it| new.get(it)), &new);
+            let partitions = (0..).map(|shard| starts.range(..=shard).count());
+            let pairs: BTreeSet<_> = new.iter().zip(partitions).collect();
+            prop_assert!(pairs.len() <= members.len() + starts.len(), "{:?}", pairs);
+            let total_weight: u32 = members.iter().map(|it| it.weight).sum();
+            for member in members {
+                let fair_share = 256.0 * f64::from(member.weight) / f64::from(total_weight);
+                let owned = new.iter().filter(|it| **it == member.node).count() as f64;
+                // The interval is rounded, and so is the share of each partition at its ends.
+                prop_assert!((owned - fair_share).abs() <= fair_share * 0.1 + 3.0);
+            }
+            // Besides the node's own share, at most that much crosses each boundary.
+            let moved = old.iter().zip(&new).filter(|(old, new)| old != new).count() as f64;
+            let share = 256.0 * 3.0 / f64::from(total_weight) + 4.0;
+            prop_assert!(moved <= share * (starts.len() + 1) as f64, "{} moved", moved);
+            old = new;
+        }
+    }
 }
