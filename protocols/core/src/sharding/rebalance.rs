@@ -72,9 +72,9 @@ pub fn rebalance<N: Hash + Eq + Clone>(
 /// Like [`rebalance_partial`], but gives each node shards from as few
 /// [partitions](ShardingConfig::partition_starts) as possible.
 ///
-/// The nodes divide the shard numbers into intervals by weight, and each partition is balanced among
-/// the nodes whose intervals overlap it. So fewer nodes than partitions use more than one. The order
-/// of the nodes ignores the current owners, or a plan could undo the moves of the previous one.
+/// The nodes divide the shard numbers into intervals by weight, and each partition is balanced
+/// among the nodes whose intervals overlap it. The order of the nodes ignores the current owners,
+/// or a plan could undo the moves of the previous one.
 pub(super) fn rebalance_partitions<'a, N: Hash + Eq + Clone + 'a>(
     members: &[WeightedNode<N>],
     config: &ShardingConfig,

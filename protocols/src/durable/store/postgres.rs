@@ -631,7 +631,8 @@ const SCHEMA_SQL: &str = "
                 AND it.ctid = inside.ctid AND it.tableoid = inside.tableoid;
         END IF;
         INSERT INTO greenroom_records
-            SELECT type_name, * FROM unnest(record_shards, keys, new_values) AS it(shard, key, value)
+            SELECT type_name, *
+                FROM unnest(record_shards, keys, new_values) AS it(shard, key, value)
                 WHERE it.shard <> ALL (skipped)
             ON CONFLICT (entity_type, shard, key) DO UPDATE SET value = excluded.value;
         UPDATE greenroom_shards SET sequence = sequence + 1
@@ -640,7 +641,8 @@ const SCHEMA_SQL: &str = "
             ON CONFLICT (name) DO UPDATE SET sequence = it.sequence + 1
             RETURNING sequence INTO write_count;
         IF write_count <= acknowledged THEN
-            RAISE 'acknowledged writes are missing' USING ERRCODE = 'GR001', DETAIL = write_count - 1;
+            RAISE 'acknowledged writes are missing'
+                USING ERRCODE = 'GR001', DETAIL = write_count - 1;
         END IF;
     END $$";
 
