@@ -9,6 +9,7 @@
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -37,13 +38,30 @@ pub(super) struct Part {
     /// The offset of the first of `items`.
     pub(super) offset: u64,
     /// The offsets of the durable items.
-    pub(super) feed: std::ops::Range<u64>,
+    pub(super) feed: Range<u64>,
     pub(super) is_verified: bool,
     limit: usize,
     pub(super) items: Vec<Item>,
     /// The number of `items` that have taken effect.
     pub(super) handled: usize,
     pub(super) error: Option<Refusal>,
+}
+
+impl Part {
+    /// Creates a part for up to `limit` items at the offset of `cursor`.
+    const fn new(ownership: Ownership, cursor: &Cursor, feed: Range<u64>, limit: usize) -> Self {
+        Self {
+            ownership,
+            generation: cursor.stored.generation,
+            offset: cursor.stored.offset,
+            feed,
+            is_verified: cursor.is_verified,
+            limit,
+            items: Vec::new(),
+            handled: 0,
+            error: None,
+        }
+    }
 }
 
 impl Mode {
@@ -147,20 +165,9 @@ impl Host {
                 items_left - limit
             };
             (cursor.is_running, *last_shard) = (true, ownership.shard);
-            rounds
-                .last_mut()
-                .expect("a round was just added")
-                .push(Part {
-                    ownership: *ownership,
-                    generation: cursor.stored.generation,
-                    offset: cursor.stored.offset,
-                    feed: feed.start..feed.durable,
-                    is_verified: cursor.is_verified,
-                    limit,
-                    items: Vec::new(),
-                    handled: 0,
-                    error: None,
-                });
+            let round = rounds.last_mut().expect("a round was just added");
+            let offsets = feed.start..feed.durable;
+            round.push(Part::new(*ownership, cursor, offsets, limit));
         }
         (rounds, retry_at)
     }
