@@ -25,7 +25,9 @@ impl ShardLease {
             routing: Arc::clone(routing),
             entity_type: Arc::clone(entity_type),
             shard,
-            epoch: routing.owned_epoch(entity_type, shard),
+            // Not `owned_epoch`: another thread may be about to extend a lease that has just
+            // expired, and would then not evict an entity that can never use it.
+            epoch: routing.assigned_epoch(entity_type, shard),
         }
     }
 
@@ -46,5 +48,42 @@ impl ShardLease {
     #[must_use]
     pub fn fence<T>(&self, value: T) -> Option<Fenced<T, u32>> {
         Some(Fenced::new(self.epoch()?, value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use greenroom::System;
+    use greenroom::remote::Node;
+    use greenroom_machine::Machine;
+    use greenroom_protocols_core::sharding::{LeaseGrant, RegionInput, ShardingConfig};
+
+    use super::*;
+    use crate::sharding::routing::SharedRegion;
+
+    #[tokio::test(start_paused = true)]
+    async fn lease_that_is_created_during_a_renewal_becomes_valid() {
+        let system = System::new("test");
+        let node = Node::builder("a", "127.0.0.1:0").start(&system).await;
+        let config = ShardingConfig::default();
+        let duration = config.lease_duration;
+        let routing = Arc::new(RoutingTable::new(&node.unwrap(), 1, config));
+        let mut region = SharedRegion::new(&routing);
+        let owners = vec![(routing.local_id.clone(), vec![(0, 7)])];
+        let grant = LeaseGrant {
+            owners: [("carts".to_owned(), owners)].into(),
+            ..LeaseGrant::default()
+        };
+        region.handle(duration / 2, RegionInput::Granted(1, grant));
+
+        // The region's actor has read the clock, and is preempted before it handles the grant.
+        let read_at = duration.mul_f64(0.9) - Duration::from_millis(1);
+        tokio::time::advance(duration).await;
+        let lease = ShardLease::new(&routing, &Arc::from("carts"), 0);
+        assert_eq!(lease.epoch(), None);
+        region.handle(read_at, RegionInput::Granted(2, LeaseGrant::default()));
+        assert_eq!(lease.epoch(), Some(Epoch::new(0, 7)));
     }
 }

@@ -141,16 +141,20 @@ impl RoutingTable {
         (0..self.config.shard_count).map(owner).collect()
     }
 
+    /// Returns the epoch of `shard` if it was last assigned to this node, even without a lease.
+    pub(super) fn assigned_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
+        self.local_epoch(&self.region.lock(), entity_type, shard)
+    }
+
     pub(super) fn assigned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
         let region = self.region.lock();
-        let owners = (0..self.config.shard_count).map(|it| region.last_owner(entity_type, it));
-        owners
-            .map(|owner| {
-                owner
-                    .filter(|it| it.node == self.local_id)
-                    .map(|it| it.epoch)
-            })
-            .collect()
+        let epoch = |shard| self.local_epoch(&region, entity_type, shard);
+        (0..self.config.shard_count).map(epoch).collect()
+    }
+
+    fn local_epoch(&self, region: &ShardRegion<MemberId>, name: &str, shard: u32) -> Option<u64> {
+        let owner = region.last_owner(name, shard)?;
+        (owner.node == self.local_id).then_some(owner.epoch)
     }
 
     /// Waits until this node's shards have been handed off, and their messages forwarded.
