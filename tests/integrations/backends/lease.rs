@@ -248,8 +248,7 @@ async fn shared_state_needs_voters(server: &Server) {
     assert!(!data.exists());
     let _ = cluster.system().shutdown().await;
 
-    let address = std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr());
-    let voter = ("pod", address.expect("find a free port").to_string());
+    let voter = ("pod", greenroom_support::ports::reserve().to_string());
     let (cluster, election) = join(node().voters([voter])).await;
     cluster
         .log::<KeyValue>("prices")

@@ -458,9 +458,7 @@ async fn transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn sslmode_verification_matches_libpq() -> ActorResult {
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port();
+    let port = greenroom_support::ports::reserve().port();
     let server = Server::start_with_options(&format!("-h 127.0.0.1 -p {port}"))
         .expect("PostgreSQL is installed");
     let url = |host, query: &str| format!("postgres://greenroom@{host}:{port}/postgres?{query}");
@@ -508,9 +506,7 @@ async fn sslmode_verification_matches_libpq() -> ActorResult {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
 async fn sslmode_require_accepts_a_version_1_certificate() -> ActorResult {
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port();
+    let port = greenroom_support::ports::reserve().port();
     let server = Server::start_with_options(&format!("-h 127.0.0.1 -p {port}"))
         .expect("PostgreSQL is installed");
     // A test certificate with its RSA key, from `openssl x509 -req` without extensions.

@@ -205,9 +205,7 @@ async fn statement_of_the_previous_user_of_a_connection_is_not_canceled() -> Res
 async fn statement_is_canceled_over_tls() -> Result<()> {
     let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     // The server offers TLS only on TCP.
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?
-        .local_addr()?
-        .port();
+    let port = greenroom_support::ports::reserve().port();
     let server = start_server(&format!("-h 127.0.0.1 -p {port}"));
     server.enable_tls(
         &certified.cert.pem(),

@@ -2,7 +2,6 @@
 
 use std::array::from_fn;
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,6 +9,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use tempfile::TempDir;
+
+use crate::ports;
 
 /// An etcd server on loopback, with its data in a temporary directory. It is killed on drop. `etcd`
 /// and `etcdctl` must be on `PATH`.
@@ -43,35 +44,26 @@ impl Server {
     }
 
     fn start_members<const N: usize>(scheme: &str, arguments: &[&str]) -> [Self; N] {
-        // Another process can take a port between its selection and the start of etcd.
-        let mut log = String::new();
-        for _ in 0..5 {
-            let bind = |()| TcpListener::bind("127.0.0.1:0").expect("bind");
-            let listeners = [[(); 2]; N].map(|ports| ports.map(bind));
-            let urls = listeners.map(|ports| {
-                let [client, peer] = ports.map(|port| port.local_addr().expect("it is bound"));
-                [format!("{scheme}://{client}"), format!("http://{peer}")]
-            });
-            let members: [_; N] = from_fn(|index| format!("m{index}={}", urls[index][1]));
-            let servers: [_; N] = from_fn(|index| Self {
-                dir: tempfile::tempdir().expect("create a temporary directory"),
-                urls: urls[index].clone(),
-                identity: [
-                    format!("--name=m{index}"),
-                    format!("--initial-cluster={}", members.join(",")),
-                    format!("--initial-advertise-peer-urls={}", urls[index][1]),
-                ],
-                arguments: arguments.iter().map(|&text| text.to_owned()).collect(),
-                process: Mutex::new(None),
-            });
-            // No member is ready before a majority runs.
-            servers.iter().for_each(Self::spawn);
-            match servers.iter().try_for_each(Self::wait_until_ready) {
-                Ok(()) => return servers,
-                Err(output) => log = output,
-            }
+        let url = |scheme| format!("{scheme}://{}", ports::reserve());
+        let urls: [_; N] = from_fn(|_| [url(scheme), url("http")]);
+        let members: [_; N] = from_fn(|index| format!("m{index}={}", urls[index][1]));
+        let servers: [_; N] = from_fn(|index| Self {
+            dir: tempfile::tempdir().expect("create a temporary directory"),
+            urls: urls[index].clone(),
+            identity: [
+                format!("--name=m{index}"),
+                format!("--initial-cluster={}", members.join(",")),
+                format!("--initial-advertise-peer-urls={}", urls[index][1]),
+            ],
+            arguments: arguments.iter().map(|&text| text.to_owned()).collect(),
+            process: Mutex::new(None),
+        });
+        // No member is ready before a majority runs.
+        servers.iter().for_each(Self::spawn);
+        if let Err(log) = servers.iter().try_for_each(Self::wait_until_ready) {
+            panic!("etcd did not start:\n{log}");
         }
-        panic!("etcd did not start:\n{log}");
+        servers
     }
 
     /// Returns the client URL, such as `http://127.0.0.1:40123`. It is the same after a restart.

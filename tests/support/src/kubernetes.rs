@@ -1,7 +1,6 @@
 //! [`Server`]: a Kubernetes API server for one test.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::etcd;
+use crate::{etcd, ports};
 
 const ADMIN_TOKEN: &str = "administrator";
 
@@ -35,26 +34,17 @@ impl Server {
             .tls_danger_accept_invalid_certs(true)
             .pool_max_idle_per_host(0)
             .timeout(Duration::from_secs(60));
-        let mut server = Self {
+        let server = Self {
             dir: tempfile::tempdir().expect("create a temporary directory"),
-            port: 0,
+            port: ports::reserve().port(),
             process: Mutex::new(None),
             http: http.build().expect("create an HTTP client"),
             etcd: etcd::Server::start(),
         };
         let tokens = format!("{ADMIN_TOKEN},admin,1,system:masters\n");
         fs::write(server.dir.path().join("tokens.csv"), tokens).expect("write the tokens");
-        // Another process can take a port between its selection and the start of the server.
-        let mut log = String::new();
-        for _ in 0..3 {
-            let address = TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr());
-            server.port = address.expect("find a free port").port();
-            match server.try_start().await {
-                Ok(()) => return server,
-                Err(output) => log = output,
-            }
-        }
-        panic!("kube-apiserver did not start:\n{log}");
+        server.start_process().await;
+        server
     }
 
     /// Returns the URL, such as `https://127.0.0.1:40123`. It is the same after a restart.

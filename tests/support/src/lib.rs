@@ -16,6 +16,7 @@ pub mod etcd;
 pub mod http;
 #[cfg(all(unix, feature = "kubernetes"))]
 pub mod kubernetes;
+pub mod ports;
 #[cfg(unix)]
 pub mod postgres;
 #[cfg(all(unix, feature = "processes"))]

@@ -13,7 +13,6 @@ mod process;
 use std::env;
 use std::error::Error;
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -275,7 +274,7 @@ async fn node_dashboard_shows_names_as_text_and_notices_outages() -> Result<(), 
         ProcessGuard::start(&mut service, "listening on ")
     };
 
-    let free = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let free = greenroom_support::ports::reserve();
     let (_waiting, address) = start(&format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3"), "a")?;
     browser.goto(format!("{address}/dashboard/")).await?;
     wait_for_text(&browser, "#status", "✗ not ready").await?;

@@ -56,7 +56,11 @@ impl Node {
         let election = Arc::new(OnceLock::new());
         let (node_system, started) = (system.clone(), Arc::clone(&election));
         let (crash, crashed) = oneshot::channel();
-        let thread = thread::spawn(move || {
+        let thread = thread::Builder::new().name(format!("n{}/{}", id.0, id.1));
+        let thread = thread.spawn(move || {
+            // The test harness prints these if the test fails.
+            let logs = tracing_subscriber::fmt().with_test_writer();
+            let _logs = tracing::subscriber::set_default(logs.with_thread_names(true).finish());
             let run = async {
                 let run = async {
                     let cluster = builder.start(&node_system).await?;
@@ -80,7 +84,7 @@ impl Node {
             system,
             runtime: handle,
             election,
-            thread: Some((crash, thread)),
+            thread: Some((crash, thread.expect("spawn a thread"))),
         }
     }
 

@@ -1,7 +1,6 @@
 //! The faults of the suite, and the backends on which it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
 
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::journal::{MemoryDisk, MemoryStorage};
@@ -89,12 +88,14 @@ impl<'a> Suite<'a> {
     }
 
     /// Applies `fault` to the holder of each resource in turn, and waits for its successor.
+    #[expect(clippy::print_stdout, reason = "it orders the logs of a failed test")]
     async fn fail_holders(&mut self, fault: Fault) {
         let mut remaining: BTreeSet<_> = self.resources.iter().copied().collect();
         while let Some(resource) = remaining.pop_first() {
             let victim = self.holder(resource, |_| true).await.node;
             remaining.retain(|&other| self.grants.holder(other).is_none_or(|h| h.node != victim));
             let node = self.nodes.remove(&victim).expect("the holder is running");
+            println!("{fault:?} of n{victim}, which holds {resource:?}");
             // The pause must end before the node is dropped, also if an assertion fails.
             let mut paused = None;
             match fault {
@@ -135,8 +136,7 @@ impl<'a> Suite<'a> {
 
 #[tokio::test]
 async fn embedded_raft() {
-    let ports = [(); NODES].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = ports.map(|port| port.local_addr().unwrap().to_string());
+    let addresses = [(); NODES].map(|()| greenroom_support::ports::reserve().to_string());
     let disks: [(MemoryDisk, MemoryDisk); NODES] = Default::default();
     let configure = |node: usize| {
         let (replicated, local) = &disks[node];
