@@ -1,5 +1,7 @@
 //! `greenroom sagas`.
 
+use std::time::SystemTime;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use greenroom::cluster::admin::{Listing, UnfinishedSaga};
@@ -13,7 +15,7 @@ use crate::output::{Output, table};
 pub(crate) enum Sagas {
     /// List the unfinished sagas of the cluster
     List,
-    /// Retry the failed compensations of a stuck saga
+    /// Retry the failed steps and compensations of a saga now
     Resume(Saga),
     /// Compensate a saga, unless its outcome is already decided
     Cancel(Saga),
@@ -56,10 +58,30 @@ impl Sagas {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "the command runs in real time")]
 fn row(saga: &UnfinishedSaga) -> [String; 4] {
     let (state, details) = match (&saga.suspended, &saga.failed_compensations[..]) {
         (Some(reason), _) => ("suspended", reason.clone()),
-        (None, []) => ("running", String::new()),
+        (None, []) => match (saga.failing.first(), saga.waiting.first()) {
+            (Some(it), _) => {
+                let (step, attempts, error) = (&it.step, it.attempts, &it.error);
+                (
+                    "retrying",
+                    format!("{step} failed {attempts} times: {error}"),
+                )
+            }
+            (None, Some(it)) => {
+                let left = it
+                    .until
+                    .duration_since(SystemTime::now())
+                    .unwrap_or_default();
+                (
+                    "waiting",
+                    format!("{} for up to {} s", it.step, left.as_secs()),
+                )
+            }
+            (None, None) => ("running", String::new()),
+        },
         (None, steps) => ("stuck", format!("cannot compensate {}", steps.join(", "))),
     };
     [

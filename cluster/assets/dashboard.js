@@ -45,8 +45,8 @@ function renderCluster({ name, node, not_ready, cluster }) {
     return [owner ?? bad('unassigned'), count, element('progress', { max: owners.length, value: count })];
   }));
   table('singletons', ['Singleton', 'Node'], rows(cluster.singletons, node => [node ?? bad('none')]));
-  table('sagas', ['Name', 'In flight', 'Completed', 'Compensated', 'Stuck'], rows(cluster.sagas, sagas =>
-    [sagas.in_flight, sagas.completed, sagas.compensated, sagas.stuck.length && bad(sagas.stuck.length)]));
+  table('sagas', ['Name', 'In flight', 'Waiting', 'Completed', 'Compensated', 'Stuck'], rows(cluster.sagas, sagas =>
+    [sagas.in_flight, sagas.waiting, sagas.completed, sagas.compensated, sagas.stuck.length && bad(sagas.stuck.length)]));
   table('transactions', ['Coordinator', 'Committed', 'Aborted', 'Unknown'], rows(cluster.transactions, counts =>
     [counts.committed, counts.aborted, counts.unknown]));
   table('participants', ['Participant', 'In doubt', 'Oldest (s)'], rows(cluster.in_doubt, (count, participant) =>

@@ -30,16 +30,12 @@ use crate::node::{LocalNode, Registry, Tasks};
 #[derive(Clone)]
 pub struct Cluster(pub(crate) Arc<Inner>);
 
-type LinkSagas = Box<dyn FnOnce(&EntityRuntime) + Send>;
-
 pub(crate) struct Inner {
     pub(crate) config: Config,
     pub(crate) local: LocalNode,
     backend: Arc<Backend>,
     membership: Membership,
     pub(crate) sagas: Mutex<BTreeMap<String, AnySagas>>,
-    /// The sagas that the runtime of the durable entities does not know yet.
-    pub(crate) unlinked_sagas: Mutex<Vec<LinkSagas>>,
     pub(crate) entity_runtime: OnceCell<EntityRuntime>,
     pub(crate) coordinator: OnceCell<Coordinator>,
     /// Set once the node has asked for its share of the shards.
@@ -59,7 +55,6 @@ impl Cluster {
             backend,
             membership,
             sagas: Mutex::default(),
-            unlinked_sagas: Mutex::default(),
             entity_runtime: OnceCell::new(),
             coordinator: OnceCell::new(),
             hosts_entities: OnceCell::new(),

@@ -25,7 +25,7 @@ use greenroom_protocols::pbft::{Pbft, PbftConfig};
 #[cfg(feature = "rate-limit")]
 use greenroom_protocols::rate_limit::{GlobalRateLimitConfig, GlobalRateLimiter};
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::{AnySagas, SagaDefinition, Sagas};
+use greenroom_protocols::saga::{AnySagas, Choreography, SagaDefinition, Sagas};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
 use serde::Serialize;
@@ -214,7 +214,7 @@ impl Cluster {
         }));
     }
 
-    /// Starts this node's part of the [sagas](greenroom_protocols::saga#sagas-in-a-cluster) `name`.
+    /// Starts this node's part of the [sagas](greenroom_protocols::saga) `name`.
     /// They are stored in the cluster or in [PostgreSQL](crate#postgresql), and another node
     /// [takes them over](crate#takeover) if theirs fails or leaves. Waits until a majority of the
     /// voters is running, or on [etcd](crate#etcd), until etcd responds. A cluster on etcd needs
@@ -230,29 +230,76 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// If cancelled, some of the supporting actors may keep running.
-    pub async fn sagas<I>(
+    pub async fn sagas<I, O>(
         &self,
         name: &str,
-        definition: SagaDefinition<I>,
-    ) -> Result<Sagas<I>, ClusterError>
+        definition: SagaDefinition<I, O>,
+    ) -> Result<Sagas<I, O>, ClusterError>
     where
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let start = async {
-            let store = self.backend().saga_store().await?;
-            let sharding = self.services().await?.sharding;
-            let sagas = Sagas::open(self.system(), name, definition, &sharding, store).await?;
-            self.host_shards(sharding, sagas.entity_type()).await;
+            let runtime = self.entity_runtime().await?;
+            #[cfg(feature = "postgres")]
+            self.backend().refuse_old_sagas(name).await?;
+            let sagas = Sagas::open(&runtime, name, definition).await?;
+            self.host_shards(self.services().await?.sharding, sagas.entity_type())
+                .await;
             self.registry()
-                .inspect(|inspector| inspector.sharded_sagas(name, &sagas));
+                .inspect(|inspector| inspector.sagas(name, &sagas));
             self.0.sagas.lock().insert(name.to_owned(), sagas.erase());
-            let (linked, name) = (sagas.clone(), name.to_owned());
-            let link = move |runtime: &EntityRuntime| runtime.add_sagas(&name, &linked);
-            self.0.unlinked_sagas.lock().push(Box::new(link));
-            self.link_sagas();
             Ok(sagas)
         };
         self.start_component("sagas", name, start).await
+    }
+
+    /// Returns a handle to the [sagas](Self::sagas) `name`, without running any on this node.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if the store cannot be opened, or the node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it can be called again.
+    pub async fn saga_client<I, O>(&self, name: &str) -> Result<Sagas<I, O>, ClusterError>
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        Ok(Sagas::client(&self.entity_runtime().await?, name))
+    }
+
+    /// Starts the service `name` of a [choreography](greenroom_protocols::saga#choreography), which
+    /// runs the given `steps` of each saga of `definition`. Start each step on exactly one node.
+    ///
+    /// The service keeps its progress in a journal of this node, so its steps wait while the node
+    /// is down.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClusterError`] if `name` is invalid or in use, the journal is unusable, or
+    /// `definition` lacks one of `steps` or has a step that waits.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the service may run without exchanging its progress with other nodes.
+    pub async fn choreography<I, O>(
+        &self,
+        name: &str,
+        definition: SagaDefinition<I, O>,
+        steps: &[&str],
+    ) -> Result<Choreography<I>, ClusterError>
+    where
+        I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let start = async {
+            let journal = self.backend().journal(&format!("choreography/{name}"));
+            let steps = steps.to_vec();
+            let service = Choreography::open(self.system(), definition, steps, journal).await?;
+            service.share(self.node()).await?;
+            Ok(service)
+        };
+        self.start_component("choreography", name, start).await
     }
 
     /// Returns the handles to all [sagas](Self::sagas) that this node has started, by name.
@@ -483,7 +530,6 @@ impl Cluster {
                 .start("the entity store", Box::pin(self.open_entity_runtime()))
         };
         let runtime = self.0.entity_runtime.get_or_try_init(start).await?;
-        self.link_sagas();
         Ok(runtime.clone())
     }
 
@@ -499,14 +545,6 @@ impl Cluster {
 
     pub(crate) fn started_entity_runtime(&self) -> Option<EntityRuntime> {
         self.0.entity_runtime.get().cloned()
-    }
-
-    /// Lets entities start the sagas of this node, whichever of the two was started first.
-    pub(crate) fn link_sagas(&self) {
-        if let Some(runtime) = self.started_entity_runtime() {
-            let unlinked = std::mem::take(&mut *self.0.unlinked_sagas.lock());
-            unlinked.into_iter().for_each(|link| link(&runtime));
-        }
     }
 }
 

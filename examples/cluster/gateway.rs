@@ -62,7 +62,8 @@ impl Gateway {
         let orders = self.orders.clone();
         ctx.spawn_task(async move {
             match orders.run(order.id.to_string(), order).await {
-                Ok(outcome) => reply.send(OrderReply::Finished(outcome)),
+                Ok(Ok(())) => reply.send(OrderReply::Finished(SagaOutcome::Completed)),
+                Ok(Err(_)) => reply.send(OrderReply::Finished(SagaOutcome::Compensated)),
                 Err(SagaError::Overloaded { retry_after }) => {
                     reply.send(OrderReply::RetryAfter(retry_after));
                 }

@@ -87,8 +87,8 @@ impl Inventory {
                     .map(drop)
             }
             Event::Released(key) => {
-                let release = async |delta| {
-                    *reserved -= delta;
+                let release = async |delta: Option<u64>| {
+                    *reserved -= delta.ok_or("the order saga never waits")?;
                     Ok(())
                 };
                 idempotency

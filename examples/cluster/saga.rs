@@ -9,7 +9,9 @@ use greenroom::durable::DurableEntities;
 use greenroom::remote::ReconnectingRef;
 use greenroom::resilience::pipeline::PipelineError;
 use greenroom::resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
-use greenroom::saga::{SagaConfig, SagaDefinition, StepContext, StepError, StepGraphError};
+use greenroom::saga::{
+    SagaConfig, SagaDefinition, StepConfig, StepContext, StepError, StepGraphError,
+};
 
 use crate::bank::{BankCalls as _, BankMsg};
 use crate::inventory::{Inventory, InventoryCalls as _, article, customer};
@@ -97,8 +99,11 @@ fn definition(
     let funds_dependency = is_upgraded.then_some("stock");
     // A short backoff lets orders resume soon after the bank recovers.
     let config = SagaConfig {
-        initial_backoff: Duration::from_millis(10),
-        max_attempts: 15,
+        steps: StepConfig {
+            initial_backoff: Duration::from_millis(10),
+            max_attempts: 15,
+            ..StepConfig::default()
+        },
         ..SagaConfig::default()
     };
     let stock = |order: &Order| (article(order.article), order.quantity);

@@ -60,7 +60,8 @@ fn each_order_is_charged_once(release: Release) {
         let orders = async {
             for order in 0..ORDERS {
                 let id = order.to_string();
-                sim.retry(async |orders| orders.run(&id, order).await).await;
+                let result = sim.retry(async |orders| orders.run(&id, order).await).await;
+                assert_eq!(result, Ok(()));
                 sleep(Duration::from_millis(500)).await;
             }
         };

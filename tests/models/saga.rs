@@ -1,12 +1,13 @@
-//! Model of a saga whose steps succeed, are refused or lose their replies, in any order, and whose
-//! orchestrator can crash.
+//! Model of a saga whose steps succeed, are refused or lose their replies, in any order, whose
+//! signals race with their timeouts, and whose orchestrator can crash.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::machine::Machine;
 use greenroom_protocols_core::saga::{
-    Input, Output, Saga, SagaConfig, SagaLogRecord, SagaOutcome, StepGraph, StepKind, StepOutcome,
+    Input, Output, Saga, SagaConfig, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepConfig,
+    StepGraph, StepKind, StepOutcome,
 };
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -48,8 +49,9 @@ enum Action {
     LoseReply(usize),
     Persist,
     Crash,
-    /// Fires the next retry timer.
+    /// Fires the next timer.
     Timeout,
+    Signal(usize),
 }
 
 impl State {
@@ -91,11 +93,14 @@ impl State {
 impl SagaModel {
     fn open(&self, records: &[SagaLogRecord<()>]) -> Saga<()> {
         let config = SagaConfig {
-            max_attempts: 1,
+            steps: StepConfig {
+                max_attempts: 1,
+                ..StepConfig::default()
+            },
             ..SagaConfig::default()
         };
-        let definition = Arc::clone(&self.definition);
-        Saga::open(Duration::ZERO, definition, records.iter().cloned(), config)
+        let plan = SagaPlan::new(Arc::clone(&self.definition), &config);
+        Saga::open(Duration::ZERO, Arc::new(plan), records.iter().cloned())
     }
 }
 
@@ -141,6 +146,8 @@ impl Model for SagaModel {
         if state.saga.poll_timeout().is_some() {
             actions.push(Action::Timeout);
         }
+        let is_open = |step: &usize| state.saga.signal(*step) == SignalState::Open;
+        actions.extend((0..state.effects.len()).filter(is_open).map(Action::Signal));
     }
 
     fn next_state(&self, previous: &State, action: Action) -> Option<State> {
@@ -179,6 +186,7 @@ impl Model for SagaModel {
                 (state.pending_write, state.now) = (None, Duration::ZERO);
                 state.saga = self.open(&state.persisted);
             }
+            Action::Signal(step) => state.saga.handle(state.now, Input::Signal(step, ())),
             Action::Timeout => {
                 state.now = state.saga.poll_timeout()?;
                 state.saga.handle_timeout(state.now);
@@ -190,24 +198,43 @@ impl Model for SagaModel {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("outcome matches all steps", |_, state: &State| {
-                let mut effects = state.effects.iter();
-                match state.outcome {
-                    None => true,
-                    Some(SagaOutcome::Completed) => {
-                        effects.all(|effect| *effect == Effect::Applied)
+            Property::always(
+                "outcome matches all steps",
+                |model: &Self, state: &State| {
+                    let steps = model.definition.describe().zip(&state.effects);
+                    let mut effects = steps.filter(|(step, _)| !step.1.is_wait()).map(|it| it.1);
+                    match state.outcome {
+                        None => true,
+                        Some(SagaOutcome::Completed) => {
+                            effects.all(|effect| *effect == Effect::Applied)
+                        }
+                        Some(SagaOutcome::Compensated) => {
+                            effects.all(|effect| *effect != Effect::Applied)
+                        }
                     }
-                    Some(SagaOutcome::Compensated) => {
-                        effects.all(|effect| *effect != Effect::Applied)
-                    }
-                }
-            }),
+                },
+            ),
+            Property::always(
+                "a signal or its timeout wins",
+                |model: &Self, state: &State| {
+                    (0..state.effects.len()).all(|step| {
+                        let has = |record| state.persisted.contains(&record);
+                        let is_signaled = has(SagaLogRecord::Signaled(step, ()));
+                        let is_required = model.definition.kind_of(step) == Some(StepKind::Signal);
+                        let is_completed = state.outcome == Some(SagaOutcome::Completed);
+                        match is_signaled {
+                            true => !has(SagaLogRecord::WaitElapsed(step)),
+                            false => !(is_required && is_completed),
+                        }
+                    })
+                },
+            ),
             Property::always(
                 "no deadlock before the saga finishes",
                 |model, state: &State| {
                     let mut actions = Vec::new();
                     model.actions(state, &mut actions);
-                    actions.retain(|action| *action != Action::Crash);
+                    actions.retain(|it| !matches!(it, Action::Crash | Action::Signal(_)));
                     state.outcome.is_some() || !actions.is_empty()
                 },
             ),
@@ -223,17 +250,24 @@ impl Model for SagaModel {
 
 #[test]
 fn saga_completes_or_compensates_all_steps_in_every_state() {
-    let definition = StepGraph::builder("trip")
+    let trip = StepGraph::builder("trip")
         .step("hotel", StepKind::Compensatable, [])
         .step("flight", StepKind::Compensatable, [])
         .step("payment", StepKind::Pivot, ["hotel", "flight"])
         .step("tickets", StepKind::Retriable, ["payment"]);
-    let model = SagaModel {
-        definition: Arc::new(definition.build().expect("the definition is valid")),
-        crashes: 2,
-        lost_replies: 2,
-    };
-    let checker = model.checker().threads(2);
-    let checker = checker.finish_when(HasDiscoveries::AnyFailures);
-    checker.spawn_bfs().join().assert_properties();
+    let order = StepGraph::builder("order")
+        .step("reserve", StepKind::Compensatable, [])
+        .step("approval", StepKind::Signal, ["reserve"])
+        .step("payment", StepKind::Pivot, ["approval"])
+        .step("review", StepKind::OptionalSignal, ["payment"]);
+    for definition in [trip, order] {
+        let model = SagaModel {
+            definition: Arc::new(definition.build().expect("the definition is valid")),
+            crashes: 2,
+            lost_replies: 2,
+        };
+        let checker = model.checker().threads(2);
+        let checker = checker.finish_when(HasDiscoveries::AnyFailures);
+        checker.spawn_bfs().join().assert_properties();
+    }
 }

@@ -5,9 +5,7 @@ use std::path::Path;
 
 use greenroom::System;
 use greenroom::cluster::{Cluster, backup};
-use greenroom::saga::{
-    IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
-};
+use greenroom::saga::{IdempotencyKey, SagaDefinition, SagaOutcome, StepContext, StepError};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -76,9 +74,11 @@ async fn run_sagas(dir: &Path, url: &str, id: u8, saga: &str) -> [IdempotencyKey
     // Waits for all partitions. One that is missing from the dump would get a new executor name.
     shared.in_flight().await.expect("list the sagas");
     let outcome = shared.run(saga, 1).await;
-    assert_eq!(outcome.expect("run the saga"), SagaOutcome::Completed);
-    let local = Orchestrator::open(&system, definition("refund"), cluster.journal("refunds")).await;
-    let outcome = local.expect("open the orchestrator").run(saga, 1).await;
+    assert_eq!(outcome.expect("run the saga"), Ok(()));
+    let local = cluster
+        .choreography("refunds", definition("refund"), &["pay"])
+        .await;
+    let outcome = local.expect("start the service").run(saga, 1).await;
     assert_eq!(outcome.expect("run the saga"), SagaOutcome::Completed);
     system.shutdown().await.expect("stop the node");
     [(); 2].map(|()| keys.try_recv().expect("the step has run"))

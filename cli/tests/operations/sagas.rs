@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, StepError};
+use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, StepConfig, StepError};
 
 use crate::in_process;
 use crate::rig::{assert_contains, eventually};
@@ -13,9 +13,12 @@ use crate::rig::{assert_contains, eventually};
 fn trip(is_repaired: Arc<AtomicBool>) -> SagaDefinition<u32> {
     let down = || StepError::Unknown("the hotel is down".to_owned());
     let config = SagaConfig {
-        initial_backoff: Duration::from_millis(10),
-        max_attempts: u32::MAX,
-        max_compensation_attempts: 1,
+        steps: StepConfig {
+            initial_backoff: Duration::from_millis(10),
+            max_attempts: u32::MAX,
+            max_compensation_attempts: 1,
+            ..StepConfig::default()
+        },
         ..SagaConfig::default()
     };
     let trip = SagaDefinition::builder("trip")
@@ -48,10 +51,10 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
         trips.start(id, 3).await.unwrap();
     }
     let lists = async |text: &str| cli.ok("sagas list").await.contains(text);
-    eventually("the sagas are listed", async || lists("bob").await).await;
+    eventually("the sagas are listed", async || lists("retrying").await).await;
     assert_contains(
         &cli.ok("sagas list").await,
-        &["trips", "ann/1&2", "running"],
+        &["trips", "ann/1&2", "retrying", "the hotel is down"],
     );
     cli.fails("sagas cancel orders bob", &["no running node", "orders"])
         .await;

@@ -9,7 +9,7 @@ use greenroom::durable::{Schedule, Tick};
 use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
 use greenroom::saga::{
-    IdempotencyKey, SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError,
+    IdempotencyKey, SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
 };
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
@@ -71,7 +71,10 @@ async fn start(dir: &Path, name: &str, id: u8) -> Shop {
         }
     };
     let config = SagaConfig {
-        max_attempts: u32::MAX,
+        steps: StepConfig {
+            max_attempts: u32::MAX,
+            ..StepConfig::default()
+        },
         ..SagaConfig::default()
     };
     let order = SagaDefinition::builder("order").config(config);
@@ -127,10 +130,7 @@ async fn restored_cluster_fires_the_timer_and_resumes_the_saga() {
         (resumed.executor, resumed.saga, resumed.step.as_str()),
         (original.executor, original.saga, "ship")
     );
-    assert_eq!(
-        new.orders.run("a", 1).await.unwrap(),
-        SagaOutcome::Completed
-    );
+    assert_eq!(new.orders.run("a", 1).await.unwrap(), Ok(()));
     let notes = new.cluster.journal("notes").read_all(0).await.unwrap();
     assert_eq!(notes, [(0, vec![7])]);
     new.cluster.system().shutdown().await.unwrap();

@@ -196,7 +196,7 @@ fn plan(
             pending.push((name.to_owned(), Next::Blocked));
             continue;
         };
-        let is_data_log = LogId::DATA.iter().any(|id| id.name() == name);
+        let is_data_log = name == LogId::Events.name();
         let next = match goal {
             Goal::Voter if is_data_log => {
                 (log.members.get(node) != Some(&Role::Voter)).then_some(Next::Follow)

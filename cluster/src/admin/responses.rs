@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use greenroom_protocols::saga::{FailedStep, WaitingStep};
 use greenroom_protocols::two_phase::Decision;
 use serde::{Deserialize, Serialize};
 
@@ -120,6 +121,10 @@ pub struct UnfinishedSaga {
     pub failed_compensations: Vec<String>,
     /// The reason why its node cannot run the saga, such as a changed definition.
     pub suspended: Option<String>,
+    /// The steps that sleep or wait for a signal.
+    pub waiting: Vec<WaitingStep>,
+    /// The steps whose last attempt has failed.
+    pub failing: Vec<FailedStep>,
 }
 
 /// A transaction for which a participant has voted yes and awaits the decision.

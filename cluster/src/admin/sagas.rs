@@ -67,19 +67,23 @@ pub(super) async fn list_local(
     State(cluster): State<Cluster>,
     Path(name): Path<String>,
 ) -> ApiResult<Listing<UnfinishedSaga>> {
-    let all = local(&cluster, &name)?.in_flight().await;
+    let sagas = local(&cluster, &name)?;
+    let all = sagas.in_flight().await;
     let (mut all, mut warnings) = (all.map_err(ApiError::unavailable)?, Vec::new());
     // Those that need an operator come first, so that the limit does not hide them.
     all.sort_by_key(|saga| saga.failed_compensations.is_empty() && saga.suspended.is_none());
+    let waiting = sagas.waiting("", (MAX_LISTED + 1).saturating_sub(all.len()));
+    all.extend(waiting.await.map_err(ApiError::unavailable)?);
     if all.len() > MAX_LISTED {
-        let count = all.len();
-        warnings.push(format!("listing {MAX_LISTED} of {count} sagas {name:?}"));
+        warnings.push(format!("listing only {MAX_LISTED} of the sagas {name:?}"));
     }
     let items = all.into_iter().take(MAX_LISTED).map(|saga| UnfinishedSaga {
         name: name.clone(),
         id: saga.id,
         failed_compensations: saga.failed_compensations,
         suspended: saga.suspended,
+        waiting: saga.waiting,
+        failing: saga.failing,
     });
     let items = items.collect();
     Ok(Json(Listing { items, warnings }))
@@ -115,7 +119,7 @@ pub(super) async fn control_local(
     match result {
         Ok(true) => Ok(Json(())),
         Ok(false) => Err(ApiError::not_found(format!(
-            "saga {id:?} of {name:?} has finished or does not exist"
+            "saga {id:?} of {name:?} does not exist, has finished, or can no longer be cancelled"
         ))),
         Err(error @ SagaError::Suspended { .. }) => Err(ApiError::refused(error)),
         Err(error) => Err(ApiError::unavailable(error)),

@@ -142,10 +142,9 @@ impl Data {
 
 /// Returns the data logs of the cluster to which a stopped node with `journals` belongs.
 pub(crate) fn stored_data_logs(journals: &[JournalInfo]) -> &'static [LogId<'static>] {
-    match journals.iter().find(|journal| journal.name == JOURNAL) {
-        Some(journal) if journal.owner == EMBEDDED => &LogId::DATA,
-        Some(_) => &[LogId::Events],
-        None => &[],
+    match journals.iter().any(|journal| journal.name == JOURNAL) {
+        true => &[LogId::Events],
+        false => &[],
     }
 }
 
@@ -199,8 +198,7 @@ impl Backend {
     async fn retry_data_location(&self, should_record: bool) -> Result<(), ClusterError> {
         let (providers, local) = (&self.providers, &self.providers.local);
         let check = async {
-            // The services may never start: a node that lacks the cluster's `postgres.url` waits
-            // for a saga log that no other node has. The event log is enough to detect that.
+            // The event log is enough, and the other services may take longer to start.
             let store = match select(pin!(self.services()), pin!(providers.events.wait())).await {
                 Either::Left((services, _)) => services?.events,
                 Either::Right((events, _)) => events.clone(),

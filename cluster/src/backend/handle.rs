@@ -9,7 +9,6 @@ use greenroom_protocols::durable::store::EntityStore;
 use greenroom_protocols::durable::store::PostgresEntityStore;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{LeaderElection, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::SagaStore;
 use tokio::sync::OnceCell;
 
 #[cfg(any(feature = "etcd", feature = "postgres"))]
@@ -29,7 +28,6 @@ pub(crate) struct Backend {
     /// The election on a Kubernetes Lease, if one is configured.
     lease: Option<LeaderElection>,
     pub(super) location_check: OnceCell<Result<(), ClusterError>>,
-    saga_store: OnceCell<SagaStore>,
 }
 
 impl Backend {
@@ -55,7 +53,6 @@ impl Backend {
             providers,
             lease,
             location_check: OnceCell::new(),
-            saga_store: OnceCell::new(),
         });
         let checker = Arc::clone(&backend);
         let check = async move { checker.check_data_location_at_start().await };
@@ -125,20 +122,22 @@ impl Backend {
         Ok(Arc::new(self.services().await?.events))
     }
 
-    /// Returns the store that all sagas share, which the first call opens.
-    pub(crate) async fn saga_store(&self) -> Result<&SagaStore, Failure> {
-        let open = || self.open_saga_store();
-        self.saga_store.get_or_try_init(open).await
-    }
-
-    async fn open_saga_store(&self) -> Result<SagaStore, Failure> {
-        self.check_data().await?;
-        #[cfg(feature = "postgres")]
-        if let Data::Postgres(database) = &self.providers.data {
-            return Ok(SagaStore::partitioned(&database.databases));
+    /// Refuses the sagas `name` if an earlier release has stored them in journals in PostgreSQL.
+    #[cfg(feature = "postgres")]
+    pub(crate) async fn refuse_old_sagas(&self, name: &str) -> Result<(), ClusterError> {
+        // With several databases, a node must be able to start while the first one is down.
+        let database = match &self.providers.data {
+            Data::Postgres(database) if database.databases.list().len() == 1 => database,
+            _ => return Ok(()),
+        };
+        let journal = format!("greenroom/sagas/{name}/0");
+        match super::storage::recorded_owner(&database.journals, &journal).await {
+            Some(_) => Err(ClusterError::config(
+                database.key,
+                super::storage::OLD_SAGAS,
+            )),
+            None => Ok(()),
         }
-        let store = self.services().await?.sagas;
-        Ok(store.expect("the log runs unless there is a database"))
     }
 
     /// Checks that this node has a place for events and sagas, and that it is the cluster's.

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use futures::future::try_join5;
+use futures::future::try_join4;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
 use greenroom_protocols::Membership;
@@ -16,15 +16,12 @@ use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
     LogProxy, MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
 };
-use greenroom_protocols::saga::SagaStore;
 use greenroom_protocols::sharding::{Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
 use super::data_log::{DataLog, ShardLog};
-#[cfg(feature = "postgres")]
-use super::providers::Data;
 use super::providers::{Logs, Providers, no_logs};
 use super::raft::split_detector;
 use crate::config::Config;
@@ -38,8 +35,6 @@ pub(crate) struct Services {
     pub(crate) events: ReplicatedEntityStore,
     pub(crate) locks: ReplicatedLog<Locks>,
     pub(crate) decisions: ReplicatedLog<DecisionLog>,
-    /// The store of the sagas, unless they are in PostgreSQL.
-    pub(super) sagas: Option<SagaStore>,
 }
 
 impl Services {
@@ -128,23 +123,6 @@ impl Providers {
         store.map_err(|error| ClusterError::start("the entity store", error))
     }
 
-    async fn start_saga_store(
-        self: &Arc<Self>,
-        shards: &SetOnce<ShardLog>,
-    ) -> Result<Option<SagaStore>, ClusterError> {
-        #[cfg(feature = "postgres")]
-        if matches!(self.data, Data::Postgres(_)) {
-            return Ok(None);
-        }
-        if !matches!(self.logs, Logs::Raft(_)) {
-            let log = self.start_built_in(LogId::Sagas).await?;
-            return Ok(Some(SagaStore::replicated(&log)));
-        }
-        let proxy = self.start_data_log(LogId::Sagas, shards).await?;
-        let store = SagaStore::start(&self.local.system, &proxy).await.map(Some);
-        store.map_err(|error| ClusterError::start("the saga store", error))
-    }
-
     /// Starts the built-in logs and the shard region. The first start waits for all voters.
     async fn start_services(
         self: &Arc<Self>,
@@ -153,14 +131,13 @@ impl Providers {
         membership: Membership,
     ) -> Result<Services, ClusterError> {
         let started = SetOnce::new();
-        let (shards, events, locks, decisions, sagas) = try_join5(
+        let (shards, events, locks, decisions) = try_join4(
             self.start_built_in(LogId::Shards)
                 .inspect_ok(|log| drop(started.set(log.clone()))),
             self.start_entity_store(&started)
                 .inspect_ok(|store| drop(self.events.set(store.clone()))),
             self.start_built_in(LogId::Locks),
             self.start_built_in(LogId::Decisions),
-            self.start_saga_store(&started),
         )
         .await?;
         let (local, registry) = (&self.local, &self.local.registry);
@@ -180,7 +157,6 @@ impl Providers {
             events,
             locks,
             decisions,
-            sagas,
         })
     }
 }

@@ -4,21 +4,18 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogId<'a> {
     /// The shard map. Every backup has it, so a recovered cluster must never create it anew. Its
-    /// voters are the nodes that have the [data logs](Self::DATA).
+    /// voters are the nodes that have the log of the events.
     Shards,
-    /// The store of the durable entities, and the record of where the data is.
+    /// The store of the durable entities and sagas, and the record of where the data is. With
+    /// embedded Raft, only voters have it.
     Events,
     /// The lock table. Its leader is the cluster's, and bootstrap reads the voters from it.
     Locks,
     Decisions,
-    Sagas,
     Application(&'a str),
 }
 
 impl<'a> LogId<'a> {
-    /// The logs that hold the application's data. With embedded Raft, only voters have them.
-    pub(crate) const DATA: [Self; 2] = [Self::Events, Self::Sagas];
-
     /// Returns the name under which the log is stored and reported.
     pub(crate) const fn name(self) -> &'a str {
         match self {
@@ -26,7 +23,6 @@ impl<'a> LogId<'a> {
             Self::Events => "greenroom.events",
             Self::Locks => "greenroom.locks",
             Self::Decisions => "greenroom.decisions",
-            Self::Sagas => "greenroom.sagas",
             Self::Application(name) => name,
         }
     }

@@ -14,7 +14,9 @@ use futures::future::{BoxFuture, join, join_all};
 use greenroom::FenceGuard;
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
-use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError};
+use greenroom::saga::{
+    SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepConfig, StepContext, StepError,
+};
 use greenroom::testkit::{ClusterFault, ExternalService, SimulatedCluster, Simulation};
 use tokio::time::{Instant, sleep};
 
@@ -228,8 +230,11 @@ fn saga_is_compensated_after_a_week() {
     let week = Duration::from_hours(7 * 24);
     let setup = async move |cluster: Cluster| {
         let config = SagaConfig {
+            steps: StepConfig {
+                max_attempts: u32::MAX,
+                ..StepConfig::default()
+            },
             deadline: Some(week),
-            max_attempts: u32::MAX,
             ..SagaConfig::default()
         };
         let wait = async |_| Err::<(), _>(StepError::Unknown("not approved yet".to_owned()));

@@ -112,7 +112,9 @@ async fn restored_executor_does_not_reopen_a_finished_saga() {
         step: "pay".to_owned(),
         epoch,
         watermark,
-        open_below_watermark: open.to_vec(),
+        run: saga,
+        completed_earlier: false,
+        open_below_watermark: open.iter().map(|run| (*run, run + 1)).collect(),
     };
     let mut table = IdempotencyTable::default();
     let mut pay = async |key| table.execute_once(&key, ready(Ok(()))).await;
@@ -148,8 +150,8 @@ async fn stale_saga_is_finished_by_the_operator() {
     };
     let (outcome, was_running) = tokio::join!(orders.run("a", 1), finish);
     assert!(was_running);
-    assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
-    assert_eq!(orders.run("a", 1).await.unwrap(), SagaOutcome::Completed);
+    assert_eq!(outcome.unwrap(), Ok(()));
+    assert_eq!(orders.run("a", 1).await.unwrap(), Ok(()));
     assert!(
         !orders
             .force_finish("a", SagaOutcome::Compensated)

@@ -9,7 +9,7 @@ use greenroom_cluster::Cluster;
 use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
 use greenroom_protocols::lock::LockError;
 use greenroom_protocols::replicated_log::{KeyValue, ProposeError};
-use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaError, StepError};
+use greenroom_protocols::saga::{SagaDefinition, SagaError, StepError};
 use greenroom_resilience::Deadline;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -48,11 +48,13 @@ async fn storage_and_components_work_after_the_deadline() {
         assert!(error.to_string().contains("deadline"), "{error}");
         let order = SagaDefinition::<u32>::builder("order");
         let order = order.retriable("pay", [], async |_| Ok::<_, StepError>(()));
-        let orders = journals.journal("orders");
-        let orders = Orchestrator::open(node.system(), order.build().unwrap(), orders);
+        let orders = node.sagas("orders", order.build().unwrap());
         let outcome = orders.await.unwrap().run("order-1", 1).await;
         assert!(
-            matches!(outcome, Err(SagaError::Unavailable(_))),
+            matches!(
+                outcome,
+                Err(SagaError::Unavailable(_) | SagaError::Overloaded { .. })
+            ),
             "{outcome:?}"
         );
         counters

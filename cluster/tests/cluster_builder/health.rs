@@ -63,7 +63,7 @@ async fn readiness_follows_the_quorum() {
     // The node still knows a leader of each log, so only a read reveals that it cannot serve.
     let reasons = nodes[0].readiness().await.unwrap_err().reasons;
     let logs = reasons.iter().filter(|reason| reason.starts_with("log "));
-    assert_eq!(logs.count(), 5, "{reasons:?}");
+    assert_eq!(logs.count(), 4, "{reasons:?}");
     sleep(Duration::from_secs(3)).await;
     let (_, body) = get(&nodes[0], "/readyz").await;
     let missing = "voters are missing: n2 at n2:7000, n3 at n3:7000";

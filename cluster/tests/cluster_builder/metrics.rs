@@ -29,7 +29,7 @@ async fn metrics_cover_components_that_start_later() {
     let bank = Pipeline::builder("bank").build().unwrap();
     node.register_pipeline(&bank);
     let orders = node.sagas("orders", order(true)).await.unwrap();
-    orders.run("order-1", 7).await.unwrap();
+    orders.run("order-1", 7).await.unwrap().unwrap();
     let [north, missing] = ["north", "missing"].map(ParticipantKey::<Deposit>::from_static);
     let table = Arc::new(TransactionalTable::new(node.journal("wallet")));
     node.participant(&north, table).await.unwrap();

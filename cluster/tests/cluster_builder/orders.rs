@@ -8,7 +8,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::cluster::Cluster;
 use greenroom::saga::{
-    IdempotencyKey, SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext, StepError,
+    IdempotencyKey, SagaConfig, SagaDefinition, SagaError, SagaOutcome, Sagas, StepConfig,
+    StepContext, StepError,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -87,9 +88,13 @@ impl Services {
         let defaults = SagaConfig::default();
         let config = SagaConfig {
             retention: self.retention.unwrap_or(defaults.retention),
-            max_attempts: u32::MAX,
-            max_compensation_attempts: 2,
-            initial_backoff: Duration::from_millis(2),
+            steps: StepConfig {
+                max_attempts: u32::MAX,
+                max_compensation_attempts: 2,
+                initial_backoff: Duration::from_millis(2),
+                max_backoff: Duration::from_secs(2),
+                ..StepConfig::default()
+            },
             ..defaults
         };
         let order = SagaDefinition::builder("order")
@@ -156,4 +161,11 @@ pub(crate) async fn start_all(orders: &Sagas<u64>, numbers: impl IntoIterator<It
     let starts = starts.map(|order| orders.start(order.to_string(), order));
     let started = futures::future::try_join_all(starts).await;
     started.expect("start the orders");
+}
+
+pub(crate) async fn run_order(orders: &Sagas<u64>, order: u64) -> Result<SagaOutcome, SagaError> {
+    Ok(match orders.run(order.to_string(), order).await? {
+        Ok(()) => SagaOutcome::Completed,
+        Err(_) => SagaOutcome::Compensated,
+    })
 }

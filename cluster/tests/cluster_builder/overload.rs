@@ -9,7 +9,7 @@ use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::Partition;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::saga::{
-    AdmissionConfig, SagaDefinition, SagaError, SagaOutcome, Sagas, StepContext, StepError,
+    AdmissionConfig, SagaDefinition, SagaError, Sagas, StepContext, StepError,
 };
 use greenroom_resilience::Deadline;
 use tokio::task::JoinSet;
@@ -74,8 +74,8 @@ async fn sagas_that_take(duration: Duration) -> (Cluster, Sagas<u64>) {
     .await
 }
 
-async fn run(orders: &Sagas<u64>, order: u64) -> Result<SagaOutcome, SagaError> {
-    orders.run(order.to_string(), order).await
+async fn run(orders: &Sagas<u64>, order: u64) -> Result<(), SagaError> {
+    orders.run(order.to_string(), order).await.map(drop)
 }
 
 /// Starts `rate` calls per second for `seconds`. Returns their results and latencies, in order.
@@ -151,7 +151,7 @@ async fn excess_sagas_are_refused_at_once_and_never_start() {
     for order in &refused {
         assert_eq!(orders.status(order.to_string()).await.unwrap(), None);
     }
-    let admission = node.inspect().await.sagas["orders"].admission.unwrap();
+    let admission = node.inspect().await.sagas["orders"].admission;
     assert_eq!(
         (admission.refused, admission.queued),
         (refused.len() as u64, 0)

@@ -7,21 +7,23 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join, join_all, join3};
+use greenroom::System;
 use greenroom::testkit::ClusterFault::{Crash, Pause, Stop};
 use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::backup::force_new_cluster;
-use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::saga::{
-    HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas, StepContext,
-    StepError,
+    Aborted, HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas,
+    StepContext, StepError,
 };
 use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};
 
-use crate::orders::{Services, check_shipments, expected_outcome, start_all};
+use crate::orders::{Services, check_shipments, expected_outcome, run_order, start_all};
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
+    Deployment, VOTERS, assert_contains, eventually, refusal, simulation, start, stop,
+    three_slow_voters,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -101,7 +103,7 @@ fn every_order_runs_once_under_random_faults() {
 
         let orders = sim.node(0).await;
         for order in 0..50 {
-            let outcome = orders.run(order.to_string(), order).await;
+            let outcome = run_order(&orders, order).await;
             assert_eq!(outcome.unwrap(), expected_outcome(order));
         }
         check_shipments(&orders, 0..50).await;
@@ -177,7 +179,7 @@ async fn attempt_does_not_start_after_the_lease_has_expired() {
         .compensatable("room", [], stalling(&booked), stalling(&released))
         .pivot("pay", ["car", "room"], refuse, refuse);
     let trips = node.sagas("trips", trip.build().unwrap()).await.unwrap();
-    assert_eq!(trips.run("a", ()).await.unwrap(), SagaOutcome::Compensated);
+    assert!(trips.run("a", ()).await.unwrap().is_err());
     for epochs in [booked, released] {
         let epochs = epochs.lock();
         assert!(epochs[0] < epochs[1], "{epochs:?}");
@@ -246,10 +248,13 @@ async fn any_node_inspects_cancels_and_resumes_a_saga() {
             assert!(admin.resume(&id).await.unwrap());
         };
         let (outcome, ()) = tokio::join!(orders[2].run(&id, order), repair);
-        assert_eq!(outcome.unwrap(), SagaOutcome::Compensated);
+        assert_eq!(outcome.unwrap(), Err(Aborted::Cancelled));
         assert!(!admin.cancel(&id).await.unwrap());
         let history = admin.history(&id).await.unwrap().unwrap();
-        assert_eq!(history[1].kind, HistoryEventKind::Cancelled);
+        assert_eq!(
+            history[1].kind,
+            HistoryEventKind::AbortRequested(Aborted::Cancelled)
+        );
     }
 }
 
@@ -278,12 +283,13 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
     let attempts = services.attempts.lock().clone();
     let (first, mut later) = (&attempts[0].key, attempts.iter().rev().map(|it| &it.key));
     let later = later.find(|key| key.executor == first.executor).unwrap();
-    assert!(later.saga > first.saga && later.open_below_watermark.contains(&first.saga));
+    let mut open = later.open_below_watermark.iter();
+    assert!(later.saga > first.saga && open.any(|it| (it.0..it.1).contains(&first.run)));
     stop(&node).await;
 
     let node = start_alone(&mut deployment).await;
     let orders = services.orders(&node, 2).await;
-    assert_eq!(orders.run("0", 0).await.unwrap(), SagaOutcome::Completed);
+    assert_eq!(orders.run("0", 0).await.unwrap(), Ok(()));
     assert_eq!(services.attempted("notify"), [0].into());
     services.check();
 }
@@ -302,14 +308,11 @@ async fn writes_are_batched_and_other_sagas_do_not_evict_an_id() {
         start_all(&orders, chunk.iter().copied()).await;
         sleep(SECOND).await;
     }
-    let entries = node.inspect().await.replicas["greenroom.sagas"].commit_index;
+    let entries = node.inspect().await.replicas["greenroom.events"].commit_index;
     assert!(entries < 600, "{entries} entries for about 4,800 writes");
-    // A takeover reads the first two keyspaces, which hold the sagas and their writes.
-    sleep(2 * SECOND).await;
-    assert_eq!(orders.records(0).await.unwrap(), []);
-    assert_eq!(orders.records(1).await.unwrap(), []);
+    assert_eq!(orders.in_flight().await.unwrap(), []);
     for &order in &numbers[..10] {
-        let outcome = orders.run(order.to_string(), order).await;
+        let outcome = run_order(&orders, order).await;
         assert_eq!(outcome.unwrap(), expected_outcome(order));
     }
     services.check();
@@ -329,7 +332,7 @@ fn finished_sagas_are_retained_and_expire_after_a_takeover() {
         let orders = sim.node(1).await;
         for order in 0..64 {
             let (id, outcome) = (order.to_string(), expected_outcome(order));
-            assert_eq!(orders.run(&id, order).await.unwrap(), outcome);
+            assert_eq!(run_order(&orders, order).await.unwrap(), outcome);
             assert_eq!(orders.outcome(&id).await.unwrap(), Some(outcome));
             let state = orders.status(&id).await.unwrap();
             assert_eq!(state, Some(SagaState::Finished(outcome)));
@@ -340,40 +343,63 @@ fn finished_sagas_are_retained_and_expire_after_a_takeover() {
         services.check();
 
         sleep(35 * SECOND).await;
-        // These keyspaces hold the IDs, the histories and the index by time.
-        for keyspace in 4..=6 {
-            assert_eq!(orders.records(keyspace).await.unwrap(), []);
+        for order in 0..64 {
+            assert_eq!(orders.status(order.to_string()).await.unwrap(), None);
+            assert_eq!(orders.history(order.to_string()).await.unwrap(), None);
         }
-        assert_eq!(orders.status("0").await.unwrap(), None);
     });
 }
 
 #[tokio::test(start_paused = true)]
-async fn results_may_exceed_a_log_entry_and_large_inputs_are_refused() {
+async fn large_results_take_several_commits_and_larger_values_are_refused() {
+    const PAGES: [&str; 4] = ["a", "b", "c", "d"];
+    const SIZE: usize = 400_000;
     let mut deployment = Deployment::default();
     for is_first_run in [true, false] {
-        let report = SagaDefinition::<String>::builder("report")
-            .retriable("render", [], async |_| Ok("x".repeat(2 << 20)))
-            .retriable("send", ["render"], move |step| async move {
-                let text: Option<String> = step.output_of("render")?;
-                let is_sent = !is_first_run && text == Some("x".repeat(2 << 20));
-                let error = || StepError::Unknown("not sent".to_owned());
-                is_sent.then_some(()).ok_or_else(error)
-            });
+        let render = async |step: StepContext<String>| Ok("x".repeat(SIZE + step.input().len()));
+        let report = SagaDefinition::builder("report").retriable("title", [], render);
+        let report = PAGES
+            .iter()
+            .fold(report, |it, page| it.retriable(page, [], render));
+        let report = report.retriable("send", PAGES, move |step| async move {
+            let texts = PAGES.map(|page| step.output_of::<String>(page));
+            let text = texts.into_iter().try_fold(None, |_, text| text)?;
+            text.filter(|_| !is_first_run)
+                .ok_or_else(|| StepError::unknown("not sent"))
+        });
         let node = start_alone(&mut deployment).await;
-        let reports = node
-            .sagas("reports", report.build().unwrap())
-            .await
-            .unwrap();
-        let outcome = timeout(10 * SECOND, reports.run("a", String::new())).await;
-        assert_eq!(outcome.is_ok_and(|outcome| outcome.is_ok()), !is_first_run);
-        let error = reports.start("b", "x".repeat(1 << 20)).await.unwrap_err();
-        assert_contains(&error.to_string(), &["the limit is 1048576"]);
+        let reports = node.sagas("reports", report.build().unwrap()).await;
+        let reports = reports.unwrap();
+        let result = timeout(10 * SECOND, reports.run("a", String::new())).await;
+        let size = result.ok().map(|it| it.unwrap().unwrap().len());
+        assert_eq!(size, (!is_first_run).then_some(SIZE));
+
+        reports.start("b", "x".repeat(SIZE)).await.unwrap();
+        sleep(SECOND).await;
+        let status = format!("{:?}", reports.status("b").await.unwrap());
+        assert_contains(&status, &["send", "its result could not be stored"]);
+        let error = reports.start("c", "x".repeat(2 * SIZE)).await.unwrap_err();
+        assert_contains(&error.to_string(), &["input of a saga", "has 8000"]);
         let id = "x".repeat(1_025);
         let error = reports.start(id, String::new()).await.unwrap_err();
-        assert_contains(&error.to_string(), &["ID", "the limit is 1024"]);
+        assert_contains(&error.to_string(), &["ID", "1 to 1024 bytes"]);
         stop(&node).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_of_sagas_in_the_former_format_is_refused() {
+    let (mut deployment, system) = (Deployment::default(), System::new("former"));
+    let builder = deployment.builder("n1");
+    let storage = MemoryStorage::with_disk(&deployment.disks["n1"].0);
+    let journals = JournalStore::open(&system, "journals", storage).await;
+    let journal = journals.unwrap().journal("greenroom.sagas");
+    journal.claim("log \"greenroom.sagas\"").await.unwrap();
+    system.shutdown().await.unwrap();
+    assert_contains(
+        &refusal(builder).await,
+        &["an earlier release", "unchanged"],
+    );
 }
 
 #[tokio::test(start_paused = true)]

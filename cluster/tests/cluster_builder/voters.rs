@@ -10,8 +10,9 @@ use greenroom::cluster::backup::{Store, force_new_cluster};
 use greenroom::cluster::{Cluster, ClusterBuilder};
 use greenroom::durable::{FeedItem, Projection};
 use greenroom::inspect::list_journals;
+use greenroom::journal::RecordKey;
 use greenroom::journal::{MemoryDisk, MemoryStorage};
-use greenroom::saga::{SagaDefinition, SagaOutcome, StepContext, StepError};
+use greenroom::saga::{SagaDefinition, StepContext, StepError};
 use greenroom::testkit::ClusterFault::{Crash, Partition, Pause};
 use greenroom::testkit::MemoryNetwork;
 use tempfile::TempDir;
@@ -19,13 +20,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-use crate::orders::{Services, check_shipments, expected_outcome};
+use crate::orders::{Services, check_shipments, expected_outcome, run_order};
 use crate::shop::{
     Counter, CounterCalls as _, Deployment, VOTERS, add, assert_contains, counters, eventually,
     number, simulation, start, stop, three_slow_voters, wait_until_ready,
 };
 
-pub(crate) const DATA_LOGS: [&str; 2] = ["greenroom.events", "greenroom.sagas"];
+pub(crate) const DATA_LOGS: [&str; 1] = ["greenroom.events"];
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -91,7 +92,7 @@ fn other_nodes_run_entities_sagas_and_projections_without_storing_them() {
         counters.get("a").add_after(SECOND, 2).await.unwrap();
         counters.get("b").forward("a".to_owned(), 4).await.unwrap();
         for order in 0..4 {
-            let outcome = orders.run(order.to_string(), order).await;
+            let outcome = run_order(orders, order).await;
             assert_eq!(outcome.unwrap(), expected_outcome(order));
         }
         check_shipments(orders, 0..4).await;
@@ -143,26 +144,36 @@ fn other_nodes_keep_writing_while_the_leader_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn saga_record_larger_than_a_message_is_read_through_a_voter() {
-    const SIZE: usize = 5 << 20;
+async fn saga_records_larger_than_a_message_are_read_through_a_voter() {
+    const SIZE: usize = 400_000;
     let mut deployment = Deployment::default();
     let mut builder = |name| deployment.builder(name).voters([("n1", "n1:7000")]);
     let (voter, other) = (start(builder("n1")).await, start(builder("n2")).await);
     let report =
         SagaDefinition::builder("report").retriable("write", [], |step: StepContext<u8>| {
-            step.persist_with_step(16, 0, vec![*step.input(); SIZE]);
+            step.persist_with_step(16, (*step.input()).into(), vec![7; SIZE]);
             ready(Ok::<_, StepError>(()))
         });
     let reports = other.sagas("reports", report.build().unwrap()).await;
     let reports = reports.unwrap();
-    assert_eq!(reports.run("a", 7).await.unwrap(), SagaOutcome::Completed);
-    assert!(reports.records(16).await.unwrap() == [(0, vec![7; SIZE])]);
+    // These IDs hash to the first partition.
+    let is_first = |number: &u8| RecordKey::new(&number.to_string(), 0, 0).journal >> 60 == 0;
+    let numbers: Vec<_> = (0..=u8::MAX).filter(is_first).collect();
+    assert!(numbers.len() * SIZE > 4 << 20);
+    for &number in &numbers {
+        assert_eq!(
+            reports.run(number.to_string(), number).await.unwrap(),
+            Ok(())
+        );
+    }
+    let expected = numbers.iter().map(|it| (u64::from(*it), vec![7; SIZE]));
+    assert!(reports.records(16).await.unwrap().into_iter().eq(expected));
 
     stop(&voter).await;
     let reasons = other.readiness().await.unwrap_err().to_string();
     assert_contains(
         &reasons,
-        &["\"greenroom.sagas\" is not served by any voter"],
+        &["\"greenroom.events\" is not served by any voter"],
     );
 }
 

@@ -10,7 +10,7 @@
 //! The example prints a timeline for each service, with `█` for steps and `░` for compensations:
 //!
 //! ```text
-//! trip with refused payment: compensated
+//! trip with refused payment: compensated, because step `payment` was refused: sold out
 //!   hotel    ███████████                                      ░░░░░░░░░░░  reserved, canceled
 //!   flight               ███████████              ░░░░░░░░░░░              reserved, canceled
 //!   car                  ███████████              ░░░░░░░░░░░              reserved, canceled

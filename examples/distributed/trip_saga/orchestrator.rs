@@ -6,12 +6,9 @@ use std::path::PathBuf;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use greenroom::journal::JournalStore;
+use greenroom::journal::FileStorage;
 use greenroom::prelude::*;
-use greenroom::remote::Node;
-use greenroom::saga::{
-    IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
-};
+use greenroom::saga::{IdempotencyKey, SagaDefinition, StepContext, StepError};
 use greenroom_support::processes::{CrashingStorage, run_job};
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +55,14 @@ where
 
 pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let system = System::new("trips");
-    let node = Node::builder("trips", "127.0.0.1:0").start(&system).await?;
+    let storage = CrashingStorage::open(&job.dir.join("replicated"), job.crash_point)?;
+    let count_crash_points = storage.pause();
+    let cluster = Cluster::builder()
+        .storage(storage, FileStorage::open(job.dir.join("local"))?)
+        // After a crash, the next process waits until the lease of this one has expired.
+        .toml("sharding = { shard_count = 1, lease_duration = '500ms' }");
+    let cluster = cluster.start(&system).await?;
+    let node = cluster.node();
     let lookup = async |name: &str| -> Result<ServiceRef, Box<dyn Error>> {
         Ok(node
             .connect(&job.services[name])
@@ -85,17 +89,13 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
             resolve(&payment),
         )
         .build()?;
-    let storage = CrashingStorage::open(&job.dir.join("trips"), job.crash_point)?;
-    let journal_store = JournalStore::open(&system, "journals", storage).await?;
-    let orchestrator = Orchestrator::open(&system, trip, journal_store.journal("trips")).await?;
-    let outcome = orchestrator.run("ann's trip", ()).await?;
-    println!(
-        "{}",
-        match outcome {
-            SagaOutcome::Completed => "completed",
-            SagaOutcome::Compensated => "compensated",
-        }
-    );
-    system.shutdown().await?;
+    let trips = cluster.sagas("trips", trip).await?;
+    // Returns once all partitions have started.
+    trips.in_flight().await?;
+    count_crash_points();
+    match trips.run("ann's trip", ()).await? {
+        Ok(_) => println!("completed"),
+        Err(aborted) => println!("compensated, because {aborted}"),
+    }
     Ok(())
 }

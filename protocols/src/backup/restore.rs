@@ -30,7 +30,8 @@ pub enum Contents {
     All,
     /// Only replicated logs.
     Logs,
-    /// Only journals that are not replicated, such as those of sagas, tables and coordinators.
+    /// Only journals that are not replicated, such as those of choreographies, tables and
+    /// coordinators.
     LocalJournals,
 }
 

@@ -84,6 +84,7 @@ impl Actor for EntityActor {
                         .control(self.ownership, self.feed_end, &request, reply),
                     Err(refusal) => reply.send(Err(refusal)),
                 },
+                Request::Saga(_, reply) => reply.send(Err(Refusal::failed("not a type of sagas"))),
             }
             Ok(())
         })
@@ -102,6 +103,7 @@ impl Actor for EntityActor {
             Request::Follow(..) => "Follow",
             Request::Resolve(..) => "Resolve",
             Request::Project(..) => "Project",
+            Request::Saga(..) => "Saga",
         }
     }
 }

@@ -105,7 +105,13 @@ impl Host {
         }
         let (runtime, key) = (&self.runtime, &batch.link.to.1);
         match &batch.link.to.0 {
-            Destination::Sagas(name) => runtime.start_sagas(name, key, channels).await,
+            Destination::Sagas(name) => match runtime.saga_host(name) {
+                Some(sagas) => sagas.deliver(key, channels).await,
+                None => Err(Refusal::failed(format_args!(
+                    "this node has not started the sagas {name:?}; start them on each node that \
+                     hosts the entity, or correct their name"
+                ))),
+            },
             Destination::Entities(name) if !runtime.0.sharding.has_owner(name, key) => {
                 Err(Refusal::failed(format_args!(
                     "no node hosts the entity type {name:?}; start it, or correct its name"

@@ -217,7 +217,7 @@ impl Host {
         }
     }
 
-    fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
+    pub(super) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
         let state = self.state.lock();
         let shard = state.shards.get(&shard);
         let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;

@@ -21,6 +21,7 @@ mod projection;
 mod reader;
 mod records;
 mod runtime;
+pub(crate) mod sagas;
 mod schedule;
 mod session;
 mod shard;

@@ -16,6 +16,7 @@
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one write |
 //! | `KEYS`, entity | nothing; the entity has a state |
+//! | `SAGAS`, ... | the records of [sagas](super::sagas) |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
 //! Values are postcard. The order of the tags lets one scan open a shard, and one load an entity.
@@ -40,6 +41,7 @@ const QUEUE: u8 = 3;
 const ENTITIES: u8 = 4;
 const FEED: u8 = 5;
 const KEYS: u8 = 6;
+pub(super) const SAGAS: u8 = 7;
 
 /// The keys below this one are those of the head, cursors, calls and undelivered messages.
 pub(super) const FIRST_LASTING_KEY: &[u8] = &[QUEUE, 0, 0, 0, 0, 0, 0, 0, 1];
@@ -52,7 +54,7 @@ const INBOX: u8 = 4;
 const REQUEST: u8 = 5;
 const PART: u8 = 6;
 
-const END: u8 = 0xff;
+pub(super) const END: u8 = 0xff;
 
 /// The generated ID of a call, which all its attempts share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -102,6 +104,8 @@ pub(super) enum Queued {
     /// The record with this key is deleted when it is due.
     Expiry(Bytes),
     Trim(Trim),
+    /// Like `Expiry`, for this many keys. Each has this prefix, and then its number in four bytes.
+    ListExpiry(Bytes, u32),
 }
 
 /// A pending deletion of events.

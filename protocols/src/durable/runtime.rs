@@ -9,30 +9,25 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::panic::catch_panic;
-use greenroom::{ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System, codec};
+use greenroom::{Actor, ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System};
 use parking_lot::RwLock;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::actor::EntityActor;
 use super::client::DurableEntities;
 use super::config::DurableConfig;
-use super::context::SAGA_INPUT_VERSION;
 use super::entity::DurableEntity;
 use super::host::Host;
 use super::instance::{Factory, erase};
 use super::partitions::Partitions;
+use super::sagas::SagaHost;
 use super::session::Session;
 use super::store::EntityStore;
-use super::wire::{Messages, Receipt, Refusal, Request, Response};
-use crate::saga::{SagaError, Sagas};
+use super::wire::{Refusal, Request, Response};
 use crate::sharding::{ShardLease, Sharding};
 
-type StartSaga = dyn Fn(String, Bytes) -> BoxFuture<'static, Result<(), SagaError>> + Send + Sync;
 type Observer = dyn Fn(&str, &str, ShardLease) + Send + Sync;
 
 /// The durable entities of one node. Cheap to clone.
@@ -59,7 +54,7 @@ struct Registry {
     /// The types that this node hosts or has sent to.
     entities: BTreeMap<String, Entities<String, Request>>,
     hosts: BTreeMap<String, Arc<Host>>,
-    sagas: BTreeMap<String, Arc<StartSaga>>,
+    sagas: BTreeMap<String, Arc<SagaHost>>,
 }
 
 /// Empties the registry, whose entries refer to the runtime, even if the node is killed.
@@ -134,36 +129,48 @@ impl EntityRuntime {
                 let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
-            let _starting = self.0.starting.lock().await;
-            // Calls through the client are resent, so they continue with the hosted type.
-            let client = self
-                .host(name)
-                .is_none()
-                .then(|| self.0.registry.write().entities.remove(name));
-            if let Some(client) = client.flatten() {
-                client.stop();
-                client.terminated().await;
-            }
-            let host = Arc::new(Host::new(self, name, config.clone(), factory));
+            let host = Arc::new(Host::new(self, name, config, factory));
             let hosted = Arc::clone(&host);
-            let actor = move |key: &String, lease| {
-                if let Some(observer) = hosted.runtime.0.observer.get() {
-                    observer(name, key, lease);
-                }
-                EntityActor::new(&hosted, key)
-            };
-            let entities = self.0.sharding.entities_with(name, actor, |options| {
-                let options = options.passivate_after(config.passivate_after);
-                let options = options.max_active(config.max_active);
-                options.mailbox(move |mailbox| mailbox.capacity(config.mailbox_capacity))
-            });
-            let entities = entities.await?;
-            self.spawn_tasks(&host, &entities);
-            let mut registry = self.0.registry.write();
-            registry.entities.insert(name.to_owned(), entities);
-            registry.hosts.insert(name.to_owned(), host);
-            Ok(())
+            let actor = move |key: &str| EntityActor::new(&hosted, key);
+            self.start_host(host, actor).await.map(drop)
         })
+    }
+
+    /// Starts the tasks of `host`, and routes the requests for each key to an `actor`.
+    pub(super) async fn start_host<A: Actor<Msg = Request>>(
+        &self,
+        host: Arc<Host>,
+        actor: impl Fn(&str) -> A + Send + Sync + 'static,
+    ) -> Result<Entities<String, Request>, SpawnError> {
+        let (name, config) = (&*host.name, &host.config);
+        let _starting = self.0.starting.lock().await;
+        // Calls through the client are resent, so they continue with the hosted type.
+        let client = self
+            .host(name)
+            .is_none()
+            .then(|| self.0.registry.write().entities.remove(name));
+        if let Some(client) = client.flatten() {
+            client.stop();
+            client.terminated().await;
+        }
+        let (hosted, capacity) = (Arc::clone(&host), config.mailbox_capacity);
+        let actor = move |key: &String, lease| {
+            if let Some(observer) = hosted.runtime.0.observer.get() {
+                observer(&hosted.name, key, lease);
+            }
+            actor(key)
+        };
+        let entities = self.0.sharding.entities_with(name, actor, |options| {
+            let options = options.passivate_after(config.passivate_after);
+            let options = options.max_active(config.max_active);
+            options.mailbox(move |mailbox| mailbox.capacity(capacity))
+        });
+        let entities = entities.await?;
+        self.spawn_tasks(&host, &entities);
+        let mut registry = self.0.registry.write();
+        registry.entities.insert(name.to_owned(), entities.clone());
+        registry.hosts.insert(name.to_owned(), host);
+        Ok(entities)
     }
 
     fn spawn_tasks(&self, host: &Arc<Host>, entities: &Entities<String, Request>) {
@@ -212,22 +219,12 @@ impl EntityRuntime {
         DurableEntities::new(self)
     }
 
-    /// Lets the entities of this node [start](super::EntityContext::start_saga) `sagas` by `name`.
-    pub fn add_sagas<I>(&self, name: &str, sagas: &Sagas<I>)
-    where
-        I: Serialize + DeserializeOwned + Send + Sync + 'static,
-    {
-        let sagas = sagas.clone();
-        let start = move |id: String, input: Bytes| {
-            let sagas = sagas.clone();
-            let decode = move || codec::decode(&input, SAGA_INPUT_VERSION, |it| it.unsupported());
-            async move { sagas.start(id, decode()?).await }.boxed()
-        };
-        self.0
-            .registry
-            .write()
-            .sagas
-            .insert(name.to_owned(), Arc::new(start));
+    pub(super) fn add_saga_host(&self, name: &str, sagas: Arc<SagaHost>) {
+        self.0.registry.write().sagas.insert(name.to_owned(), sagas);
+    }
+
+    pub(super) fn saga_host(&self, name: &str) -> Option<Arc<SagaHost>> {
+        self.0.registry.read().sagas.get(name).cloned()
     }
 
     /// Calls `observer` with the type, key and lease of each entity that this node activates.
@@ -326,42 +323,6 @@ impl EntityRuntime {
             refusal,
             error.outcome() == greenroom::Outcome::Unknown,
         ))
-    }
-
-    /// Starts the saga `id` once for each message in `channels`. A repeat has no effect.
-    pub(super) async fn start_sagas(
-        &self,
-        name: &str,
-        id: &str,
-        channels: Vec<Messages>,
-    ) -> Result<Vec<Receipt>, Refusal> {
-        let start = self.0.registry.read().sagas.get(name).cloned();
-        let start = start.ok_or_else(|| {
-            Refusal::failed(format_args!(
-                "this node has not started the sagas {name:?}; start them on each node that hosts \
-                 the entity, or correct their name"
-            ))
-        })?;
-        let mut receipts = Vec::new();
-        for (_, messages) in channels {
-            let mut receipt = Receipt(0, None);
-            for (_, body) in messages {
-                match start(id.to_owned(), body.0.clone()).await {
-                    Ok(()) => receipt.0 += 1,
-                    Err(
-                        error @ (SagaError::Input(_)
-                        | SagaError::DuplicateId
-                        | SagaError::Suspended { .. }),
-                    ) => {
-                        receipt.1 = Some(Refusal::failed(error));
-                        break;
-                    }
-                    Err(error) => return Err(Refusal::Unavailable(error.to_string())),
-                }
-            }
-            receipts.push(receipt);
-        }
-        Ok(receipts)
     }
 }
 

@@ -54,7 +54,7 @@ impl Host {
         })
     }
 
-    fn samples(&self) -> Vec<Sample> {
+    pub(super) fn samples(&self) -> Vec<Sample> {
         let (now, state) = (self.wall_time(), self.state.lock());
         let waiting = state
             .dispatcher

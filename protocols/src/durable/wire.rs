@@ -8,6 +8,7 @@ use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
 use super::records::{Body, CallId, Position};
+use super::sagas::{Answer, SagaRequest};
 use super::session::Finished;
 
 pub(super) type Response<T> = Reply<Result<T, Refusal>>;
@@ -25,6 +26,9 @@ pub(super) enum Request {
     Resolve(Box<(Position, Resolution)>, Response<bool>),
     /// Concerns a projection in the entity's shard, and not the entity itself.
     Project(Box<(String, Control)>, Response<()>),
+    /// The only request to the entity that stands for a partition of sagas.
+    #[serde(rename = "s")]
+    Saga(Box<SagaRequest>, Response<Answer>),
 }
 
 /// What a caller wants from a projection in one shard.

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use greenroom::remote::{Node, Peer, PeerState, TlsIdentity};
 use greenroom_resilience::Pipeline;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -18,7 +16,7 @@ use super::statistics::{Sample, Statistics, samples};
 use crate::membership::{MemberState, Membership};
 use crate::replicated_log::stats::ReplicaInfo;
 use crate::replicated_log::{LeaderElection, LeaderInfo, ReplicatedLog, StateMachine};
-use crate::saga::{ActiveSaga, AdmissionInfo, AnySagas, Orchestrator, OutcomeCounts, Sagas};
+use crate::saga::{AdmissionInfo, AnySagas, Sagas};
 use crate::sharding::Sharding;
 use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsInfo};
 
@@ -55,7 +53,7 @@ pub struct ClusterInfo {
     /// The node that is elected to run each cluster singleton, or `None` if no leader is known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub singletons: BTreeMap<String, Option<String>>,
-    /// The sagas of each orchestrator.
+    /// The sagas that this node runs, by name.
     pub sagas: BTreeMap<String, SagasInfo>,
     /// The outcomes of the transactions of each two-phase commit coordinator.
     #[serde(default)]
@@ -95,41 +93,25 @@ pub struct CertificateInfo {
     pub not_after: u64,
 }
 
-/// The sagas of one orchestrator.
+/// The sagas of one name that a node runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SagasInfo {
-    /// The number of unfinished sagas.
+    /// The number of unfinished sagas, except those that only wait.
     pub in_flight: usize,
+    /// The number of sagas that only sleep or wait for signals.
+    pub waiting: u64,
     /// The IDs of the sagas that need an operator: a compensation failed, or they are suspended.
     pub stuck: Vec<String>,
-    /// The number of sagas that have completed since the orchestrator was opened.
+    /// The number of sagas that have completed since the node started.
     pub completed: u64,
-    /// The number of sagas that have been compensated since the orchestrator was opened.
+    /// The number of sagas that have been compensated since the node started.
     pub compensated: u64,
-    /// The number of requests that have waited because the store was slow to
-    /// [archive](crate::saga#retention) finished sagas.
-    #[serde(default)]
+    /// The number of requests and timers that were refused because of
+    /// [`max_running`](crate::saga::SagaConfig::max_running).
     pub throttled: u64,
-    /// The admission control on this node. A standalone [`Orchestrator`] has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub admission: Option<AdmissionInfo>,
-}
-
-impl SagasInfo {
-    fn new(active: &[ActiveSaga], counts: &OutcomeCounts) -> Self {
-        let stuck = active
-            .iter()
-            .filter(|saga| !saga.failed_compensations.is_empty() || saga.suspended.is_some());
-        Self {
-            in_flight: active.len(),
-            stuck: stuck.map(|saga| saga.id.clone()).collect(),
-            completed: counts.completed.load(Ordering::Relaxed),
-            compensated: counts.compensated.load(Ordering::Relaxed),
-            throttled: counts.throttled.load(Ordering::Relaxed),
-            admission: None,
-        }
-    }
+    /// The admission control on this node.
+    pub admission: AdmissionInfo,
 }
 
 /// Queries one component. If it responds, returns a closure that adds the result to a
@@ -261,21 +243,6 @@ impl Inspector {
         })
     }
 
-    /// Reports the sagas of `orchestrator` under `name` in [`ClusterInfo::sagas`].
-    #[must_use]
-    pub fn sagas<I>(self, name: &str, orchestrator: &Orchestrator<I>) -> Self
-    where
-        I: Serialize + DeserializeOwned + Send + Sync + 'static,
-    {
-        let query = |orchestrator: Orchestrator<I>| async move {
-            let active = orchestrator.in_flight().await.ok()?;
-            Some(SagasInfo::new(&active, &orchestrator.counts))
-        };
-        self.with_collector("sagas", name, orchestrator, query, |info, name, sagas| {
-            info.sagas.extend([(name, sagas)]);
-        })
-    }
-
     /// Reports the outcomes of `coordinator` under `name` in [`ClusterInfo::transactions`].
     #[must_use]
     pub fn coordinator(self, name: &str, coordinator: &Coordinator) -> Self {
@@ -293,15 +260,10 @@ impl Inspector {
 
     /// Reports those of `sagas` that this node runs under `name` in [`ClusterInfo::sagas`].
     #[must_use]
-    pub fn sharded_sagas<I>(self, name: &str, sagas: &Sagas<I>) -> Self {
-        let query = |sagas: AnySagas| async move {
-            let active = sagas.in_flight_locally().await.ok()?;
-            Some(SagasInfo {
-                admission: Some(sagas.admission()),
-                ..SagasInfo::new(&active, sagas.outcome_counts())
-            })
-        };
-        self.with_collector("sagas", name, &sagas.erase(), query, |info, name, sagas| {
+    pub fn sagas<I, O>(self, name: &str, sagas: &Sagas<I, O>) -> Self {
+        let (sagas, query) = (sagas.erase(), |sagas: AnySagas| async move { sagas.info() });
+        let inspector = self.statistics(sagas.entity_type(), &sagas);
+        inspector.with_collector("sagas", name, &sagas, query, |info, name, sagas| {
             info.sagas.extend([(name, sagas)]);
         })
     }

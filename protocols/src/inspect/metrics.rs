@@ -240,8 +240,10 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
     for (name, sagas) in &info.sagas {
         let labels = labels.with("orchestrator", name);
         labels.report(samples! {
-            /// Sagas that have not finished.
+            /// Sagas that have not finished, except those that only wait.
             "greenroom_sagas_in_flight" => sagas.in_flight,
+            /// Sagas that only sleep or wait for signals.
+            "greenroom_sagas_waiting" => sagas.waiting,
             /// Sagas that need an operator: a compensation failed, or they are suspended.
             "greenroom_sagas_stuck" => sagas.stuck.len(),
         });
@@ -254,14 +256,10 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
                 "greenroom_sagas_finished_total" => count,
             });
         }
+        let admission = sagas.admission;
         labels.report(samples! {
-            /// Requests that waited for finished sagas to be archived.
+            /// Requests and timers that were refused because too many sagas were in flight.
             "greenroom_sagas_throttled_total" => sagas.throttled,
-        });
-        let Some(admission) = sagas.admission else {
-            continue;
-        };
-        labels.report(samples! {
             /// The number of sagas that this node submits at a time.
             "greenroom_sagas_concurrency_limit" => admission.limit,
             /// Calls that wait to submit a saga.

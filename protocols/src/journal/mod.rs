@@ -14,7 +14,6 @@ mod offline;
 mod postgres;
 mod record_format;
 mod scan;
-mod shared;
 mod state_directory;
 mod storage;
 mod store;
@@ -29,11 +28,8 @@ pub use memory::{MemoryDisk, MemoryStorage};
 pub(crate) use offline::OfflineStore;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
-#[cfg(feature = "postgres")]
-pub(crate) use postgres::SharedPostgresStorage;
 pub use record_format::{CorruptRecord, CorruptionKind};
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
-pub(crate) use shared::{Claim, LeaseCheck, SharedStorage};
 pub(crate) use state_directory::StateDirectory;
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
 pub(crate) use store::{CLUSTER_ID_INDEX, OWNER_KEYSPACE, REPLICA_INDEX};

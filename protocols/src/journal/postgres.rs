@@ -3,23 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use futures::future::{BoxFuture, Either, select, try_join};
-use parking_lot::Mutex;
+use futures::future::{Either, select, try_join};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
-use super::epoch::token_floor;
 use super::record_format::verify_and_strip_trailer;
-use super::shared::{Claim, SharedStorage};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::OWNER_KEYSPACE;
-use crate::postgres::{Databases, Pool, Postgres, PostgresError, Transaction, retry};
+use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
@@ -91,8 +88,6 @@ pub struct PostgresStorage {
     cluster_id: u8,
     /// 0 until the first write, if the pool is lazy.
     epoch: i64,
-    /// The shard that the journals belong to. Those without one are kept with shard 0.
-    shard: Option<u32>,
     /// The number of writes to each journal, as far as this storage knows. A write succeeds only if
     /// the database agrees, so it never builds on records that another owner has changed.
     sequences: BTreeMap<String, i64>,
@@ -126,7 +121,6 @@ impl PostgresStorage {
             reconnect_timeout: postgres.reconnect_timeout,
             cluster_id: postgres.cluster_id,
             epoch: 0,
-            shard: None,
             sequences: BTreeMap::new(),
             unwritten: BTreeSet::new(),
         }
@@ -142,19 +136,6 @@ impl PostgresStorage {
             self.epoch = self.pool.new_epoch(0).await?;
         }
         Ok(())
-    }
-
-    /// Returns a storage with the same connections that writes as the owner with `epoch`.
-    fn with_epoch(&self, epoch: i64) -> Self {
-        Self {
-            pool: Arc::clone(&self.pool),
-            reconnect_timeout: self.reconnect_timeout,
-            cluster_id: self.cluster_id,
-            epoch,
-            shard: self.shard,
-            sequences: BTreeMap::new(),
-            unwritten: BTreeSet::new(),
-        }
     }
 
     /// Returns the epoch (fencing token) of the owner of `journal`, and the journal's write
@@ -195,13 +176,12 @@ impl PostgresStorage {
         locks: bool,
     ) -> Result<(), PostgresError> {
         let unfenced = self.pool.unfenced_shards(transaction, locks).await?;
-        let moved = PostgresError::Moved(unfenced.end);
-        match self.shard {
-            shard if unfenced.contains(&shard.unwrap_or(0)) => Ok(()),
-            Some(_) => Err(moved),
-            // An error of a node's own journal is fatal, so it waits for the restart instead.
-            None => Err(PostgresError::Unavailable(moved.to_string())),
+        if unfenced.contains(&0) {
+            return Ok(());
         }
+        // An error of a node's own journal is fatal, so it waits for the restart instead.
+        let moved = PostgresError::Moved(unfenced.end);
+        Err(PostgresError::Unavailable(moved.to_string()))
     }
 
     /// Records the shard of `journal`, unless it has moved. Call it between learning the journal's
@@ -211,7 +191,7 @@ impl PostgresStorage {
         if !self.pool.is_lazy() {
             return Ok(());
         }
-        let (journal, shard) = (to_signed(journal), i64::from(self.shard.unwrap_or(0)));
+        let (journal, shard) = (to_signed(journal), 0_i64);
         let transaction = self.pool.begin().await?;
         self.check_shard(&transaction, true).await?;
         transaction
@@ -522,145 +502,5 @@ impl Storage for PostgresStorage {
 
     fn cluster_id(&self) -> u8 {
         self.cluster_id
-    }
-}
-
-/// A [`SharedStorage`] in the tables of a [`PostgresStorage`].
-pub(crate) struct SharedPostgresStorage {
-    storage: PostgresStorage,
-    /// The number of the last acknowledged write to each journal. It outlives a claim, so that the
-    /// next claim by this process notices if writes were lost in between.
-    acknowledged: Arc<Mutex<BTreeMap<u64, u64>>>,
-    /// The first loss of writes. It fails all later requests, because a journal that looks intact
-    /// may have lost the writes of another process.
-    loss: Arc<OnceLock<StorageError>>,
-    /// The storage in each database, if the journals are divided by shard.
-    partitions: Option<(Databases, Vec<Self>)>,
-}
-
-impl SharedPostgresStorage {
-    pub(crate) async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
-        let mut shared = Self::new(postgres);
-        shared.storage.pool.create_schema(postgres).await?;
-        shared.storage.create_tables().await?;
-        Ok(shared)
-    }
-
-    pub(crate) fn partitioned(databases: &Databases) -> Self {
-        let list = databases.list().iter();
-        let partitions: Vec<_> = list.map(|it| Self::new(&it.postgres)).collect();
-        let mut first = partitions[0].with_shard(0);
-        first.partitions = Some((databases.clone(), partitions));
-        first
-    }
-
-    fn new(postgres: &Postgres) -> Self {
-        let mut pool = Pool::new(postgres, 4, "10s");
-        // A takeover waits for the row locks of a former owner that froze within a transaction.
-        pool.on_begin("SET LOCAL idle_in_transaction_session_timeout = '3s'");
-        Self {
-            storage: PostgresStorage::new(postgres, pool),
-            acknowledged: Arc::default(),
-            loss: Arc::default(),
-            partitions: None,
-        }
-    }
-
-    /// Returns a storage with the same connections for the journals of `shard`.
-    fn with_shard(&self, shard: u32) -> Self {
-        let mut storage = self.storage.with_epoch(0);
-        storage.shard = Some(shard);
-        Self {
-            storage,
-            acknowledged: Arc::clone(&self.acknowledged),
-            loss: Arc::clone(&self.loss),
-            partitions: None,
-        }
-    }
-
-    fn check(&self) -> Result<(), StorageError> {
-        self.loss.get().cloned().map_or(Ok(()), Err)
-    }
-
-    /// Runs `write` unless writes were lost, and remembers what it has found out.
-    async fn track(
-        &self,
-        write: impl Future<Output = Result<Claim, StorageError>>,
-    ) -> Result<Claim, StorageError> {
-        self.check()?;
-        let claim = write.await.inspect_err(|error| {
-            if error.is_data_loss() {
-                self.loss.get_or_init(|| error.clone());
-            }
-        })?;
-        let mut acknowledged = self.acknowledged.lock();
-        let last = acknowledged.entry(claim.journal).or_default();
-        *last = claim.sequence.max(*last);
-        Ok(claim)
-    }
-}
-
-impl SharedStorage for SharedPostgresStorage {
-    fn claim(&self, journal: u64) -> BoxFuture<'_, Result<Claim, StorageError>> {
-        let storage = &self.storage;
-        let floor = token_floor(storage.cluster_id).cast_signed();
-        let claim = move || async move {
-            let owner = storage.with_epoch(storage.pool.new_epoch(floor).await?);
-            let sequence = owner.take_over(&owner_key(journal)).await?;
-            owner.register(journal).await?;
-            Ok(Claim {
-                journal,
-                token: owner.epoch.cast_unsigned(),
-                sequence: sequence.cast_unsigned(),
-            })
-        };
-        let acknowledged = self.acknowledged.lock().get(&journal).copied();
-        Box::pin(self.track(async move {
-            let claim = retry(storage.reconnect_timeout, claim).await?;
-            // The claim itself counts as a write.
-            match (acknowledged.unwrap_or(0) + 1).saturating_sub(claim.sequence) {
-                0 => Ok(claim),
-                missing => Err(lost_writes(missing, &owner_key(journal))),
-            }
-        }))
-    }
-
-    fn write(&self, claim: Claim, ops: Vec<WriteOp>) -> BoxFuture<'_, Result<Claim, StorageError>> {
-        let mut owner = self.storage.with_epoch(claim.token.cast_signed());
-        owner.sequences = [(owner_key(claim.journal), claim.sequence.cast_signed())].into();
-        Box::pin(self.track(async move {
-            owner.write_ops(&ops).await?;
-            let sequence = claim.sequence + u64::from(!ops.is_empty());
-            Ok(Claim { sequence, ..claim })
-        }))
-    }
-
-    fn read(
-        &self,
-        keys: RangeInclusive<RecordKey>,
-        max_bytes: usize,
-    ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
-        Box::pin(async move {
-            self.check()?;
-            let read = || self.storage.read_range(&keys, max_bytes);
-            Ok(retry(self.storage.reconnect_timeout, read).await?)
-        })
-    }
-
-    fn read_each(
-        &self,
-        keys: Vec<RecordKey>,
-    ) -> BoxFuture<'_, Result<Vec<(RecordKey, Vec<u8>)>, StorageError>> {
-        Box::pin(async move {
-            self.check()?;
-            let read = || self.storage.read_keys(&keys);
-            Ok(retry(self.storage.reconnect_timeout, read).await?)
-        })
-    }
-
-    fn for_shard(&self, shard: u32) -> Option<(usize, Arc<dyn SharedStorage>)> {
-        let (databases, partitions) = self.partitions.as_ref()?;
-        let position = databases.position(shard);
-        Some((position, Arc::new(partitions[position].with_shard(shard))))
     }
 }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use super::group_commit::{GroupCommitWriter, Records, WriteCompleted, WriteWaiter, WriterMsg};
+use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
 use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::scan::{Page, Scan};
 use super::state_directory::StateDirectory;
@@ -66,10 +66,6 @@ pub(crate) type Barrier = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, Failur
 /// The barriers of the replicas that were started in this process, by journal name.
 type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;
 
-/// A function that reads the records with the given keys from a shared storage.
-pub(super) type KeyReader =
-    Arc<dyn Fn(Vec<RecordKey>) -> BoxFuture<'static, Result<Records, StorageError>> + Send + Sync>;
-
 /// A durable, ordered store of records. Each is addressed by a keyspace (a numbered namespace
 /// within the journal) and an index in that keyspace. Cheap to clone.
 ///
@@ -88,8 +84,6 @@ pub struct Journal {
     /// The owner's name, if this handle has claimed the journal. The in-process claim lasts until
     /// all such handles are dropped.
     owner: Option<Arc<str>>,
-    /// The way to read a shared journal without waiting for the write in flight.
-    reader: Option<KeyReader>,
 }
 
 /// A list of changes to a [`Journal`] that are applied atomically and in order.
@@ -184,7 +178,6 @@ impl JournalStore {
             cluster_id: self.cluster_id,
             name,
             owner: None,
-            reader: None,
         }
     }
 
@@ -220,11 +213,6 @@ impl WriteBatch {
     /// reserved for the journal's [owner](Journal::claim).
     pub fn put(&mut self, keyspace: u8, index: u64, record: Vec<u8>) {
         self.0.push(BatchOp::Put(keyspace, index, record));
-    }
-
-    /// Appends the writes and deletions in `other` to this batch.
-    pub(crate) fn extend(&mut self, other: Self) {
-        self.0.extend(other.0);
     }
 
     /// Converts this batch to storage operations on the journal with ID `journal`.
@@ -274,32 +262,6 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
 }
 
 impl Journal {
-    /// Creates a handle to the only journal of `writer`.
-    pub(super) fn new(
-        writer: ActorRef<WriterMsg>,
-        reader: KeyReader,
-        name: &str,
-        cluster_id: u8,
-    ) -> Self {
-        let store = JournalStore {
-            writer,
-            claims: Claims::default(),
-            barriers: Barriers::default(),
-            is_blocking: false,
-            directory: None,
-            cluster_id,
-        };
-        Self {
-            reader: Some(reader),
-            ..store.journal(name)
-        }
-    }
-
-    /// Kills the writer of a shared journal. Writes in flight may or may not be applied.
-    pub(crate) fn close(&self) {
-        self.writer.kill();
-    }
-
     /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables
     /// and coordinators call this when they open.
     ///
@@ -315,31 +277,19 @@ impl Journal {
     ///
     /// If cancelled, the claim is released, but the owner may have been recorded.
     pub async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
-        self.claim_with_former_owners(owner, &[]).await
-    }
-
-    /// Like [`claim`](Self::claim), but also succeeds if the recorded owner is one of `former`, the
-    /// earlier names of `owner`.
-    pub(crate) async fn claim_with_former_owners(
-        &self,
-        owner: &str,
-        former: &[String],
-    ) -> Result<Self, JournalError> {
-        self.claim_and_write(owner, former, WriteBatch::default())
-            .await
+        self.claim_and_write(owner, WriteBatch::default()).await
     }
 
     /// Like [`claim`](Self::claim), but also marks the journal as that of a replica.
     pub(crate) async fn claim_for_replica(&self, owner: &str) -> Result<Self, JournalError> {
         let mut batch = WriteBatch::default();
         batch.put(OWNER_KEYSPACE, REPLICA_INDEX, Vec::new());
-        self.claim_and_write(owner, &[], batch).await
+        self.claim_and_write(owner, batch).await
     }
 
     async fn claim_and_write(
         &self,
         owner: &str,
-        former: &[String],
         mut batch: WriteBatch,
     ) -> Result<Self, JournalError> {
         let claimed_error = |current: &str| JournalError::Claimed {
@@ -364,7 +314,7 @@ impl Journal {
         if let [(_, name), (_, current), ..] = &records[..] {
             let current = String::from_utf8_lossy(current).into_owned();
             // The names differ only if their hashes collide.
-            if name != self.name.as_bytes() || current != owner && !former.contains(&current) {
+            if name != self.name.as_bytes() || current != owner {
                 return Err(claimed_error(&current));
             }
         }
@@ -514,8 +464,7 @@ impl Journal {
             .collect()
     }
 
-    /// Reads the records at `indices` in `keyspace` in one round trip, in any order. It sees all
-    /// writes that were acknowledged before, but may miss one that was only submitted.
+    /// Reads the records at `indices` in `keyspace` in one round trip, in any order.
     pub(crate) async fn read_each(
         &self,
         keyspace: u8,
@@ -525,10 +474,7 @@ impl Journal {
         indices.dedup();
         let keys = indices.into_iter().map(|index| self.key(keyspace, index));
         let keys: Vec<_> = keys.collect();
-        let records = match &self.reader {
-            Some(read) => deadline::none(read(keys)).await?,
-            None => ask(&self.writer, |reply| WriterMsg::ReadEach(keys, reply)).await?,
-        };
+        let records = ask(&self.writer, |reply| WriterMsg::ReadEach(keys, reply)).await?;
         let verify = |(key, record): (RecordKey, _)| {
             let record = verify_and_strip_trailer(&self.name, key, record)?;
             Ok((key.index, record))

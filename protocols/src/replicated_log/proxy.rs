@@ -35,8 +35,8 @@ use crate::journal::StorageError;
 ///
 /// It uses the [local replica](Self::set_replica) if there is one, and otherwise sends its requests
 /// to the leader among the [voters](Self::set_voters). Both can change at any time. Pass it to
-/// [`ReplicatedEntityStore::start`](crate::durable::store::ReplicatedEntityStore::start) or
-/// [`SagaStore::start`](crate::saga::SagaStore::start) on each node. A `Cluster` does this.
+/// [`ReplicatedEntityStore::start`](crate::durable::store::ReplicatedEntityStore::start) on each
+/// node. A `Cluster` does this.
 pub struct LogProxy<A: StateMachine> {
     replica: Arc<Mutex<Option<ReplicatedLog<A>>>>,
     /// `None` if the proxy only ever uses its local replica.

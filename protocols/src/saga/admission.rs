@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::orchestrator_handle::SagaError;
+use super::error::SagaError;
 
 /// The most calls that wait. It bounds a burst that arrives before any duration has been measured.
 const MAX_QUEUED: usize = 4_096;

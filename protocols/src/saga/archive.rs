@@ -1,10 +1,10 @@
-//! [`Archive`]: the finished sagas in a journal, as a hash table by ID and an index by finish time.
+//! [`Archive`]: the finished sagas of a choreography, by ID and by finish time.
 //!
 //! # Design
 //!
 //! The table has a fixed number of buckets, each of which is one record. A record per saga would be
 //! cheaper to update, but a `FileStorage` holds the location of every record in memory. The input
-//! and the history do have a record per saga, and are kept for a shorter time.
+//! does have a record per saga, and is kept for a shorter time.
 //!
 //! The archive measures time by how long it has been open, on any node. A wall clock that jumps
 //! forward, or is ahead on the next owner, would expire IDs that clients still retry. This clock
@@ -23,8 +23,7 @@ use siphasher::sip::SipHasher13;
 use tokio::time::Instant;
 
 use super::any_definition::AnyDefinition;
-use super::history::HistoryEvent;
-use super::orchestrator_handle::SagaError;
+use super::error::SagaError;
 use crate::journal::{Journal, WriteBatch};
 
 /// The keyspace of the headers of sagas that are not archived, by saga number.
@@ -42,7 +41,7 @@ const DETAILS_KEYSPACE: u8 = 5;
 const BATCHES_KEYSPACE: u8 = 6;
 
 /// The size of the hash table, which is part of the stored format. At 600 sagas per second for a
-/// day, a bucket has 50 entries, or 3 in a partition.
+/// day, a bucket has 50 entries.
 const BUCKETS: u64 = 1 << 20;
 
 /// The most sagas that one write archives. It is part of the stored format.
@@ -72,8 +71,6 @@ pub(super) struct FinishedSaga {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Details {
     pub(super) input: Bytes,
-    /// `None` for a choreographed saga, or if the definition was missing.
-    pub(super) history: Option<Vec<HistoryEvent>>,
 }
 
 /// The part of a finished saga that is kept for [`SagaConfig::retention`].
@@ -136,8 +133,8 @@ impl From<Arc<FinishedSaga>> for Retained {
 }
 
 impl Retained {
-    /// Returns the input and the history, unless they have expired.
-    pub(super) async fn details(&self) -> Result<Option<Details>, SagaError> {
+    /// Returns the input, unless it has expired.
+    async fn details(&self) -> Result<Option<Details>, SagaError> {
         match &self.location {
             Location::Memory(saga) => Ok(Some(saga.details.clone())),
             Location::Journal(journal, position) => {

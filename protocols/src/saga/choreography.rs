@@ -19,9 +19,9 @@ use super::choreography_service::{
     ChoreographyService, ProgressMessage, STEP_INDEX_BITS, ServiceMsg, recover,
 };
 use super::definition::SagaDefinition;
+use super::error::SagaError;
 use super::idempotency_keys::Executor;
 use super::input::SagaInput;
-use super::orchestrator_handle::SagaError;
 use crate::actor_factory::once;
 use crate::journal::Journal;
 
@@ -33,9 +33,9 @@ use crate::journal::Journal;
 /// learns that another step was refused. Services exchange their progress over a topic, which nodes
 /// must [share](Self::share).
 ///
-/// Of the [`SagaConfig`](super::SagaConfig), only `initial_backoff`, `attempt_timeout` and the
-/// [retention periods](super#retention) apply: a step is retried indefinitely, until it completes
-/// or is refused. Give all services the same retention periods.
+/// A step is retried indefinitely, until it completes or is refused. So of the settings, only the
+/// backoff, `attempt_timeout` and the [retention periods](super#retention) apply. Give all services
+/// the same retention periods. No step can sleep or wait for a signal.
 ///
 /// ```
 /// use greenroom::testkit;
@@ -97,17 +97,21 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// # Errors
     ///
     /// Returns a [`SagaError`] if the journal fails or contains other data, or if `definition`
-    /// lacks one of `steps`.
+    /// lacks one of `steps` or has a step that waits.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the service is not started.
-    pub async fn open<'a>(
+    pub async fn open<'a, O>(
         system: &System,
-        definition: SagaDefinition<I>,
+        definition: SagaDefinition<I, O>,
         steps: impl IntoIterator<Item = &'a str>,
         journal: Journal,
     ) -> Result<Self, SagaError> {
+        let definition = definition.inner.into_current_version();
+        if let Some((step, ..)) = definition.graph.describe().find(|it| it.1.is_wait()) {
+            return Err(SagaError::CannotWait(step.to_owned()));
+        }
         let index_of = |name: &str| {
             let index = definition.graph.steps().position(|step| step == name);
             index.ok_or_else(|| SagaError::UnknownStep {
@@ -117,7 +121,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         };
         let own_steps: BTreeSet<usize> =
             steps.into_iter().map(index_of).collect::<Result<_, _>>()?;
-        let (version, definition) = (definition.version, definition.into_current_version());
+        let version = definition.version;
         let (service, topic) = spawn_service(system, definition, own_steps, journal).await?;
         Ok(Self {
             service,
@@ -130,7 +134,6 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// Starts the saga `id` with `input` and waits for its outcome.
     ///
     /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
-    /// See also [`Orchestrator::run`](super::Orchestrator::run).
     ///
     /// # Errors
     ///

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use greenroom::prelude::*;
 use greenroom::{SlowSubscriber, Topic};
 use greenroom_machine::Timers;
-use greenroom_protocols_core::exponential_backoff;
 use greenroom_protocols_core::saga::{
     IdempotencyKey, Progress, SagaOutcome, StepAction, StepGraph, StepKind, StepStatus,
 };
@@ -21,9 +20,9 @@ use tokio::time::{Instant, timeout};
 use super::any_definition::AnyDefinition;
 use super::archive::{Archive, Details, FinishedSaga, RECORDS_KEYSPACE, Retained, SAGAS_KEYSPACE};
 use super::choreography::SagaStatus;
+use super::error::SagaError;
 use super::idempotency_keys::Executor;
 use super::input::{AnyInput, SagaInput};
-use super::orchestrator_handle::SagaError;
 use super::retention::{Retention, repeat_outcome};
 use super::step_context::{StepContext, StepError, StepWrites};
 use crate::compact_encoding::Opaque;
@@ -148,7 +147,7 @@ impl ChoreographyService {
             topic,
             recovered,
             sagas: BTreeMap::new(),
-            retention: Retention::new(archive, Arc::default()),
+            retention: Retention::new(archive),
             steps_in_flight: 0,
             retries: Timers::new(),
             started_at: Instant::now(),
@@ -190,12 +189,12 @@ impl ChoreographyService {
     ) -> ActorResult {
         let header = SagaHeader {
             id: id.to_owned(),
-            fingerprint: self.definition.graph.fingerprint(),
+            fingerprint: self.definition.fingerprint,
             input: encoded_input,
             is_finished: false,
             progress: Progress::new(&self.definition.graph),
         };
-        let (number, mut batch) = (self.executor.start_saga(), WriteBatch::default());
+        let (number, mut batch) = (self.executor.start_run(), WriteBatch::default());
         batch.put(SAGAS_KEYSPACE, number, postcard::to_allocvec(&header)?);
         self.insert_saga(number, header, input, false);
         persist(
@@ -308,7 +307,6 @@ impl ChoreographyService {
                 outcome,
                 details: Details {
                     input: header.input,
-                    history: None,
                 },
             });
         }
@@ -361,7 +359,7 @@ impl Actor for ChoreographyService {
             .subscribe_as(ctx, SlowSubscriber::Miss, ServiceMsg::Progress)?;
         for (number, header) in std::mem::take(&mut self.recovered) {
             let (id, is_finished) = (header.id.clone(), header.is_finished);
-            let is_outdated = header.fingerprint != self.definition.graph.fingerprint();
+            let is_outdated = header.fingerprint != self.definition.fingerprint;
             let input = match self.definition.decode_input(name_of(&id), &header.input) {
                 Ok(input) if !is_outdated => input,
                 Err(error) if !is_finished => return Err(error.into()),
@@ -519,14 +517,15 @@ impl ChoreographyService {
                 continue;
             };
             if self.steps_in_flight == MAX_STEPS_IN_FLIGHT {
-                let retry_at = self.started_at.elapsed() + self.definition.config.initial_backoff;
+                let retry_at =
+                    self.started_at.elapsed() + self.definition.plan.config(step).initial_backoff;
                 self.retries.set((id.to_owned(), step), retry_at);
                 continue;
             }
             self.steps_in_flight += 1;
             let key = self
                 .executor
-                .idempotency_key(entry.number, graph.name_of(step));
+                .idempotency_key((entry.number, entry.number), graph.name_of(step));
             spawn_step(&self.definition, entry, key, (step, action), ctx)?;
         }
         self.set_retry_timer(ctx)
@@ -566,10 +565,7 @@ impl ChoreographyService {
             (_, Err(error)) => {
                 tracing::debug!(saga = id, step, %error, "saga step attempt failed; retrying");
                 entry.attempts += 1;
-                let backoff = exponential_backoff(
-                    self.definition.config.initial_backoff,
-                    entry.attempts.min(10),
-                );
+                let backoff = self.definition.plan.config(step).backoff(entry.attempts);
                 self.retries.set(
                     (id, step),
                     self.started_at.elapsed().saturating_add(backoff),
@@ -577,7 +573,10 @@ impl ChoreographyService {
                 return self.set_retry_timer(ctx);
             }
         };
-        let mut batch = std::mem::take(&mut *writes.lock());
+        let mut batch = WriteBatch::default();
+        for (keyspace, index, record) in writes.lock().drain(..) {
+            batch.put(keyspace, index, record);
+        }
         let index = (entry.number << STEP_INDEX_BITS) + step as u64;
         batch.put(RECORDS_KEYSPACE, index, postcard::to_allocvec(&status)?);
         persist(
@@ -605,6 +604,7 @@ fn spawn_step(
     let outputs = Arc::new(names.filter_map(output_of).collect());
     let writes = StepWrites::default();
     let context = StepContext::new(
+        name_of(&entry.header.id).into(),
         Arc::clone(&entry.input),
         Arc::new(key),
         outputs,
@@ -621,7 +621,7 @@ fn spawn_step(
         let result = result.unwrap_or_else(|failure| unknown(failure.to_string()));
         ServiceMsg::StepFinished(id, step, action, result, writes)
     };
-    let attempt_timeout = definition.config.attempt_timeout;
+    let attempt_timeout = definition.plan.config(step).attempt_timeout;
     match action {
         StepAction::Execute => ctx.pipe_to_self(
             timeout(attempt_timeout, (handlers.execute)(context)),
@@ -672,7 +672,7 @@ impl ChoreographyService {
         };
         let update = ProgressUpdate {
             id: id.to_owned(),
-            fingerprint: self.definition.graph.fingerprint(),
+            fingerprint: self.definition.fingerprint,
             input: entry.header.input.clone(),
             progress: entry.header.progress.clone(),
             sender_steps: self.own_steps.clone(),
@@ -689,7 +689,7 @@ impl ChoreographyService {
         update: ProgressUpdate,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
-        if update.fingerprint != self.definition.graph.fingerprint() {
+        if update.fingerprint != self.definition.fingerprint {
             tracing::warn!(
                 saga = update.id,
                 "ignoring saga progress from a service with a different saga definition"
@@ -755,7 +755,7 @@ impl ChoreographyService {
                 .waiters
                 .drain(..)
                 .for_each(|reply| reply.send(Ok(outcome)));
-            self.executor.finish_saga(entry.number);
+            self.executor.end_run(entry.number);
         }
         self.publish_progress(id, false).await;
         self.retain_if_acked(id);

@@ -8,54 +8,122 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
+use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::{
-    IdempotencyKey, SagaConfig, StepGraph, StepGraphBuilder, StepGraphError, StepKind,
+    IdempotencyKey, SagaConfig, SagaPlan, StepConfig, StepGraph, StepGraphBuilder, StepGraphError,
+    StepKind,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::input::MigrateFn;
+use super::input::{MigrateFn, digest};
 use super::step_context::{StepContext, StepError};
 
-pub(super) type StepFn<I, R> =
+pub(crate) type StepFn<I, R> =
     Box<dyn Fn(StepContext<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
 
+/// Decodes the value of a signal, and returns its hash.
+pub(crate) type DigestFn = fn(&[u8]) -> Result<u64, CodecError>;
+
 /// The handlers of one step.
-pub(super) struct StepHandlers<I: ?Sized> {
-    pub(super) execute: StepFn<I, Bytes>,
+pub(crate) struct StepHandlers<I: ?Sized> {
+    pub(crate) execute: StepFn<I, Bytes>,
     /// The handler for a pivot step (the saga's point of no return) whose outcome is unknown. It
     /// returns the step's result if the step took effect, and otherwise rejects it permanently.
-    pub(super) resolve: StepFn<I, Bytes>,
-    pub(super) compensate: StepFn<I, ()>,
+    pub(crate) resolve: StepFn<I, Bytes>,
+    pub(crate) compensate: StepFn<I, ()>,
+    pub(crate) signal: Option<DigestFn>,
+    pub(super) wait: Duration,
 }
 
-/// The steps, dependencies and handlers of a saga whose input has type `I`.
-pub struct SagaDefinition<I> {
+/// The name of a signal, and the type `T` of its value. Declare it as a constant, for the step that
+/// [waits](SagaDefinitionBuilder::wait_for) for it and the code that [sends](super::Sagas::signal)
+/// it. It is modeled on the signals of Temporal and the durable promises of Restate.
+pub struct SagaSignal<T>(&'static str, PhantomData<fn(T)>);
+
+impl<T> SagaSignal<T> {
+    /// Creates the signal `name`, which is also the name of its step. If that step is part of a
+    /// subsaga, the sender must use the name `subsaga/step`.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        Self(name, PhantomData)
+    }
+
+    /// Returns the name of the signal.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.0
+    }
+}
+
+/// The steps, dependencies and handlers of a saga whose input has type `I`. Its result is that of
+/// the step that was added last, and has type `O`.
+pub struct SagaDefinition<I, O = ()> {
+    pub(super) inner: Definition<I>,
+    result: PhantomData<fn() -> O>,
+}
+
+/// A [`SagaDefinition`] without the type of its result.
+pub(super) struct Definition<I> {
     pub(super) graph: Arc<StepGraph>,
-    pub(super) config: SagaConfig,
-    pub(super) version: u32,
-    pub(super) migrate: MigrateFn<I>,
-    pub(super) steps: Vec<StepHandlers<I>>,
+    pub(super) plan: SagaPlan,
+    pub(super) parts: Parts<I>,
     /// Earlier definitions that unfinished sagas may still use.
     pub(super) previous_versions: Vec<Self>,
 }
 
+pub(super) struct Parts<I> {
+    pub(super) config: SagaConfig,
+    pub(super) version: u32,
+    pub(super) migrate: MigrateFn<I>,
+    pub(super) steps: Vec<StepHandlers<I>>,
+    step_configs: BTreeMap<String, StepConfig>,
+}
+
 /// A builder for a [`SagaDefinition`], created by [`SagaDefinition::builder`].
 #[must_use = "call `build` to validate and create the definition"]
-pub struct SagaDefinitionBuilder<I> {
+pub struct SagaDefinitionBuilder<I, O = ()> {
     graph: StepGraphBuilder,
-    config: SagaConfig,
-    version: u32,
-    migrate: MigrateFn<I>,
-    steps: Vec<StepHandlers<I>>,
+    parts: Parts<I>,
     /// The names of each subsaga's steps, prefixed with the name of the subsaga.
     subsagas: BTreeMap<String, Vec<String>>,
+    result: PhantomData<fn() -> O>,
+}
+
+impl<I> StepHandlers<I> {
+    fn waiting(wait: Duration, signal: Option<DigestFn>) -> Self {
+        Self {
+            execute: unsupported_step_fn(),
+            resolve: unsupported_step_fn(),
+            compensate: unsupported_step_fn(),
+            signal,
+            wait,
+        }
+    }
+}
+
+impl<I: Send + Sync + 'static> StepHandlers<I> {
+    fn executing<R, F>(execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static) -> Self
+    where
+        R: Serialize + DeserializeOwned + Send + 'static,
+        F: Future<Output = Result<R, StepError>> + Send + 'static,
+    {
+        Self {
+            execute: step_fn(execute, encode_output),
+            ..Self::waiting(Duration::ZERO, None)
+        }
+    }
+}
+
+fn digest_signal<T: Serialize + DeserializeOwned>(record: &[u8]) -> Result<u64, CodecError> {
+    digest(&Stored::parse(record)?.decode::<T>()?)
 }
 
 fn step_fn<I, R, S, F>(
@@ -100,24 +168,30 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
     pub fn builder(name: impl Into<String>) -> SagaDefinitionBuilder<I> {
         SagaDefinitionBuilder {
             graph: StepGraph::builder(name),
-            config: SagaConfig::default(),
-            version: 1,
-            migrate: |stored| stored.unsupported(),
-            steps: Vec::new(),
+            parts: Parts {
+                config: SagaConfig::default(),
+                version: 1,
+                migrate: |stored| stored.unsupported(),
+                steps: Vec::new(),
+                step_configs: BTreeMap::new(),
+            },
             subsagas: BTreeMap::new(),
+            result: PhantomData,
         }
     }
+}
 
+impl<I, O> SagaDefinition<I, O> {
     /// Registers an earlier definition, so that sagas started with `previous` can finish with it.
     /// New sagas use this definition.
     #[must_use]
     pub fn with_previous_version(mut self, previous: Self) -> Self {
-        self.previous_versions.push(previous);
+        self.inner.previous_versions.push(previous.inner);
         self
     }
 }
 
-impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
+impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Sets the schema version of the input and of step results, and the hook that converts inputs
     /// of other versions. Default: 1, with no migration.
     ///
@@ -129,13 +203,20 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         version: u32,
         migrate: fn(Stored<'_>) -> Result<I, CodecError>,
     ) -> Self {
-        (self.version, self.migrate) = (version, migrate);
+        (self.parts.version, self.parts.migrate) = (version, migrate);
         self
     }
 
     /// Sets the retry limits, timeouts and retention periods. See [`SagaConfig`] for the defaults.
     pub fn config(mut self, config: SagaConfig) -> Self {
-        self.config = config;
+        self.parts.config = config;
+        self
+    }
+
+    /// Gives the step `name` retry limits and a timeout of its own, instead of
+    /// [`SagaConfig::steps`]. They can change while sagas are running.
+    pub fn step_config(mut self, name: &str, config: StepConfig) -> Self {
+        self.parts.step_configs.insert(name.to_owned(), config);
         self
     }
 
@@ -149,21 +230,17 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         dependencies: impl IntoIterator<Item = &'a str>,
         execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
         compensate: impl Fn(StepContext<I>) -> U + Send + Sync + 'static,
-    ) -> Self
+    ) -> SagaDefinitionBuilder<I, R>
     where
         R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
         U: Future<Output = Result<(), StepError>> + Send + 'static,
     {
-        let compensate = step_fn(compensate, |(), _, _| ());
-        self.add_step(
-            name,
-            StepKind::Compensatable,
-            dependencies,
-            execute,
-            unsupported_step_fn(),
-            compensate,
-        )
+        let handlers = StepHandlers {
+            compensate: step_fn(compensate, |(), _, _| ()),
+            ..StepHandlers::executing(execute)
+        };
+        self.add_step(name, StepKind::Compensatable, dependencies, handlers)
     }
 
     /// Adds the pivot, the saga's point of no return. `execute` runs once all `dependencies` have
@@ -178,21 +255,17 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         dependencies: impl IntoIterator<Item = &'a str>,
         execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
         resolve: impl Fn(StepContext<I>) -> G + Send + Sync + 'static,
-    ) -> Self
+    ) -> SagaDefinitionBuilder<I, R>
     where
         R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
         G: Future<Output = Result<R, StepError>> + Send + 'static,
     {
-        let resolve = step_fn(resolve, encode_output);
-        self.add_step(
-            name,
-            StepKind::Pivot,
-            dependencies,
-            execute,
-            resolve,
-            unsupported_step_fn(),
-        )
+        let handlers = StepHandlers {
+            resolve: step_fn(resolve, encode_output),
+            ..StepHandlers::executing(execute)
+        };
+        self.add_step(name, StepKind::Pivot, dependencies, handlers)
     }
 
     /// Adds a step that is retried until it succeeds. `execute` runs once all `dependencies` have
@@ -202,19 +275,50 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         name: &str,
         dependencies: impl IntoIterator<Item = &'a str>,
         execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
-    ) -> Self
+    ) -> SagaDefinitionBuilder<I, R>
     where
         R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
     {
-        self.add_step(
-            name,
-            StepKind::Retriable,
-            dependencies,
-            execute,
-            unsupported_step_fn(),
-            unsupported_step_fn(),
-        )
+        let handlers = StepHandlers::executing(execute);
+        self.add_step(name, StepKind::Retriable, dependencies, handlers)
+    }
+
+    /// Adds a step that [sleeps](super#waiting) for `duration` once all `dependencies` have
+    /// completed.
+    pub fn sleep<'a>(
+        self,
+        name: &str,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        duration: Duration,
+    ) -> SagaDefinitionBuilder<I> {
+        let handlers = StepHandlers::waiting(duration, None);
+        self.add_step(name, StepKind::Sleep, dependencies, handlers)
+    }
+
+    /// Adds a step that [waits](super#waiting) for `signal`, and has its name and value. If the
+    /// signal has not arrived `timeout` after all `dependencies` have completed, the saga is
+    /// compensated. So the step must come before the pivot and the retriable steps.
+    pub fn wait_for<'a, T: Serialize + DeserializeOwned>(
+        self,
+        signal: SagaSignal<T>,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        timeout: Duration,
+    ) -> SagaDefinitionBuilder<I, T> {
+        let handlers = StepHandlers::waiting(timeout, Some(digest_signal::<T>));
+        self.add_step(signal.0, StepKind::Signal, dependencies, handlers)
+    }
+
+    /// Like [`wait_for`](Self::wait_for), but the saga continues after `timeout`, so the step can
+    /// be anywhere. Later steps learn from [`StepContext::signal`] whether the signal has arrived.
+    pub fn wait_for_optional<'a, T: Serialize + DeserializeOwned>(
+        self,
+        signal: SagaSignal<T>,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        timeout: Duration,
+    ) -> SagaDefinitionBuilder<I> {
+        let handlers = StepHandlers::waiting(timeout, Some(digest_signal::<T>));
+        self.add_step(signal.0, StepKind::OptionalSignal, dependencies, handlers)
     }
 
     /// Adds all steps of `definition` as a subsaga, which runs once all `dependencies` have
@@ -222,6 +326,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     ///
     /// The steps become ordinary steps of this saga and are compensated with it, in the order that
     /// their dependencies require. A later step can depend on `name` to wait for all of them.
+    /// They keep their [own settings](Self::step_config), but not the subsaga's `config`.
     ///
     /// ```
     /// use greenroom::saga::{SagaDefinition, StepError};
@@ -238,13 +343,14 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     /// # let _ = trip;
     /// # Ok::<(), greenroom::saga::StepGraphError>(())
     /// ```
-    pub fn subsaga<'a, J: Send + Sync + 'static>(
+    pub fn subsaga<'a, J: Send + Sync + 'static, R>(
         mut self,
         name: &str,
         dependencies: impl IntoIterator<Item = &'a str>,
-        definition: SagaDefinition<J>,
+        definition: SagaDefinition<J, R>,
         input: impl Fn(&I) -> J + Send + Sync + 'static,
-    ) -> Self {
+    ) -> SagaDefinitionBuilder<I, R> {
+        let definition = definition.inner;
         let (subsaga_dependencies, input) = (self.expand_names(dependencies), Arc::new(input));
         let steps: Vec<_> = definition.graph.describe().collect();
         let qualify = |step: &str| format!("{name}/{step}");
@@ -261,13 +367,28 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         let step_names = steps.iter().map(|(step, ..)| qualify(step)).collect();
         self.subsagas.insert(name.to_owned(), step_names);
         let subsaga: Arc<str> = name.into();
-        let steps = definition.steps.into_iter();
-        self.steps.extend(steps.map(|handlers| StepHandlers {
+        for (step, config) in definition.parts.step_configs {
+            let configs = &mut self.parts.step_configs;
+            configs.entry(qualify(&step)).or_insert(config);
+        }
+        let steps = definition.parts.steps.into_iter();
+        self.parts.steps.extend(steps.map(|handlers| StepHandlers {
             execute: subsaga_step_fn(&subsaga, &input, handlers.execute),
             resolve: subsaga_step_fn(&subsaga, &input, handlers.resolve),
             compensate: subsaga_step_fn(&subsaga, &input, handlers.compensate),
+            signal: handlers.signal,
+            wait: handlers.wait,
         }));
-        self
+        self.with_result()
+    }
+
+    fn with_result<R>(self) -> SagaDefinitionBuilder<I, R> {
+        SagaDefinitionBuilder {
+            graph: self.graph,
+            parts: self.parts,
+            subsagas: self.subsagas,
+            result: PhantomData,
+        }
     }
 
     /// Replaces each subsaga name in `names` with the names of its steps.
@@ -279,28 +400,18 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         steps.flatten().collect()
     }
 
-    fn add_step<'a, R, F>(
+    fn add_step<'a, R>(
         mut self,
         name: &str,
         kind: StepKind,
         dependencies: impl IntoIterator<Item = &'a str>,
-        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
-        resolve: StepFn<I, Bytes>,
-        compensate: StepFn<I, ()>,
-    ) -> Self
-    where
-        R: Serialize + DeserializeOwned + Send + 'static,
-        F: Future<Output = Result<R, StepError>> + Send + 'static,
-    {
+        handlers: StepHandlers<I>,
+    ) -> SagaDefinitionBuilder<I, R> {
         let dependencies = self.expand_names(dependencies);
         let dependencies = dependencies.iter().map(String::as_str);
         self.graph = self.graph.step(name, kind, dependencies);
-        self.steps.push(StepHandlers {
-            execute: step_fn(execute, encode_output),
-            resolve,
-            compensate,
-        });
-        self
+        self.parts.steps.push(handlers);
+        self.with_result()
     }
 
     /// Validates the steps and builds the definition.
@@ -308,15 +419,26 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     /// # Errors
     ///
     /// Returns a [`StepGraphError`] that names the offending steps.
-    pub fn build(self) -> Result<SagaDefinition<I>, StepGraphError> {
-        Ok(SagaDefinition {
-            graph: Arc::new(self.graph.build()?),
-            config: self.config,
-            version: self.version,
-            migrate: self.migrate,
-            steps: self.steps,
+    pub fn build(self) -> Result<SagaDefinition<I, O>, StepGraphError> {
+        let (graph, parts) = (Arc::new(self.graph.build()?), self.parts);
+        let mut plan = SagaPlan::new(Arc::clone(&graph), &parts.config);
+        for (step, handlers) in parts.steps.iter().enumerate() {
+            plan.set_wait(step, handlers.wait);
+        }
+        for (name, config) in &parts.step_configs {
+            let mut steps = graph.describe();
+            let step = steps.position(|(other, kind, _)| other == name && !kind.is_wait());
+            let step = step.ok_or_else(|| StepGraphError::UnusedConfig(name.clone()))?;
+            plan.set_config(step, config.clone());
+        }
+        let inner = Definition {
+            graph,
+            plan,
+            parts,
             previous_versions: Vec::new(),
-        })
+        };
+        let result = PhantomData;
+        Ok(SagaDefinition { inner, result })
     }
 }
 
@@ -347,15 +469,29 @@ fn unsupported_step_fn<I, R: Send + 'static>() -> StepFn<I, R> {
     Box::new(move |_| ready(Err(error.clone())).boxed())
 }
 
-impl<I> fmt::Debug for SagaDefinition<I> {
+impl<T> Clone for SagaSignal<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> Copy for SagaSignal<T> {}
+
+impl<T> fmt::Debug for SagaSignal<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SagaSignal").field(&self.0).finish()
+    }
+}
+
+impl<I, O> fmt::Debug for SagaDefinition<I, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SagaDefinition")
-            .field(&self.graph.name())
+            .field(&self.inner.graph.name())
             .finish()
     }
 }
 
-impl<I> fmt::Debug for SagaDefinitionBuilder<I> {
+impl<I, O> fmt::Debug for SagaDefinitionBuilder<I, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SagaDefinitionBuilder")
             .field(&self.graph)

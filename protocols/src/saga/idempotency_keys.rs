@@ -1,5 +1,4 @@
-//! Saga numbers and idempotency keys, issued by the [`Executor`]: the identity of the process that
-//! runs the sagas.
+//! [`Executor`]: numbers the runs of sagas, and issues their idempotency keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,91 +7,156 @@ use greenroom::System;
 use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
 
-use super::orchestrator_handle::SagaError;
+use super::error::SagaError;
 use crate::journal::{Journal, begin_epoch};
 
 /// The journal keyspace (section) that stores the name and epoch (restart count) of the
 /// [`Executor`].
 const EXECUTOR_KEYSPACE: u8 = 2;
 
-/// The maximum number of unfinished sagas that an idempotency key lists. The key also carries a
-/// saga number (the watermark) below which all unlisted sagas have finished, so that the services
-/// that steps call can discard their deduplication state for them.
-const MAX_OPEN_BELOW_WATERMARK: usize = 64;
+/// The most ranges of open runs in an idempotency key. Beyond that, the closest ones are joined,
+/// and receivers keep the outcomes of the runs between them for longer.
+const MAX_OPEN_RANGES: usize = 32;
+
+/// The ranges are computed again once this fraction of the open runs has ended, so that the cost
+/// per run is constant.
+const REFRESH_DIVISOR: usize = 16;
 
 /// The number of low bits of a saga number that count within one cluster. The cluster ID is above
 /// them, and a saga number has 40 bits in all.
 const SAGA_NUMBER_BITS: u32 = 32;
 
-/// The source of idempotency keys for the sagas in one journal. It holds a persistent name, a
-/// restart count (epoch) and the numbers of the unfinished sagas. The keys carry this information
-/// to the services that steps call.
+/// The source of the idempotency keys of one partition or choreography service. It has a persistent
+/// name, an epoch that rises with each restart, and the numbers of the runs that have not ended.
 #[derive(Debug)]
-pub(super) struct Executor {
+pub(crate) struct Executor {
     name: String,
     epoch: u64,
-    numbers: Mutex<SagaNumbers>,
+    runs: Mutex<Runs>,
 }
 
-#[derive(Debug)]
-struct SagaNumbers {
+#[derive(Debug, Default)]
+struct Runs {
     next: u64,
-    active: BTreeSet<u64>,
+    open: BTreeSet<u64>,
+    /// What keys say about the open runs. It may be old, which only delays pruning.
+    watermark: u64,
+    ranges: Vec<(u64, u64)>,
+    ended_since_refresh: usize,
+}
+
+impl Runs {
+    fn refresh(&mut self) {
+        (self.watermark, self.ended_since_refresh) = (self.next, 0);
+        self.ranges.clear();
+        for &run in &self.open {
+            match self.ranges.last_mut() {
+                Some((_, end)) if *end == run => *end += 1,
+                _ => self.ranges.push((run, run + 1)),
+            }
+        }
+        let Some(excess @ 1..) = self.ranges.len().checked_sub(MAX_OPEN_RANGES) else {
+            return;
+        };
+        let pairs = self.ranges.windows(2);
+        let mut gaps: Vec<_> = pairs.map(|it| (it[1].0 - it[0].1, it[1].0)).collect();
+        let largest_joined = *gaps.select_nth_unstable(excess - 1).1;
+        self.ranges.dedup_by(|next, previous| {
+            let is_joined = (next.0 - previous.1, next.0) <= largest_joined;
+            if is_joined {
+                previous.1 = next.1;
+            }
+            is_joined
+        });
+    }
 }
 
 impl Executor {
-    /// Loads or creates the name that identifies the idempotency keys of `journal`, and persists a
-    /// new epoch (restart count). `next` is the next saga number, and `active` holds the numbers of
-    /// the unfinished sagas.
+    /// `next` is the number of the next run, and `open` has those that have not ended.
+    pub(crate) fn new(name: String, epoch: u64, next: u64, open: BTreeSet<u64>) -> Self {
+        let mut runs = Runs {
+            next,
+            open,
+            ..Runs::default()
+        };
+        runs.refresh();
+        let runs = Mutex::new(runs);
+        Self { name, epoch, runs }
+    }
+
+    /// Returns a name that no other executor has.
+    pub(crate) fn new_name(system: &System, definition_name: &str) -> String {
+        format!("{definition_name}-{:016x}", system.random())
+    }
+
+    /// Loads or creates the name that is stored in `journal`, and persists a new epoch.
     pub(super) async fn open(
         system: &System,
         definition_name: &str,
         journal: &Journal,
         next: u64,
-        active: BTreeSet<u64>,
+        open: BTreeSet<u64>,
     ) -> Result<Arc<Self>, SagaError> {
-        let new_name = || format!("{definition_name}-{:016x}", system.random());
+        let new_name = || Self::new_name(system, definition_name);
         let (name, epoch) =
             begin_epoch::<_, SagaError>(journal, EXECUTOR_KEYSPACE, new_name).await?;
         // A restored journal must not reuse the keys of sagas that started after its backup.
         let next = next.max(u64::from(journal.cluster_id()) << SAGA_NUMBER_BITS);
-        let numbers = Mutex::new(SagaNumbers { next, active });
-        Ok(Arc::new(Self {
-            name,
-            epoch,
-            numbers,
-        }))
+        Ok(Arc::new(Self::new(name, epoch, next, open)))
     }
 
-    /// Allocates the next sequential saga number, and marks that saga as unfinished.
-    pub(super) fn start_saga(&self) -> u64 {
-        let mut numbers = self.numbers.lock();
-        let number = numbers.next;
-        numbers.next += 1;
-        numbers.active.insert(number);
-        number
+    pub(crate) fn start_run(&self) -> u64 {
+        let mut runs = self.runs.lock();
+        let run = runs.next;
+        runs.next += 1;
+        runs.open.insert(run);
+        run
     }
 
-    /// Marks `saga` as finished. Its outcome must already be durable.
-    pub(super) fn finish_saga(&self, saga: u64) {
-        self.numbers.lock().active.remove(&saga);
+    /// Lets receivers forget `run`. The outcomes of its steps must already be durable.
+    pub(crate) fn end_run(&self, run: u64) {
+        let mut runs = self.runs.lock();
+        runs.open.remove(&run);
+        runs.ended_since_refresh += 1;
     }
 
-    /// Returns the idempotency key for `step` of `saga`.
-    pub(super) fn idempotency_key(&self, saga: u64, step: &str) -> IdempotencyKey {
-        let numbers = self.numbers.lock();
-        let active = numbers.active.iter().copied();
-        let watermark = active
-            .clone()
-            .nth(MAX_OPEN_BELOW_WATERMARK)
-            .unwrap_or(numbers.next);
+    /// Returns the idempotency key for `step`, given the numbers of its saga and its run.
+    pub(crate) fn idempotency_key(&self, (saga, run): (u64, u64), step: &str) -> IdempotencyKey {
+        let mut runs = self.runs.lock();
+        if runs.ended_since_refresh > runs.open.len() / REFRESH_DIVISOR {
+            runs.refresh();
+        }
         IdempotencyKey {
             executor: self.name.clone(),
             saga,
             step: step.to_owned(),
             epoch: self.epoch,
-            watermark,
-            open_below_watermark: active.take(MAX_OPEN_BELOW_WATERMARK).collect(),
+            run,
+            completed_earlier: false,
+            watermark: runs.watermark,
+            open_below_watermark: runs.ranges.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_lists_every_open_run_in_few_ranges_and_omits_the_long_gaps() {
+        let clustered = (0..100).map(|run| run * 2);
+        let open: BTreeSet<u64> = clustered.chain([5_000, 9_000]).collect();
+        let executor = Executor::new("trips".to_owned(), 1, 10_000, open.clone());
+        let key = executor.idempotency_key((0, 0), "hotel");
+        let ranges = &key.open_below_watermark;
+        let is_listed = |run: &u64| {
+            ranges
+                .iter()
+                .any(|(start, end)| (start..end).contains(&run))
+        };
+        assert_eq!((key.watermark, ranges.len()), (10_000, MAX_OPEN_RANGES));
+        assert!(open.iter().all(is_listed));
+        assert_eq!((200..10_000).filter(is_listed).count(), 2);
     }
 }

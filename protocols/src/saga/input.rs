@@ -12,14 +12,14 @@ use siphasher::sip::SipHasher13;
 pub(super) type MigrateFn<I> = fn(Stored<'_>) -> Result<I, CodecError>;
 
 /// A saga input of any type.
-pub(super) type AnyInput = dyn Any + Send + Sync;
+pub(crate) type AnyInput = dyn Any + Send + Sync;
 
 /// A saga input as decoded from its stored record, so that it is the same after a restart.
-pub(super) struct SagaInput {
-    pub(super) value: Arc<AnyInput>,
+pub(crate) struct SagaInput {
+    pub(crate) value: Arc<AnyInput>,
     /// A hash of `value`, used to compare inputs. It is computed after decoding, so that it follows
     /// changes of the input type.
-    pub(super) digest: u64,
+    pub(crate) digest: u64,
 }
 
 impl SagaInput {
@@ -47,10 +47,15 @@ impl SagaInput {
     }
 
     fn new<I: Serialize + Send + Sync + 'static>(value: I) -> Result<Self, CodecError> {
-        let digest = SipHasher13::new().hash(&codec::canonical(&value)?);
+        let digest = digest(&value)?;
         let value = Arc::new(value);
         Ok(Self { value, digest })
     }
+}
+
+/// Returns a hash of `value` that does not depend on the order of its hash maps.
+pub(super) fn digest(value: &impl Serialize) -> Result<u64, CodecError> {
+    Ok(SipHasher13::new().hash(&codec::canonical(value)?))
 }
 
 fn with_saga_context(error: CodecError, saga: &str) -> CodecError {

@@ -8,31 +8,27 @@ mod archive;
 mod choreography;
 mod choreography_service;
 mod definition;
-mod history;
+mod error;
+mod handle;
 mod idempotency_keys;
 mod input;
-mod orchestrator_actor;
-mod orchestrator_handle;
-mod partition;
 mod retention;
-mod saga_io;
-mod sharded;
+mod status;
 mod step_context;
-mod store;
 
 pub use admission::{AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig};
+pub(crate) use any_definition::AnyDefinition;
 pub use choreography::{Choreography, SagaStatus};
-pub use definition::{SagaDefinition, SagaDefinitionBuilder};
+pub use definition::{SagaDefinition, SagaDefinitionBuilder, SagaSignal};
+pub use error::{Aborted, SagaError};
 #[doc(inline)]
 pub use greenroom_protocols_core::saga::{
     IdempotencyKey, IdempotencyTable, LockConflict, ReceiverError, SagaConfig, SagaOutcome,
-    SemanticLocks, StepGraphError,
+    SemanticLocks, StepConfig, StepGraphError,
 };
-pub use history::{HistoryEvent, HistoryEventKind};
-pub(crate) use orchestrator_actor::OutcomeCounts;
-pub use orchestrator_actor::{ActiveSaga, SagaState};
-pub use orchestrator_handle::{Orchestrator, SagaError};
-pub(crate) use sharded::shard_of_saga;
-pub use sharded::{AnySagas, Sagas};
+pub use handle::{AnySagas, Sagas};
+pub(crate) use idempotency_keys::Executor;
+pub(crate) use input::SagaInput;
+pub use status::{ActiveSaga, FailedStep, HistoryEvent, HistoryEventKind, SagaState, WaitingStep};
+pub(crate) use step_context::{Outputs, StepWrites};
 pub use step_context::{StepContext, StepError};
-pub use store::{SagaStore, SagaStoreCommand, SagaStoreState};

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use greenroom::{Actor, ActorResult, Context, Failure};
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 
 use super::any_definition::AnyDefinition;
 use super::archive::{Archive, BATCH_LEN, FinishedSaga, Retained, Table};
-use super::orchestrator_handle::SagaError;
+use super::error::SagaError;
 
 /// How long a finished saga waits for others to share a write to the archive. No caller waits for
 /// this write.
@@ -76,7 +76,6 @@ struct Shared {
     archived: Notify,
     /// Whether the task of the archive has ended, so that the backlog no longer shrinks.
     has_failed: AtomicBool,
-    throttled: Arc<AtomicU64>,
 }
 
 /// The finished sagas that are not yet durable in the archive.
@@ -119,10 +118,6 @@ impl Backlog {
 impl Shared {
     async fn find(&self, ids: &[String]) -> Found {
         let is_full = || self.backlog.lock().by_id.len() >= MAX_BACKLOG;
-        if is_full() {
-            let count = ids.len() as u64;
-            self.throttled.fetch_add(count, Ordering::Relaxed);
-        }
         while is_full() && !self.has_failed.load(Ordering::Relaxed) {
             self.archived.notified().await;
         }
@@ -158,15 +153,13 @@ impl Shared {
 }
 
 impl<R> Retention<R> {
-    /// `throttled` counts the requests that had to wait because the archive was behind.
-    pub(super) fn new(archive: Archive, throttled: Arc<AtomicU64>) -> Self {
+    pub(super) fn new(archive: Archive) -> Self {
         let shared = Shared {
             table: archive.table.clone(),
             backlog: Mutex::default(),
             added: Notify::new(),
             archived: Notify::new(),
             has_failed: AtomicBool::new(false),
-            throttled,
         };
         Self {
             archive: Some(archive),

@@ -5,23 +5,24 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use greenroom::AskError;
 use greenroom::codec::{CodecError, Stored};
+use greenroom::{AskError, Failure};
 use greenroom_protocols_core::saga::{IdempotencyKey, ReceiverError};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::definition::SagaSignal;
 use super::input::AnyInput;
-use crate::journal::WriteBatch;
 
 /// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
 /// results of completed steps.
 pub struct StepContext<I: ?Sized> {
+    id: Arc<str>,
     input: Arc<I>,
     pub(super) key: Arc<IdempotencyKey>,
-    outputs: Arc<BTreeMap<String, Bytes>>,
+    outputs: Outputs,
     /// The prefix that qualifies step names when this step belongs to a subsaga (a saga nested in
     /// another). Empty otherwise.
     prefix: String,
@@ -30,8 +31,11 @@ pub struct StepContext<I: ?Sized> {
     pub(super) version: u32,
 }
 
-/// The journal writes to commit atomically with a step's outcome.
-pub(super) type StepWrites = Arc<Mutex<WriteBatch>>;
+/// The encoded results and signals of a saga, by the name of their step.
+pub(crate) type Outputs = Arc<BTreeMap<String, Bytes>>;
+
+/// The records to store atomically with a step's outcome, each with its keyspace and index.
+pub(crate) type StepWrites = Arc<Mutex<Vec<(u8, u64, Vec<u8>)>>>;
 
 /// The lowest journal keyspace (numbered section) that steps may write to. Lower ones are reserved
 /// for saga state.
@@ -46,6 +50,18 @@ pub enum StepError {
     /// The outcome is unknown, or the failure is transient. The step is retried.
     #[error("saga step outcome unknown: {0}")]
     Unknown(String),
+}
+
+impl StepError {
+    /// Returns a [`Refused`](Self::Refused) error.
+    pub fn refused(reason: impl fmt::Display) -> Self {
+        Self::Refused(format!("{reason:#}"))
+    }
+
+    /// Returns an [`Unknown`](Self::Unknown) error, as in `call.await.map_err(StepError::unknown)`.
+    pub fn unknown(error: impl fmt::Display) -> Self {
+        Self::Unknown(format!("{error:#}"))
+    }
 }
 
 impl From<ReceiverError> for StepError {
@@ -67,14 +83,16 @@ impl From<AskError> for StepError {
 }
 
 impl StepContext<AnyInput> {
-    pub(super) const fn new(
+    pub(crate) const fn new(
+        id: Arc<str>,
         input: Arc<AnyInput>,
         key: Arc<IdempotencyKey>,
-        outputs: Arc<BTreeMap<String, Bytes>>,
+        outputs: Outputs,
         writes: StepWrites,
         version: u32,
     ) -> Self {
         Self {
+            id,
             input,
             key,
             outputs,
@@ -87,6 +105,7 @@ impl StepContext<AnyInput> {
     pub(super) fn downcast<I: Send + Sync + 'static>(self) -> StepContext<I> {
         let input = self.input.downcast();
         StepContext {
+            id: self.id,
             input: input.expect("all versions of a definition have the same input type"),
             key: self.key,
             outputs: self.outputs,
@@ -102,6 +121,7 @@ impl<I> StepContext<I> {
     /// `input` and step names.
     pub(super) fn for_subsaga<J>(self, subsaga: &str, input: J) -> StepContext<J> {
         StepContext {
+            id: self.id,
             input: Arc::new(input),
             key: self.key,
             outputs: self.outputs,
@@ -109,6 +129,12 @@ impl<I> StepContext<I> {
             writes: self.writes,
             version: self.version,
         }
+    }
+
+    /// Returns the ID that the saga was started with.
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.id
     }
 
     /// Returns the input that the saga was started with.
@@ -122,13 +148,13 @@ impl<I> StepContext<I> {
     ///
     /// The receiver uses it to recognize retries. An actor passes it to an
     /// [`IdempotencyTable`](super::IdempotencyTable); an external service can use its text as an
-    /// idempotency key.
+    /// idempotency key. The step's compensation gets the same key.
     #[must_use]
     pub fn idempotency_key(&self) -> &IdempotencyKey {
         &self.key
     }
 
-    /// Writes `record` at `index` in `keyspace` (a numbered section) of the saga's journal,
+    /// Writes `record` at `index` in `keyspace` (a numbered section) of the saga's store,
     /// atomically with the outcome of this step.
     ///
     /// The record is stored if and only if the step completes or, when called from a compensation,
@@ -143,7 +169,7 @@ impl<I> StepContext<I> {
             (FIRST_USER_KEYSPACE..u8::MAX).contains(&keyspace),
             "keyspace {keyspace} is reserved; use one from 16 to 254"
         );
-        self.writes.lock().put(keyspace, index, record);
+        self.writes.lock().push((keyspace, index, record));
     }
 
     /// Returns the result of `step`, or `None` if there is no such step or it has not completed.
@@ -160,6 +186,18 @@ impl<I> StepContext<I> {
         step: &str,
     ) -> Result<Option<R>, CodecError> {
         self.output_of_with(step, |stored| stored.decode())
+    }
+
+    /// Returns the value of `signal`, or `None` if it has not arrived.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`output_of`](Self::output_of).
+    pub fn signal<T: Serialize + DeserializeOwned>(
+        &self,
+        signal: SagaSignal<T>,
+    ) -> Result<Option<T>, CodecError> {
+        self.output_of(signal.name())
     }
 
     /// Like [`output_of`](Self::output_of), with a migration hook. `decode` receives the result and
@@ -187,6 +225,13 @@ impl<I> StepContext<I> {
             tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
             error.in_record(format_args!("result of step {step:?}"))
         })
+    }
+}
+
+/// Treats any failure as an unknown outcome, so that the step is retried.
+impl From<Failure> for StepError {
+    fn from(failure: Failure) -> Self {
+        Self::Unknown(format!("{failure:#}"))
     }
 }
 

@@ -102,6 +102,10 @@ impl Sharding {
         system.random() ^ name ^ node.generation().number()
     }
 
+    pub(crate) fn lease_expiry(&self) -> tokio::time::Instant {
+        self.routing.lease_expiry()
+    }
+
     pub(crate) fn shard_count(&self) -> u32 {
         self.routing.config.shard_count
     }

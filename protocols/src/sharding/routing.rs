@@ -173,7 +173,7 @@ impl RoutingTable {
     }
 
     /// Returns the time at which this node's lease expires unless it is renewed.
-    fn lease_expiry(&self) -> Instant {
+    pub(super) fn lease_expiry(&self) -> Instant {
         self.started_at + self.region.lock().lease_expiry()
     }
 

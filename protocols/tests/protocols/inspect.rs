@@ -1,43 +1,53 @@
 //! The `/cluster` endpoint while the cluster changes.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::to_bytes;
 use axum::extract::Request;
 use greenroom::System;
+use greenroom::durable::EntityRuntime;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::inspect::{ClusterInfo, Inspector};
 use greenroom_protocols::journal::{JournalStore, MemoryStorage};
 use greenroom_protocols::membership::Membership;
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
-use greenroom_protocols::saga::{Orchestrator, SagaConfig, SagaDefinition, StepContext, StepError};
+use greenroom_protocols::saga::{
+    SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
+};
 use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding};
 use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
+use crate::durable::custom_store::CustomStore;
+
 /// Long enough for every state that the test checks to be reached.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
 
 /// Starts a saga that gets stuck because the compensation of its first step fails.
-async fn start_stuck_saga(system: &System, store: &JournalStore) -> Orchestrator<u8> {
+async fn start_stuck_saga(system: &System, sharding: &Sharding) -> Sagas<u8> {
     let refused = |_: StepContext<u8>| ready(Err::<(), _>(StepError::Refused("full".to_owned())));
     let unknown = |_: StepContext<u8>| ready(Err::<(), _>(StepError::Unknown("closed".to_owned())));
     let definition = SagaDefinition::builder("trips")
         .config(SagaConfig {
-            max_compensation_attempts: 1,
+            steps: StepConfig {
+                max_compensation_attempts: 1,
+                ..StepConfig::default()
+            },
             ..SagaConfig::default()
         })
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), unknown)
         .compensatable("flight", ["hotel"], refused, unknown);
     let definition = definition.build().expect("the definition is valid");
-    let orchestrator = Orchestrator::open(system, definition, store.journal(2)).await;
-    let orchestrator = orchestrator.expect("the orchestrator opens");
-    let run = timeout(SETTLE_TIME, orchestrator.run("ann's", 1)).await;
+    let runtime = EntityRuntime::new(system, sharding, Arc::new(CustomStore::default()));
+    let sagas = Sagas::open(&runtime, "trips", definition).await;
+    let sagas = sagas.expect("the sagas open");
+    let run = timeout(SETTLE_TIME, sagas.run("ann's", 1)).await;
     assert!(run.is_err(), "the saga should be stuck");
-    orchestrator
+    sagas
 }
 
 async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
@@ -58,13 +68,15 @@ async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
         .coordinator_log(&log)
         .start(system)
         .await;
-    let sharding = crate::sharding::bank::host_idle(sharding.expect("sharding starts")).await;
+    let sharding = sharding.expect("sharding starts");
+    let trips = start_stuck_saga(system, &sharding).await;
+    let sharding = crate::sharding::bank::host_idle(sharding).await;
     let bank = Pipeline::builder("bank").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
     Inspector::default()
         .membership(&membership.expect("membership starts"))
         .log("shards", &log)
         .sharding("shop", &sharding.expect("the name is free"))
-        .sagas("trips", &start_stuck_saga(system, &store).await)
+        .sagas("trips", &trips)
         .pipeline(&bank.build().expect("the pipeline is valid"))
         .pipeline(
             &Pipeline::builder("mail")
@@ -115,7 +127,8 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         let owners = &info.shards["idle"];
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
         let trips = serde_json::json!({
-            "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0, "throttled": 0
+            "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0, "throttled": 0,
+            "waiting": 0, "admission": { "limit": 16, "queued": 0, "refused": 0 }
         });
         assert_eq!(json["sagas"]["trips"], trips);
         assert_eq!(json["breakers"], serde_json::json!({ "bank": "closed" }));
@@ -134,7 +147,13 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
 
         system.shutdown().await.expect("shutdown succeeds");
         let info = get_cluster_info(&inspector).await;
-        assert_eq!(info.unresponsive, ["members", "logs.shards", "sagas.trips"]);
+        let stopped = [
+            "members",
+            "logs.shards",
+            "entities.greenroom.sagas.trips",
+            "sagas.trips",
+        ];
+        assert_eq!(info.unresponsive, stopped);
         assert!(info.members.is_empty() && info.logs.is_empty() && info.sagas.is_empty());
     });
 }

@@ -5,19 +5,21 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::join_all;
-use greenroom::System;
+use greenroom::durable::store::ReplicatedEntityStore;
 use greenroom::testkit::{self, for_seeds};
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
+use greenroom::{System, codec};
+use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::saga::{
-    HistoryEventKind, IdempotencyTable, Orchestrator, SagaConfig, SagaDefinition, SagaError,
-    SagaOutcome, StepContext, StepError,
+    Aborted, HistoryEventKind, IdempotencyTable, SagaConfig, SagaDefinition, SagaError,
+    SagaOutcome, SagaSignal, Sagas, StepConfig, StepContext, StepError,
 };
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
+
+use crate::durable::{start_log, start_runtime};
 
 /// A set of accounts that records the idempotency key of each change.
 #[derive(Clone, Default)]
@@ -65,7 +67,7 @@ impl Bank {
 }
 
 /// Defines a saga that debits ann, credits bob (at most 100 per transfer) and sends a notification.
-fn transfer_definition(bank: &Bank) -> SagaDefinition<i64> {
+fn transfer_definition(bank: &Bank) -> SagaDefinition<i64, i64> {
     let [
         debit_bank,
         refund_bank,
@@ -132,15 +134,11 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
         for (run_index, millis) in [seed, seed * 7 % 20, 600_000].into_iter().enumerate() {
             let crash_after = Duration::from_millis(millis);
             testkit::run(seed, async |system| {
-                let storage = MemoryStorage::with_disk(&disk);
-                let store = JournalStore::open(&system, "journals", storage).await;
-                let journal = store.expect("the store opens").journal(1);
-                let orchestrator =
-                    Orchestrator::open(&system, transfer_definition(&bank), journal).await;
-                let orchestrator = orchestrator.expect("the definition is unchanged");
+                let sagas = open(&system, &disk, transfer_definition(&bank)).await;
+                let sagas = sagas.expect("the definition is unchanged");
                 if run_index == 2 {
                     // Recovered sagas finish without a new client request.
-                    while !orchestrator
+                    while !sagas
                         .in_flight()
                         .await
                         .expect("the query succeeds")
@@ -151,16 +149,15 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
                     assert_eq!(bank.balance("ann") + bank.balance("bob"), 1_000);
                 }
                 let amounts = [50, 200, 70, 60, 5_000];
-                let runs =
-                    amounts.map(|amount| orchestrator.run(format!("transfer of {amount}"), amount));
+                let runs = amounts.map(|amount| sagas.run(format!("transfer of {amount}"), amount));
                 let Ok(outcomes) = timeout(crash_after, join_all(runs)).await else {
                     return;
                 };
                 for (amount, outcome) in amounts.into_iter().zip(outcomes) {
-                    let is_completed = matches!(outcome, Ok(SagaOutcome::Completed));
+                    let is_completed = matches!(outcome, Ok(Ok(1)));
                     assert_eq!(is_completed, amount <= 100, "{amount}: {outcome:?}");
                 }
-                let in_flight = orchestrator.in_flight().await.expect("the query succeeds");
+                let in_flight = sagas.in_flight().await.expect("the query succeeds");
                 assert!(in_flight.is_empty(), "{in_flight:?}");
             });
         }
@@ -169,77 +166,21 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
     });
 }
 
-#[test]
-fn in_flight_saga_resumes_only_with_its_original_definition() {
-    let disk = MemoryDisk::default();
-    let open = |step: &'static str| {
-        testkit::run(1, async |system| {
-            let store =
-                JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("the store opens").journal(1);
-            let hang = async |_| std::future::pending::<Result<(), StepError>>().await;
-            let definition = SagaDefinition::builder("waits")
-                .retriable(step, [], hang)
-                .build();
-            let orchestrator =
-                Orchestrator::open(&system, definition.expect("valid definition"), journal).await?;
-            let run = timeout(Duration::from_secs(1), orchestrator.run("one", ())).await;
-            assert!(run.is_err(), "the saga should still be in flight");
-            let in_flight = orchestrator
-                .in_flight()
-                .await
-                .expect("the query succeeds")
-                .into_iter();
-            Ok::<_, SagaError>(in_flight.map(|saga| saga.id).collect::<Vec<_>>())
-        })
-    };
-    assert_eq!(open("a").expect("the first open succeeds"), ["one"]);
-    assert_eq!(open("a").expect("the definition is unchanged"), ["one"]);
-    let error = open("b").expect_err("the definition changed").to_string();
-    let expected = "cannot resume unfinished saga \"one\": the steps of `waits` have changed \
-                    since it started";
-    assert_eq!(error, expected);
-}
-
-#[test]
-fn orchestrator_stops_on_journal_failure_and_works_after_reopen() {
-    crate::fatal::run(1, async |system| {
-        let (bank, disk) = (Bank::default(), MemoryDisk::default());
-        bank.0.lock().balances.insert("ann", 100);
-        let open = async |name: &str| {
-            let store = JournalStore::open(&system, name, MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("the store opens").journal(1);
-            Orchestrator::open(&system, transfer_definition(&bank), journal).await
-        };
-        let orchestrator = open("first").await.expect("the orchestrator opens");
-        disk.fail_next_write(false);
-        let result = orchestrator.run("one", 30).await;
-        assert!(matches!(result, Err(SagaError::Stopped)), "{result:?}");
-        let reopened = open("second").await.expect("the orchestrator reopens");
-        assert_eq!(
-            reopened.run("one", 30).await.ok(),
-            Some(SagaOutcome::Completed)
-        );
-        assert_eq!(bank.balance("ann"), 70);
-    });
-}
-
-async fn open<I>(
+/// Starts the sagas of `definition` on a node of their own, with a store on `disk`.
+pub(crate) async fn open<I, O>(
     system: &System,
     disk: &MemoryDisk,
-    definition: SagaDefinition<I>,
-) -> Result<Orchestrator<I>, SagaError>
+    definition: SagaDefinition<I, O>,
+) -> Result<Sagas<I, O>, SagaError>
 where
     I: Serialize + DeserializeOwned + Send + Sync + 'static,
 {
-    let name = format!("journals-{:x}", system.random());
-    let store = JournalStore::open(system, name, MemoryStorage::with_disk(disk)).await;
-    Orchestrator::open(
-        system,
-        definition,
-        store.expect("the store opens").journal(1),
-    )
-    .await
+    let (_, log) = start_log(system, "events", disk).await;
+    let runtime = start_runtime(system, Arc::new(ReplicatedEntityStore::new(&log))).await;
+    let sagas = Sagas::open(&runtime, "trips", definition).await?;
+    // Waits for the partitions.
+    sagas.in_flight().await?;
+    Ok(sagas)
 }
 
 async fn succeed(_: StepContext<u8>) -> Result<(), StepError> {
@@ -251,50 +192,27 @@ async fn hang(_: StepContext<u8>) -> Result<(), StepError> {
 }
 
 #[test]
-fn history_reports_a_corrupt_record() {
-    testkit::run(1, async |system| {
-        let book = async |step: StepContext<u8>| match step.input() {
-            0 => hang(step).await,
-            _ => Ok(()),
-        };
-        let definition = SagaDefinition::builder("trip").compensatable("hotel", [], book, succeed);
-        let disk = MemoryDisk::default();
-        let orchestrator = open(&system, &disk, definition.build().unwrap())
-            .await
-            .unwrap();
-        orchestrator.run("finished", 1).await.unwrap();
-        let run = timeout(Duration::from_secs(5), orchestrator.run("running", 0));
-        run.await.unwrap_err();
-        for (id, keyspace) in [("running", 1), ("finished", 5)] {
-            assert!(disk.flip_bit(RecordKey::new("1", keyspace, 0)));
-            let history = orchestrator.history(id).await;
-            assert!(matches!(history, Err(SagaError::Journal(_))), "{history:?}");
-        }
-    });
-}
-
-#[test]
 fn cancelled_saga_is_compensated_and_recorded_in_history() {
     testkit::run(1, async |system| {
         let definition = SagaDefinition::builder("trip")
             .compensatable("hotel", [], succeed, succeed)
             .compensatable("flight", ["hotel"], hang, succeed);
         let definition = definition.build().expect("the definition is valid");
-        let orchestrator = open(&system, &MemoryDisk::default(), definition)
+        let sagas = open(&system, &MemoryDisk::default(), definition)
             .await
-            .expect("the orchestrator opens");
-        let run = timeout(Duration::from_secs(1), orchestrator.run("ann's", 1)).await;
+            .expect("the sagas open");
+        let run = timeout(Duration::from_secs(1), sagas.run("ann's", 1)).await;
         assert!(run.is_err(), "the saga should still be in flight");
-        assert!(orchestrator.cancel("ann's").await.expect("cancel succeeds"));
+        assert!(sagas.cancel("ann's").await.expect("cancel succeeds"));
         assert_eq!(
-            orchestrator.run("ann's", 1).await.ok(),
-            Some(SagaOutcome::Compensated)
+            sagas.run("ann's", 1).await.ok(),
+            Some(Err(Aborted::Cancelled))
         );
         assert!(
-            !orchestrator.cancel("ann's").await.expect("cancel succeeds"),
+            !sagas.cancel("ann's").await.expect("cancel succeeds"),
             "a finished saga cannot be cancelled"
         );
-        let history = orchestrator.history("ann's").await.expect("history loads");
+        let history = sagas.history("ann's").await.expect("history loads");
         let history = history
             .expect("the saga has a history")
             .into_iter()
@@ -304,17 +222,14 @@ fn cancelled_saga_is_compensated_and_recorded_in_history() {
             HistoryEventKind::StepStarted(hotel()),
             HistoryEventKind::StepCompleted(hotel()),
             HistoryEventKind::StepStarted(flight()),
-            HistoryEventKind::Cancelled,
+            HistoryEventKind::AbortRequested(Aborted::Cancelled),
             HistoryEventKind::CompensationStarted,
             HistoryEventKind::StepCompensated(flight()),
             HistoryEventKind::StepCompensated(hotel()),
             HistoryEventKind::Finished(SagaOutcome::Compensated),
         ];
         assert_eq!(history.collect::<Vec<_>>(), expected);
-        assert_eq!(
-            orchestrator.history("bob's").await.expect("history loads"),
-            None
-        );
+        assert_eq!(sagas.history("bob's").await.expect("history loads"), None);
     });
 }
 
@@ -324,10 +239,10 @@ fn older_sagas_resume_with_the_previous_definition() {
     let old = || SagaDefinition::builder("trip").compensatable("hotel", [], hang, succeed);
     let old = || old().build().expect("the definition is valid");
     testkit::run(1, async |system| {
-        let orchestrator = open(&system, &disk, old())
+        let sagas = open(&system, &disk, old())
             .await
             .expect("the journal is empty");
-        let run = timeout(Duration::from_secs(1), orchestrator.run("ann's", 1)).await;
+        let run = timeout(Duration::from_secs(1), sagas.run("ann's", 1)).await;
         assert!(run.is_err(), "the saga should still be in flight");
     });
     testkit::run(2, async |system| {
@@ -336,20 +251,17 @@ fn older_sagas_resume_with_the_previous_definition() {
             .build()
             .expect("valid definition")
             .with_previous_version(old());
-        let orchestrator = open(&system, &disk, new)
+        let sagas = open(&system, &disk, new)
             .await
             .expect("both versions are known");
-        let in_flight = orchestrator.in_flight().await.expect("the query succeeds");
+        let in_flight = sagas.in_flight().await.expect("the query succeeds");
         assert_eq!(in_flight[0].id, "ann's");
-        assert!(orchestrator.cancel("ann's").await.expect("cancel succeeds"));
+        assert!(sagas.cancel("ann's").await.expect("cancel succeeds"));
         assert_eq!(
-            orchestrator.run("ann's", 1).await.ok(),
-            Some(SagaOutcome::Compensated)
+            sagas.run("ann's", 1).await.ok(),
+            Some(Err(Aborted::Cancelled))
         );
-        assert_eq!(
-            orchestrator.run("bob's", 1).await.ok(),
-            Some(SagaOutcome::Completed)
-        );
+        assert_eq!(sagas.run("bob's", 1).await.ok(), Some(Ok(())));
     });
 }
 
@@ -390,11 +302,12 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
             .subsaga("travel", [], travel, String::len)
             .pivot("payment", ["travel"], refuse, refuse);
         let trip = trip.build().expect("the definition is valid");
-        let orchestrator = open(&system, &MemoryDisk::default(), trip)
+        let sagas = open(&system, &MemoryDisk::default(), trip)
             .await
-            .expect("the orchestrator opens");
-        let outcome = orchestrator.run("one", "ann".to_owned()).await;
-        assert_eq!(outcome.ok(), Some(SagaOutcome::Compensated));
+            .expect("the sagas open");
+        let outcome = sagas.run("one", "ann".to_owned()).await;
+        let (step, reason) = ("payment".to_owned(), "no".to_owned());
+        assert_eq!(outcome.ok(), Some(Err(Aborted::Refused { step, reason })));
         let expected = [
             "book travel/flight 3",
             "cancel travel/seats 3",
@@ -404,65 +317,60 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
     });
 }
 
-/// A step receiver that deduplicates bookings with an idempotency table.
-#[derive(Default)]
-struct Hotel {
-    booked: u32,
-    idempotency: IdempotencyTable<u32>,
-}
-
 #[test]
-fn replaced_orchestrator_is_fenced_by_idempotency_table() {
+fn sagas_that_wait_or_retry_do_not_stop_the_pruning_of_idempotency_tables() {
+    const PAID: SagaSignal<()> = SagaSignal::new("paid");
     testkit::run(1, async |system| {
-        let (disk, hotel) = (
-            MemoryDisk::default(),
-            Arc::new(tokio::sync::Mutex::new(Hotel::default())),
-        );
-        let definition = |crash_after| {
-            let hotel = Arc::clone(&hotel);
-            let wait = move |_: StepContext<u8>| sleep(crash_after).map(Ok::<_, StepError>);
-            let book = move |ctx: StepContext<u8>| {
-                let hotel = Arc::clone(&hotel);
+        // The idempotency table, and the number of reservations.
+        let stock = Arc::new(tokio::sync::Mutex::new((IdempotencyTable::default(), 0)));
+        let step = |is_release: bool| {
+            let stock = Arc::clone(&stock);
+            move |step: StepContext<u32>| {
+                let stock = Arc::clone(&stock);
                 async move {
-                    let Hotel {
-                        booked,
-                        idempotency,
-                    } = &mut *hotel.lock().await;
-                    let book = async {
-                        *booked += 1;
-                        Ok(*booked)
+                    let ((table, reserved), key) =
+                        (&mut *stock.lock().await, step.idempotency_key());
+                    let mut add = |count: i32| {
+                        *reserved += count;
+                        Ok(())
                     };
-                    Ok::<_, StepError>(
-                        idempotency
-                            .execute_once(ctx.idempotency_key(), book)
-                            .await?,
-                    )
+                    match (is_release, step.input()) {
+                        (true, _) => table.compensate(key, |_| ready(add(-1))).await?,
+                        (false, ..65) => return Err(StepError::unknown("not yet")),
+                        (false, _) => table.execute_once(key, async { add(1) }).await?,
+                    }
+                    Ok(())
                 }
-            };
-            let definition =
-                SagaDefinition::builder("trip").compensatable("wait", [], wait, succeed);
-            definition
-                .retriable("book", ["wait"], book)
-                .build()
-                .expect("the definition is valid")
+            }
         };
-        let first = open(&system, &disk, definition(Duration::from_secs(5)))
-            .await
-            .expect("the orchestrator opens");
-        let unfinished = timeout(Duration::from_secs(1), first.run("ann's", 1)).await;
-        assert!(unfinished.is_err(), "the saga should still be in flight");
-        // The first orchestrator does not know that it has been replaced, and keeps running.
-        let other = System::new("other");
-        let second = open(&other, &disk, definition(Duration::ZERO))
-            .await
-            .expect("the definition is unchanged");
-        assert_eq!(
-            second.run("ann's", 1).await.ok(),
-            Some(SagaOutcome::Completed)
-        );
-        let stale = timeout(Duration::from_secs(60), first.run("ann's", 1)).await;
-        assert!(stale.is_err(), "expected to be fenced: {stale:?}");
-        assert_eq!(hotel.lock().await.booked, 1);
+        let order = SagaDefinition::builder("order")
+            .compensatable("reserve", [], step(false), step(true))
+            .wait_for(PAID, ["reserve"], Duration::from_secs(3_600));
+        let orders = open(&system, &MemoryDisk::default(), order.build().unwrap()).await;
+        let (orders, mut sizes) = (orders.unwrap(), Vec::new());
+        for order in 0..1_065 {
+            orders.start(order.to_string(), order).await.unwrap();
+            if order >= 65 && order % 2 == 0 {
+                orders.signal(order.to_string(), PAID, ()).await.unwrap();
+            }
+            if order % 500 == 64 {
+                sizes.push(codec::encode(1, &stock.lock().await.0).unwrap().len());
+            }
+        }
+        assert_eq!(orders.in_flight().await.unwrap().len(), 65);
+        assert!(sizes[2] < sizes[1] * 5 / 4, "{sizes:?}");
+
+        // The table has forgotten these reservations, and still releases each once.
+        let waiting = orders.waiting("", usize::MAX).await.unwrap();
+        assert_eq!((waiting.len(), stock.lock().await.1), (500, 1_000));
+        for saga in waiting {
+            assert!(orders.cancel(&saga.id).await.unwrap());
+            assert_eq!(
+                orders.result(saga.id).await.unwrap(),
+                Err(Aborted::Cancelled)
+            );
+        }
+        assert_eq!(stock.lock().await.1, 500);
     });
 }
 
@@ -481,8 +389,11 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
             panic!("deliberate panic in the flight step")
         };
         let config = SagaConfig {
-            max_attempts: 2,
-            max_compensation_attempts: 2,
+            steps: StepConfig {
+                max_attempts: 2,
+                max_compensation_attempts: 2,
+                ..StepConfig::default()
+            },
             ..SagaConfig::default()
         };
         let definition = SagaDefinition::builder("trip")
@@ -490,20 +401,20 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
             .compensatable("hotel", [], succeed, compensate)
             .compensatable("flight", ["hotel"], panicking_step, succeed);
         let definition = definition.build().expect("the definition is valid");
-        let orchestrator = open(&system, &MemoryDisk::default(), definition)
+        let sagas = open(&system, &MemoryDisk::default(), definition)
             .await
-            .expect("the orchestrator opens");
-        let run = timeout(Duration::from_secs(10), orchestrator.run("ann's", 1)).await;
+            .expect("the sagas open");
+        let run = timeout(Duration::from_secs(10), sagas.run("ann's", 1)).await;
         assert!(run.is_err(), "the saga should be stuck");
-        let in_flight = orchestrator.in_flight().await.expect("the query succeeds");
+        let in_flight = sagas.in_flight().await.expect("the query succeeds");
         assert_eq!(in_flight[0].failed_compensations, ["hotel"]);
         *is_repaired.lock() = true;
-        assert!(orchestrator.resume("ann's").await.expect("resume succeeds"));
-        assert_eq!(
-            orchestrator.run("ann's", 1).await.ok(),
-            Some(SagaOutcome::Compensated)
-        );
-        let other = orchestrator.run("ann's", 2).await;
+        assert!(sagas.resume("ann's").await.expect("resume succeeds"));
+        let aborted = sagas.run("ann's", 1).await.unwrap().unwrap_err();
+        let expected = "step `flight` failed too often: ";
+        assert!(aborted.to_string().starts_with(expected), "{aborted}");
+        assert!(aborted.to_string().contains("deliberate panic"));
+        let other = sagas.run("ann's", 2).await;
         assert!(matches!(other, Err(SagaError::DuplicateId)), "{other:?}");
     });
 }
@@ -521,13 +432,13 @@ fn cancel_and_resume_wait_for_a_full_mailbox() {
             let orders = orders.clone();
             tokio::spawn(async move {
                 match index % 2 {
-                    0 => orders.cancel("a").await,
+                    0 => orders.cancel("a").await.map(|is_cancelled| !is_cancelled),
                     _ => orders.resume("a").await,
                 }
             })
         });
-        for is_running in join_all(requests).await {
-            assert!(is_running.unwrap().unwrap());
+        for is_as_expected in join_all(requests).await {
+            assert!(is_as_expected.unwrap().unwrap());
         }
     });
 }

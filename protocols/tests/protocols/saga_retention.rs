@@ -1,19 +1,15 @@
-//! The retention of finished sagas, by orchestrators and by choreography services.
+//! The retention of finished sagas, by choreography services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::System;
 use greenroom::testkit::{self, for_seeds};
-use greenroom_protocols::inspect::Inspector;
-use greenroom_protocols::journal::{
-    Journal, JournalStore, MemoryDisk, MemoryStorage, RecordKey, Storage, StorageError, WriteOp,
-};
+use greenroom_protocols::journal::{Journal, JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::saga::{
-    Choreography, Orchestrator, SagaConfig, SagaDefinition, SagaError, SagaOutcome, StepContext,
+    Choreography, SagaConfig, SagaDefinition, SagaError, SagaOutcome, StepContext,
 };
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -21,14 +17,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Clone, Copy)]
-enum Style {
-    Orchestration,
-    Choreography,
-}
-
-const STYLES: [Style; 2] = [Style::Orchestration, Style::Choreography];
 
 trait Input: Serialize + DeserializeOwned + Send + Sync + 'static {
     fn order(&self) -> u64;
@@ -48,11 +36,8 @@ struct Shop {
     payments: Arc<Mutex<BTreeMap<u64, BTreeSet<String>>>>,
 }
 
-enum Orders<I: Input> {
-    Orchestrator(Orchestrator<I>),
-    /// The services that take the order and the payment.
-    Services([Choreography<I>; 2]),
-}
+/// The services that take the order and the payment.
+struct Orders<I>([Choreography<I>; 2]);
 
 impl Shop {
     fn with_retention(retention: Duration, history_retention: Duration) -> Self {
@@ -86,7 +71,7 @@ impl Shop {
     }
 
     /// Returns the sagas, and the journal of the component that pays.
-    async fn open<I: Input>(&self, system: &System, style: Style) -> (Orders<I>, Journal) {
+    async fn open<I: Input>(&self, system: &System) -> (Orders<I>, Journal) {
         let storage = MemoryStorage::with_disk(&self.disk);
         let store = JournalStore::open(system, "journals", storage).await;
         let store = store.expect("the store opens");
@@ -95,13 +80,7 @@ impl Shop {
                 Choreography::open(system, self.definition(), [step], store.journal(step));
             service.await.expect("the service opens")
         };
-        let orders = match style {
-            Style::Orchestration => {
-                let orders = Orchestrator::open(system, self.definition(), store.journal("pay"));
-                Orders::Orchestrator(orders.await.expect("the orchestrator opens"))
-            }
-            Style::Choreography => Orders::Services([service("take").await, service("pay").await]),
-        };
+        let orders = Orders([service("take").await, service("pay").await]);
         (orders, store.journal("pay"))
     }
 
@@ -112,10 +91,7 @@ impl Shop {
 
 impl<I: Input> Orders<I> {
     async fn run(&self, id: u64, input: I) -> Result<SagaOutcome, SagaError> {
-        match self {
-            Self::Orchestrator(orders) => orders.run(id.to_string(), input).await,
-            Self::Services(services) => services[id as usize % 2].run(id.to_string(), input).await,
-        }
+        self.0[id as usize % 2].run(id.to_string(), input).await
     }
 }
 
@@ -128,7 +104,7 @@ impl Orders<u64> {
     }
 }
 
-/// Counts the records that a start reads, and those of the IDs, the histories and the time index.
+/// Counts the records that a start reads, and those of the IDs, the inputs and the time index.
 async fn record_counts(journal: &Journal) -> [usize; 4] {
     let count = async |keyspace| {
         journal
@@ -153,66 +129,58 @@ fn many_other_sagas_do_not_evict_an_id() {
 }
 
 fn repeat_ids_after(count: u64) {
-    for style in STYLES {
-        let shop = Shop::default();
-        testkit::run(1, async |system| {
-            let (orders, journal) = shop.open(&system, style).await;
-            for first in (0..count).step_by(200) {
-                orders.complete(first..first + 200).await;
-            }
-            orders.complete(0..200).await;
-            sleep(10 * SECOND).await;
-            assert_eq!(record_counts(&journal).await[0], 0, "{style:?}");
-        });
-        testkit::run(2, async |system| {
-            let (orders, _) = shop.open(&system, style).await;
-            // More requests than one lookup takes.
-            orders.complete((0..2_400).map(|it| it % count)).await;
-            let other_input = orders.run(0, 1).await;
-            assert!(matches!(other_input, Err(SagaError::DuplicateId)));
-        });
-        assert!((0..count).all(|it| shop.payments(it) == 1), "{style:?}");
-    }
+    let shop = Shop::default();
+    testkit::run(1, async |system| {
+        let (orders, journal) = shop.open(&system).await;
+        for first in (0..count).step_by(200) {
+            orders.complete(first..first + 200).await;
+        }
+        orders.complete(0..200).await;
+        sleep(10 * SECOND).await;
+        assert_eq!(record_counts(&journal).await[0], 0);
+    });
+    testkit::run(2, async |system| {
+        let (orders, _) = shop.open(&system).await;
+        // More requests than one lookup takes.
+        orders.complete((0..2_400).map(|it| it % count)).await;
+        let other_input = orders.run(0, 1).await;
+        assert!(matches!(other_input, Err(SagaError::DuplicateId)));
+    });
+    assert!((0..count).all(|it| shop.payments(it) == 1));
 }
 
 #[test]
 fn sagas_expire_by_time_across_restarts() {
-    for style in STYLES {
-        let shop = Shop::with_retention(1_000 * SECOND, 100 * SECOND);
-        // Each process runs for less than the retention period, and only the first has new sagas.
-        for (uptime, has_ids, has_history) in [
-            (90, true, true),
-            (300, true, false),
-            (300, true, false),
-            (300, true, false),
-            (300, false, false),
-        ] {
-            testkit::run(1, async |system| {
-                let (orders, journal) = shop.open(&system, style).await;
-                orders.complete(0..50).await;
-                sleep(uptime * SECOND).await;
-                let exist = record_counts(&journal).await.map(|count| count > 0);
-                assert_eq!(exist, [false, has_ids, has_history, has_ids], "{style:?}");
-                if let Orders::Orchestrator(orders) = orders {
-                    let history = orders.history("7").await.unwrap();
-                    assert_eq!(history.map(|it| it.len()), has_history.then_some(5));
-                }
-            });
-            assert!((0..50).all(|it| shop.payments(it) == 1), "{style:?}");
-        }
-        // The journal has no saga left, but the new ones must still get new keys.
+    let shop = Shop::with_retention(1_000 * SECOND, 100 * SECOND);
+    // Each process runs for less than the retention period, and only the first has new sagas.
+    for (uptime, has_ids, has_history) in [
+        (90, true, true),
+        (300, true, false),
+        (300, true, false),
+        (300, true, false),
+        (300, false, false),
+    ] {
         testkit::run(1, async |system| {
-            shop.open(&system, style).await.0.complete(0..50).await;
+            let (orders, journal) = shop.open(&system).await;
+            orders.complete(0..50).await;
+            sleep(uptime * SECOND).await;
+            let exist = record_counts(&journal).await.map(|count| count > 0);
+            assert_eq!(exist, [false, has_ids, has_history, has_ids]);
         });
-        assert!((0..50).all(|it| shop.payments(it) == 2), "{style:?}");
+        assert!((0..50).all(|it| shop.payments(it) == 1));
     }
+    // The journal has no saga left, but the new ones must still get new keys.
+    testkit::run(1, async |system| {
+        shop.open(&system).await.0.complete(0..50).await;
+    });
+    assert!((0..50).all(|it| shop.payments(it) == 2));
 }
 
 #[test]
 fn expiry_keeps_up_and_spares_younger_sagas() {
     let shop = Shop::with_retention(100 * SECOND, Duration::MAX);
     testkit::run(1, async |system| {
-        let (orders, journal) = shop.open(&system, Style::Orchestration).await;
+        let (orders, journal) = shop.open(&system).await;
         // More sagas and more batches than one write expires.
         for first in (0..2_000).step_by(50) {
             orders.complete(first..first + 50).await;
@@ -231,10 +199,9 @@ fn expiry_keeps_up_and_spares_younger_sagas() {
 fn repeated_ids_run_once_across_crashes() {
     for_seeds(0..20, |seed| {
         let shop = Shop::with_retention(Duration::MAX, Duration::ZERO);
-        let style = STYLES[seed as usize % 2];
         for process in 0..4 {
             testkit::run(seed * 4 + process, async |system| {
-                let (orders, _) = shop.open(&system, style).await;
+                let (orders, _) = shop.open(&system).await;
                 // Requests meet sagas that are starting, running, just finished and archived.
                 let client = async |_| {
                     sleep(SECOND / 200 * (system.random() % 500) as u32).await;
@@ -275,71 +242,17 @@ fn archived_saga_is_recognized_after_a_compatible_change_of_its_input() {
         }
     }
 
-    for style in STYLES {
-        let shop = Shop::default();
-        testkit::run(1, async |system| {
-            let (orders, _) = shop.open(&system, style).await;
-            orders.run(1, Old { order: 1 }).await.unwrap();
-            sleep(10 * SECOND).await;
-        });
-        testkit::run(2, async |system| {
-            let (orders, _) = shop.open(&system, style).await;
-            orders.run(1, New { order: 1, tip: 0 }).await.unwrap();
-            let other_input = orders.run(1, New { order: 1, tip: 5 }).await;
-            assert!(matches!(other_input, Err(SagaError::DuplicateId)));
-        });
-        assert_eq!(shop.payments(1), 1, "{style:?}");
-    }
-}
-
-/// A storage that ignores the writes of the archive, so that finished sagas accumulate.
-struct WithoutArchive(MemoryStorage);
-
-impl Storage for WithoutArchive {
-    const BLOCKING: bool = false;
-
-    fn write(&mut self, mut ops: Vec<WriteOp>) -> Result<(), StorageError> {
-        ops.retain(|op| matches!(op, WriteOp::Put(key, _) if !(3..=6).contains(&key.keyspace)));
-        self.0.write(ops)
-    }
-
-    fn read(
-        &mut self,
-        keys: RangeInclusive<RecordKey>,
-        max_bytes: usize,
-    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
-        self.0.read(keys, max_bytes)
-    }
-}
-
-#[test]
-fn requests_wait_while_the_archive_is_behind() {
     let shop = Shop::default();
     testkit::run(1, async |system| {
-        let storage = WithoutArchive(MemoryStorage::with_disk(&shop.disk));
-        let store = JournalStore::open(&system, "journals", storage).await;
-        let orders = Orchestrator::open(&system, shop.definition(), store.unwrap().journal("pay"));
-        let orders = Orders::Orchestrator(orders.await.unwrap());
-        for first in (0..5_200).step_by(100) {
-            orders.complete(first..first + 100).await;
-        }
+        let (orders, _) = shop.open(&system).await;
+        orders.run(1, Old { order: 1 }).await.unwrap();
+        sleep(10 * SECOND).await;
     });
     testkit::run(2, async |system| {
-        let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&shop.disk));
-        let journal = store.await.unwrap().journal("pay");
-        let (order, claimed) = (shop.definition::<u64>(), journal.clone());
-        // The runtime would poll this future only after the archive has caught up, unlike a task.
-        let client = tokio::spawn(async move {
-            let orders = Orchestrator::open(&system, order, claimed).await.unwrap();
-            orders.run("5199", 5_199).await.unwrap();
-            orders
-        });
-        let orders = client.await.unwrap();
-        let info = Inspector::default().sagas("orders", &orders);
-        assert_eq!(info.snapshot().await.sagas["orders"].throttled, 1);
-        sleep(2 * SECOND).await;
-        assert_eq!(record_counts(&journal).await[0], 0);
-        assert_eq!(orders.history("0").await.unwrap().unwrap().len(), 5);
+        let (orders, _) = shop.open(&system).await;
+        orders.run(1, New { order: 1, tip: 0 }).await.unwrap();
+        let other_input = orders.run(1, New { order: 1, tip: 5 }).await;
+        assert!(matches!(other_input, Err(SagaError::DuplicateId)));
     });
-    assert!((0..5_200).all(|it| shop.payments(it) == 1));
+    assert_eq!(shop.payments(1), 1);
 }

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::cluster::Cluster;
 use greenroom::journal::{JournalError, RecordKey};
-use greenroom::saga::{Orchestrator, Sagas};
+use greenroom::saga::{Choreography, Sagas};
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
@@ -28,8 +28,6 @@ const TABLES: [&str; 4] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     Partition,
-    /// A partition whose journal had failed, so that it claims the journal again before it writes.
-    ReopenedPartition,
     NodeJournal,
     ActiveEntity,
     /// An entity that is not in memory, so that it reads before it writes.
@@ -38,7 +36,7 @@ enum Scenario {
 
 enum Component {
     Sagas(Sagas<u64>),
-    Orchestrator(Orchestrator<u64>),
+    Choreography(Choreography<u64>),
     Entity(Counters),
 }
 
@@ -57,13 +55,11 @@ impl Shop {
         let builder = builder.cluster_name(format!("{scenario:?}"));
         let cluster = start(builder.postgres(server.connection_string())).await;
         let component = match scenario {
-            Scenario::Partition | Scenario::ReopenedPartition => {
-                Component::Sagas(services.orders(&cluster, 1).await)
-            }
+            Scenario::Partition => Component::Sagas(services.orders(&cluster, 1).await),
             Scenario::NodeJournal => {
-                let (order, journal) = (services.definition("n1", 1), cluster.journal("orders"));
-                let orders = Orchestrator::open(cluster.system(), order, journal).await;
-                Component::Orchestrator(orders.expect("the orchestrator opens"))
+                let (order, steps) = (services.definition("n1", 1), ["reserve", "pay", "ship"]);
+                let orders = cluster.choreography("orders", order, &steps).await;
+                Component::Choreography(orders.expect("the service starts"))
             }
             Scenario::ActiveEntity | Scenario::InactiveEntity => {
                 Component::Entity(counters(&cluster).await)
@@ -85,7 +81,7 @@ impl Shop {
         let order = (0..).filter(is_first).nth(index).expect("a matching ID");
         match &self.component {
             Component::Sagas(orders) => orders.run(order.to_string(), order).await.is_ok(),
-            Component::Orchestrator(orders) => orders.run(order.to_string(), order).await.is_ok(),
+            Component::Choreography(orders) => orders.run(order.to_string(), order).await.is_ok(),
             Component::Entity(counters) => {
                 let is_active = self.scenario == Scenario::ActiveEntity;
                 let key = if is_active { 0 } else { index };
@@ -117,17 +113,10 @@ impl Shop {
         for index in 2..5 {
             assert!(self.write(index).await, "{scenario:?}");
         }
-        if scenario == Scenario::ReopenedPartition {
-            let refuse = "ADD CONSTRAINT broken CHECK (false) NOT VALID";
-            execute(format!("ALTER TABLE greenroom_owners {refuse}")).await;
-            let write = timeout(Duration::from_secs(1), self.write(5)).await;
-            assert!(write.is_err() && !self.has_failed());
-        }
         let restore = TABLES.map(|it| format!("DELETE FROM {it}; INSERT INTO {it} TABLE old_{it}"));
-        let repair = "ALTER TABLE greenroom_owners DROP CONSTRAINT IF EXISTS broken";
         // Entities also write in the background, and lock their shards first.
         let lock = "LOCK greenroom_shards IN EXCLUSIVE MODE";
-        execute(format!("{lock}; {repair}; {}", restore.join(";"))).await;
+        execute(format!("{lock}; {}", restore.join(";"))).await;
     }
 
     async fn assert_stops(&self) {
@@ -171,7 +160,6 @@ async fn lost_writes_are_fatal_and_an_outage_is_not() {
     let server = Server::start_with_options("-c fsync=off").expect("PostgreSQL is installed");
     let scenarios = [
         Scenario::Partition,
-        Scenario::ReopenedPartition,
         Scenario::NodeJournal,
         Scenario::ActiveEntity,
         Scenario::InactiveEntity,

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use greenroom::System;
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::journal::WriteBatch;
+use greenroom::journal::{JournalStore, PostgresStorage, WriteBatch};
+use greenroom::postgres::Postgres;
+use greenroom::saga::SagaDefinition;
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -115,6 +118,31 @@ async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
+async fn journals_of_sagas_in_the_former_format_are_refused() {
+    let (server, dir) = (server(), TempDir::new().unwrap());
+    let url = server.connection_string();
+    let postgres = Postgres::new(&url).unwrap().schema("greenroom_shop");
+    let (system, storage) = (
+        System::new("former"),
+        PostgresStorage::open(&postgres).await,
+    );
+    let journals = JournalStore::open(&system, "journals", storage.unwrap()).await;
+    let journal = journals.unwrap().journal("greenroom/sagas/orders/0");
+    journal.claim("sagas").await.unwrap();
+    system.shutdown().await.unwrap();
+
+    let cluster = start(node(dir.path(), "shop").postgres(&url)).await;
+    let order = SagaDefinition::<u32>::builder("order").retriable("ship", [], async |_| Ok(()));
+    let error = cluster
+        .sagas("orders", order.build().unwrap())
+        .await
+        .unwrap_err();
+    assert_contains(&error.to_string(), &["an earlier release", "unchanged"]);
+    stop(&cluster).await;
+}
+
+#[tokio::test]
+#[ignore = "requires PostgreSQL"]
 async fn changing_the_storage_is_refused() {
     let (server, dir) = (server(), TempDir::new().unwrap());
     let url = server.connection_string();
@@ -144,25 +172,24 @@ async fn changing_the_storage_is_refused() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn archived_sagas_are_found_and_expire() {
+async fn finished_sagas_are_found_after_a_restart_and_then_leave_no_rows() {
     let server = server();
     let dir = TempDir::new().unwrap();
     let mut services = Services::default();
-    // The last process expires everything as soon as it starts.
-    for retention in [None, None, Some(Duration::ZERO)] {
-        let builder = node(dir.path(), "shop");
-        let cluster = start(builder.postgres(server.connection_string())).await;
+    let builder = || node(dir.path(), "shop").postgres(server.connection_string());
+    for (retention, numbers) in [(None, 0..40), (None, 0..40), (Some(Duration::ZERO), 40..80)] {
+        let cluster = start(builder()).await;
         services.retention = retention;
         let orders = services.orders(&cluster, 1).await;
-        if retention.is_none() {
-            let runs = (0..40).map(|order| orders.run(order.to_string(), order));
-            assert!(join_all(runs).await.iter().all(Result::is_ok));
-        }
-        let is_empty = async |keyspace| orders.records(keyspace).await.unwrap().is_empty();
-        eventually("the sagas are archived or have expired", async || {
-            is_empty(0).await && is_empty(4).await == retention.is_some()
-        })
-        .await;
+        let runs = numbers.map(|order| orders.run(order.to_string(), order));
+        assert!(join_all(runs).await.iter().all(Result::is_ok));
+        // The outcomes and the logs, whose keys have the byte 0xff after the ID.
+        let query = r"SELECT DISTINCT split_part(encode(key, 'escape'), '\377', 1)
+            FROM greenroom_shop.greenroom_records WHERE get_byte(key || '\x0000', 2) = 3
+            AND get_byte(key, 0) = 7";
+        let client = connect(&server).await;
+        let has_expired = async || client.query(query, &[]).await.unwrap().len() == 40;
+        eventually("only the retained sagas have rows", has_expired).await;
         stop(&cluster).await;
     }
     services.check();

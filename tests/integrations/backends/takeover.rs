@@ -74,13 +74,6 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     let nodes = join_all(VOTERS.map(|name| start(deployment.builder(name).postgres(&url)))).await;
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
     start_all(&orders[0], 0..40).await;
-    assert!(
-        !nodes[0]
-            .inspect()
-            .await
-            .logs
-            .contains_key("greenroom.sagas")
-    );
 
     let (process, builder) = (Process::new(), deployment.builder("n4").postgres(&url));
     let remote = services.clone();
@@ -93,9 +86,8 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
 
     // A former owner that resumes just before its claim fences the rightful one, which must
     // recover instead of ending its system.
-    let claim = "UPDATE greenroom_greenroom.greenroom_owners SET sequence = sequence + 1, epoch = 0
-        WHERE name IN (SELECT 'journal ' || to_hex(journal # (1::bigint << 63))
-            FROM greenroom_greenroom.greenroom_journal WHERE keyspace = 2)";
+    let claim = "UPDATE greenroom_greenroom.greenroom_shards SET token = ~token
+        WHERE entity_type = 'greenroom.sagas.orders'";
     assert!(connect(&server).await.execute(claim, &[]).await.unwrap() > 1);
     server.kill();
     server.start_process();

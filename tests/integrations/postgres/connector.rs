@@ -8,7 +8,7 @@ use greenroom::durable::store::{PostgresEntityStore, run_conformance_suite};
 use greenroom::journal::{Journal, JournalError, JournalStore, PostgresStorage, WriteBatch};
 use greenroom::postgres::Postgres;
 use greenroom::remote::TestCa;
-use greenroom::saga::{Orchestrator, SagaDefinition, SagaOutcome};
+use greenroom::saga::{Choreography, SagaDefinition, SagaOutcome};
 use greenroom::two_phase::{
     Coordinator, Decision, Participant, ParticipantKey, ParticipantRecord, PostgresResource,
     ResourceManager, SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
@@ -135,17 +135,22 @@ async fn sagas_and_coordinators_resume_after_a_server_crash() -> ActorResult {
     let definition = SagaDefinition::<u32>::builder("order")
         .retriable("ship", [], async |_| Ok(()))
         .build()?;
-    let orchestrator =
-        Orchestrator::open(&shop.system, definition, shop.store.journal("orders")).await?;
+    let service = Choreography::open(
+        &shop.system,
+        definition,
+        ["ship"],
+        shop.store.journal("orders"),
+    )
+    .await?;
     shop.insert(1, "").await?;
     server.kill();
     assert!(
-        timeout(Duration::from_millis(500), orchestrator.run("1", 1))
+        timeout(Duration::from_millis(500), service.run("1", 1))
             .await
             .is_err()
     );
     server.start_process();
-    assert_eq!(orchestrator.run("1", 1).await?, SagaOutcome::Completed);
+    assert_eq!(service.run("1", 1).await?, SagaOutcome::Completed);
     shop.insert(2, "").await?;
     wait_for_count(&connect(&server).await?, COUNT_ITEMS, 4).await
 }

@@ -1,56 +1,141 @@
-//! Retry, timeout and retention configuration for sagas.
+//! The retry limits, timeouts and retention periods of sagas.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::step_graph::StepGraph;
 use crate::exponential_backoff;
 
-/// Retry limits, timeouts and retention periods of a saga.
+/// The retry limits and the timeout of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SagaConfig {
-    /// The delay before the first retry. It doubles with each attempt, up to 1,024 times this
-    /// value. Default: 100 ms.
+pub struct StepConfig {
+    /// The delay before the first retry. It doubles with each attempt. Default: 100 ms.
     pub initial_backoff: Duration,
+    /// The longest delay before a retry. Default: 100 s.
+    pub max_backoff: Duration,
     /// The number of attempts with an unknown outcome after which a compensatable step is abandoned
     /// and the saga compensates. For the pivot (the irreversible step), the saga instead asks the
-    /// receiver to return the result, or to refuse the step permanently if it never executed.
-    /// Default: 10, which is about a minute of backoff.
+    /// receiver to return the result, or to refuse the step permanently if it never executed. A
+    /// retriable step has no limit. Default: 10, which is about a minute of backoff.
     pub max_attempts: u32,
     /// The number of failed attempts after which a compensation is stuck and needs an operator.
     /// Default: 45, which is about an hour of backoff.
     pub max_compensation_attempts: u32,
-    /// The time after which the outcome of an attempt counts as unknown. For longer work, start it
-    /// in one step and poll for it in the next. Default: 60 s.
+    /// The time after which an attempt is cancelled, and its outcome counts as unknown. For longer
+    /// work, start it in one step and wait for a signal in the next. Default: 60 s.
     pub attempt_timeout: Duration,
+}
+
+impl Default for StepConfig {
+    fn default() -> Self {
+        Self {
+            initial_backoff: Duration::from_millis(100),
+            max_backoff: Duration::from_secs(100),
+            max_attempts: 10,
+            max_compensation_attempts: 45,
+            attempt_timeout: Duration::from_secs(60),
+        }
+    }
+}
+
+impl StepConfig {
+    /// Returns the retry delay after `attempts` attempts.
+    #[must_use]
+    pub fn backoff(&self, attempts: u32) -> Duration {
+        let exponent = attempts.saturating_sub(1).min(31);
+        exponential_backoff(self.initial_backoff, exponent).min(self.max_backoff)
+    }
+}
+
+/// The settings of all sagas of one definition.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct SagaConfig {
+    /// The settings of each step that has none of its own.
+    pub steps: StepConfig,
     /// The time, measured from the start of the saga, at which it is compensated unless it has
-    /// passed its pivot. Default: `None`.
+    /// passed its pivot. It does not limit the compensation. A change applies only to new sagas,
+    /// except in a choreography. Default: `None`.
     pub deadline: Option<Duration>,
-    /// How long the ID and the outcome of a finished saga are kept, at least. Until then, repeating
-    /// the ID returns the outcome; afterwards, it starts a new saga. It must exceed the time for
-    /// which any client retries. Default: 24 hours, like the idempotency keys of payment APIs.
+    /// How long the ID and the result of a finished saga are kept. Until then, repeating the ID
+    /// returns the result; afterwards, it starts a new saga. It must exceed the time for which any
+    /// client retries. Default: 24 hours, like the idempotency keys of payment APIs.
     pub retention: Duration,
     /// How long the history and the input of a finished saga are kept. They are much larger than
     /// its ID, and are never kept longer than that. Default: 1 hour.
     pub history_retention: Duration,
+    /// The most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas that
+    /// only wait do not count, and can wake up until there are twice as many. Default: 65,536.
+    pub max_running: usize,
 }
 
 impl Default for SagaConfig {
     fn default() -> Self {
         Self {
-            initial_backoff: Duration::from_millis(100),
-            max_attempts: 10,
-            max_compensation_attempts: 45,
-            attempt_timeout: Duration::from_secs(60),
+            steps: StepConfig::default(),
             deadline: None,
             retention: Duration::from_secs(24 * 60 * 60),
             history_retention: Duration::from_secs(60 * 60),
+            max_running: 65_536,
         }
     }
 }
 
-impl SagaConfig {
-    /// Returns the retry delay after `attempts` attempts.
-    pub(super) fn backoff(&self, attempts: u32) -> Duration {
-        let exponent = attempts.saturating_sub(1).min(10);
-        exponential_backoff(self.initial_backoff, exponent)
+/// A graph with the settings of its steps: all that a [`Saga`](super::Saga) needs to know about its
+/// definition. Unlike the graph, the settings can change while a saga runs.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct SagaPlan {
+    pub(super) graph: Arc<StepGraph>,
+    pub(super) deadline: Option<Duration>,
+    /// The settings of each step, and for how long it waits.
+    steps: Vec<(StepConfig, Duration)>,
+}
+
+impl SagaPlan {
+    /// Creates a plan in which all steps have the settings of `config`, and waits take no time.
+    #[must_use]
+    pub fn new(graph: Arc<StepGraph>, config: &SagaConfig) -> Self {
+        let step = |_| (config.steps.clone(), Duration::ZERO);
+        Self {
+            steps: graph.steps().map(step).collect(),
+            deadline: config.deadline,
+            graph,
+        }
+    }
+
+    /// Replaces the settings of `step`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the graph has no such step.
+    pub fn set_config(&mut self, step: usize, config: StepConfig) {
+        self.steps[step].0 = config;
+    }
+
+    /// Replaces the [deadline](SagaConfig::deadline).
+    pub const fn set_deadline(&mut self, deadline: Option<Duration>) {
+        self.deadline = deadline;
+    }
+
+    /// Sets for how long `step` sleeps, or waits for its signal.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the graph has no such step.
+    pub fn set_wait(&mut self, step: usize, duration: Duration) {
+        self.steps[step].1 = duration;
+    }
+
+    /// Returns the settings of `step`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the graph has no such step.
+    #[must_use]
+    pub fn config(&self, step: usize) -> &StepConfig {
+        &self.steps[step].0
+    }
+
+    pub(super) fn wait(&self, step: usize) -> Duration {
+        self.steps[step].1
     }
 }

@@ -4,25 +4,31 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The unique identifier of a saga step. Its `Display` form is the same for every attempt, and can
-/// be passed to external services as their idempotency key. `Eq` and `Hash` also cover the epoch
-/// and the watermark, which can change between attempts.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// The unique identifier of a saga step. Its `Display` form is the same for every attempt and for
+/// the compensation, and can be passed to external services as their idempotency key. `Eq` and
+/// `Hash` also cover the other fields, which can change between attempts.
+///
+/// A *run* is the part of a saga from its start or the end of a wait, until it finishes or only
+/// waits again. A step is repeated only within its run, so receivers can then forget it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IdempotencyKey {
     /// The name of the executor that runs the saga.
     pub executor: String,
-    /// The saga's number, which increases monotonically per executor.
+    /// The saga's number, which is unique for the executor.
     pub saga: u64,
     /// The name of the step.
     pub step: String,
     /// The executor's epoch. A receiver that has seen a later epoch rejects earlier ones.
     pub epoch: u64,
-    /// The number below which all sagas have finished, except those in `open_below_watermark`.
-    /// Receivers can discard the outcomes of finished sagas.
+    /// The number of the saga's current run, which increases monotonically per executor.
+    pub run: u64,
+    /// Whether the step completed in an earlier run. Only the key of a compensation can say so.
+    pub completed_earlier: bool,
+    /// The number below which all runs have ended, except those in `open_below_watermark`.
     pub watermark: u64,
-    /// The numbers of the sagas below `watermark` that are still running. Receivers must keep their
-    /// step outcomes.
-    pub open_below_watermark: Vec<u64>,
+    /// Ascending ranges, each from its first number up to but excluding its second, that contain
+    /// all runs below `watermark` that have not ended.
+    pub open_below_watermark: Vec<(u64, u64)>,
 }
 
 impl fmt::Display for IdempotencyKey {

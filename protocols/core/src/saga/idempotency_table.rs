@@ -1,6 +1,6 @@
 //! Receiver-side deduplication of saga steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -9,16 +9,13 @@ use super::idempotency_key::IdempotencyKey;
 
 /// The step outcomes that a receiver records so that it executes each step at most once.
 ///
-/// Persist the table in the same atomic write as the effects of the steps. Entries of finished
-/// sagas are pruned automatically.
+/// Persist the table in the same atomic write as the effects of the steps. The entries of sagas
+/// that have finished or are waiting are pruned automatically.
 ///
 /// ```
 /// use greenroom_protocols_core::saga::{IdempotencyKey, IdempotencyTable};
 ///
-/// # let key = IdempotencyKey {
-/// #     executor: "trips".into(), saga: 7, step: "hotel".into(), epoch: 1,
-/// #     watermark: 8, open_below_watermark: vec![7],
-/// # };
+/// # let key = IdempotencyKey::default();
 /// # let demo = async {
 /// let (mut rooms, mut table) = (1, IdempotencyTable::default());
 /// for attempt in 0..3 {
@@ -44,9 +41,9 @@ pub struct IdempotencyTable<R>(BTreeMap<String, ExecutorState<R>>);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct ExecutorState<R> {
     epoch: u64,
-    watermark: u64,
-    open_below_watermark: BTreeSet<u64>,
-    /// Step outcomes by saga number and step name.
+    /// Ascending ranges with the runs that are not known to have ended.
+    open_runs: Vec<(u64, u64)>,
+    /// Step outcomes by run and step name.
     outcomes: BTreeMap<(u64, String), Result<R, String>>,
 }
 
@@ -59,8 +56,8 @@ pub enum ReceiverError {
     /// The compensation failed and must be retried.
     #[error("compensation failed: {0}")]
     CompensationFailed(String),
-    /// The saga has finished, or an executor with a later epoch has taken it over.
-    #[error("stale request: the saga has finished or a newer executor has taken it over")]
+    /// The saga has moved on, or an executor with a later epoch has taken it over.
+    #[error("stale request: the saga has moved on or a newer executor has taken it over")]
     Stale,
 }
 
@@ -70,9 +67,28 @@ impl<R> Default for IdempotencyTable<R> {
     }
 }
 
+fn contains(ranges: &[(u64, u64)], run: u64) -> bool {
+    let next = ranges.partition_point(|(_, end)| *end <= run);
+    ranges.get(next).is_some_and(|(start, _)| *start <= run)
+}
+
+/// Returns the runs that are in both lists of ascending ranges.
+fn intersect(ours: &[(u64, u64)], theirs: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
+    let (mut both, mut last_end) = (Vec::new(), 0);
+    for (start, end) in theirs {
+        // Keeps the result ascending, whatever a key contains.
+        let start = start.max(last_end);
+        last_end = end.max(start);
+        let later = &ours[ours.partition_point(|it| it.1 <= start)..];
+        let overlapping = later.iter().take_while(|it| it.0 < end && start < end);
+        both.extend(overlapping.map(|it| (it.0.max(start), it.1.min(end))));
+    }
+    both
+}
+
 impl<R: Clone> IdempotencyTable<R> {
     /// Returns the state kept for the executor that runs the saga of `key`, after recording the
-    /// key's epoch and finished sagas. Fails if the saga has finished or the epoch is outdated.
+    /// key's epoch and ended runs. Fails if the key's run has ended or its epoch is outdated.
     fn executor_state(
         &mut self,
         key: &IdempotencyKey,
@@ -80,31 +96,20 @@ impl<R: Clone> IdempotencyTable<R> {
         let state = self.0.entry(key.executor.clone());
         let state = state.or_insert_with(|| ExecutorState {
             epoch: 0,
-            watermark: 0,
-            open_below_watermark: BTreeSet::new(),
+            open_runs: vec![(0, u64::MAX)],
             outcomes: BTreeMap::new(),
         });
-        let is_finished =
-            key.saga < state.watermark && !state.open_below_watermark.contains(&key.saga);
-        if key.epoch < state.epoch || is_finished {
+        if key.epoch < state.epoch || !contains(&state.open_runs, key.run) {
             return Err(ReceiverError::Stale);
         }
         state.epoch = key.epoch;
-        if key.watermark > state.watermark {
-            // An executor that was restored from a backup can list sagas that have finished. Their
-            // outcomes are gone, so reopening them would execute their steps again.
-            let open = key.open_below_watermark.iter().copied().filter(|saga| {
-                *saga >= state.watermark || state.open_below_watermark.contains(saga)
-            });
-            (state.watermark, state.open_below_watermark) = (key.watermark, open.collect());
-            let ExecutorState {
-                watermark,
-                open_below_watermark: open,
-                ..
-            } = state;
-            state
-                .outcomes
-                .retain(|(saga, _), _| *saga >= *watermark || open.contains(saga));
+        // A key can list runs that are known to have ended, because it is old, coarse or from a
+        // backup. Their outcomes are gone, so reopening them would execute their steps again.
+        let listed = key.open_below_watermark.iter().copied();
+        let open = intersect(&state.open_runs, listed.chain([(key.watermark, u64::MAX)]));
+        if open != state.open_runs {
+            state.outcomes.retain(|(run, _), _| contains(&open, *run));
+            state.open_runs = open;
         }
         Ok(state)
     }
@@ -126,7 +131,7 @@ impl<R: Clone> IdempotencyTable<R> {
         key: &IdempotencyKey,
         action: impl Future<Output = Result<R, String>>,
     ) -> Result<R, ReceiverError> {
-        let step_key = (key.saga, key.step.clone());
+        let step_key = (key.run, key.step.clone());
         let stored = self.executor_state(key)?.outcomes.get(&step_key).cloned();
         let result = match stored {
             Some(stored) => stored,
@@ -149,7 +154,7 @@ impl<R: Clone> IdempotencyTable<R> {
     /// [`ReceiverError::Stale`] if no outcome is recorded.
     pub fn outcome(&self, key: &IdempotencyKey) -> Result<R, ReceiverError> {
         let outcomes = self.0.get(&key.executor).map(|state| &state.outcomes);
-        let outcome = outcomes.and_then(|outcomes| outcomes.get(&(key.saga, key.step.clone())));
+        let outcome = outcomes.and_then(|outcomes| outcomes.get(&(key.run, key.step.clone())));
         outcome.map_or(Err(ReceiverError::Stale), |result| {
             result.clone().map_err(ReceiverError::Refused)
         })
@@ -165,7 +170,7 @@ impl<R: Clone> IdempotencyTable<R> {
         let entry = self
             .executor_state(key)?
             .outcomes
-            .entry((key.saga, key.step.clone()));
+            .entry((key.run, key.step.clone()));
         let refused = || Err("step was rejected before it was executed".to_owned());
         entry
             .or_insert_with(refused)
@@ -173,8 +178,10 @@ impl<R: Clone> IdempotencyTable<R> {
             .map_err(ReceiverError::Refused)
     }
 
-    /// Runs `compensation` on the step's result if the step was executed, and refuses the step from
-    /// then on.
+    /// Runs `compensation` if the step was executed, and refuses the step from then on.
+    ///
+    /// `compensation` gets the step's result, or `None` if the saga has waited since the step
+    /// completed. The table then no longer has the result, so the saga must send what is needed.
     ///
     /// # Errors
     ///
@@ -188,11 +195,15 @@ impl<R: Clone> IdempotencyTable<R> {
     pub async fn compensate<F: Future<Output = Result<(), String>>>(
         &mut self,
         key: &IdempotencyKey,
-        compensation: impl FnOnce(R) -> F,
+        compensation: impl FnOnce(Option<R>) -> F,
     ) -> Result<(), ReceiverError> {
-        let step_key = (key.saga, key.step.clone());
-        if let Some(Ok(result)) = self.executor_state(key)?.outcomes.get(&step_key) {
-            compensation(result.clone())
+        let step_key = (key.run, key.step.clone());
+        let executed = match self.executor_state(key)?.outcomes.get(&step_key) {
+            Some(outcome) => outcome.clone().ok().map(Some),
+            None => key.completed_earlier.then_some(None),
+        };
+        if let Some(result) = executed {
+            compensation(result)
                 .await
                 .map_err(ReceiverError::CompensationFailed)?;
         }

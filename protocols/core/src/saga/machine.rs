@@ -1,20 +1,22 @@
 //! The state machine of one orchestrated saga.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::{Machine, Timers};
 
-use super::config::SagaConfig;
-use super::output::{Output, OutputQueue, SagaLogRecord, SagaOutcome};
-use super::step_graph::{StepGraph, StepKind};
+use super::config::SagaPlan;
+use super::output::{AbortCause, Output, OutputQueue, SagaLogRecord, SagaOutcome};
+use super::step_graph::StepKind;
 use super::step_state::{StepOutcome, StepState};
 
 /// How long the completion of a step that enables no other step waits to share a write with that of
 /// a concurrent step. If it is lost, the step is retried, as after any crash before its write.
 const MAX_WRITE_DELAY: Duration = Duration::from_millis(100);
 
-/// An input to [`Saga`]. Steps are identified by their index in the [`StepGraph`].
+/// An input to [`Saga`]. Steps are identified by their index in the
+/// [`StepGraph`](super::StepGraph).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<R> {
     /// An attempt to execute or resolve the step finished with this outcome.
@@ -25,16 +27,33 @@ pub enum Input<R> {
     Persisted(u64),
     /// Requests compensation of the saga. Has no effect once the saga has passed its pivot.
     Cancel,
-    /// Retries all stuck compensations, after an operator has fixed the cause.
+    /// The signal of the step has arrived. Ignored unless its state is [`SignalState::Open`].
+    Signal(usize, R),
+    /// Retries stuck compensations and failed attempts now, after an operator has fixed the cause.
     Resume,
     /// Finishes the saga with this outcome, without running any more steps or compensations.
     ForceFinish(SagaOutcome),
+}
+
+/// What has become of the signal of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum SignalState<R> {
+    /// The signal would be accepted now.
+    Open,
+    /// The signal has arrived with this value.
+    Received(R),
+    /// The step's time has passed first.
+    TimedOut,
+    /// The saga compensates or has finished, or the step takes no signal.
+    Closed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Timer {
     /// The backoff before the next attempt to execute, resolve or compensate a step.
     Retry(usize),
+    /// The end of a sleep, or of the wait for a signal.
+    Wait(usize),
     Deadline,
     /// The end of [`MAX_WRITE_DELAY`].
     Flush,
@@ -44,9 +63,10 @@ enum Timer {
 /// completed, and compensates the steps in reverse order if one is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Saga<R> {
-    graph: Arc<StepGraph>,
-    config: SagaConfig,
+    plan: Arc<SagaPlan>,
     steps: Vec<StepState<R>>,
+    /// The value of each signal that has arrived, or `None` if its step has timed out.
+    signals: BTreeMap<usize, Option<R>>,
     /// Whether the saga should compensate as soon as its pivot (the irreversible step) is known not
     /// to have completed.
     abort_requested: bool,
@@ -63,44 +83,25 @@ impl<R: Clone> Saga<R> {
     #[must_use]
     pub fn open(
         now: Duration,
-        graph: Arc<StepGraph>,
+        plan: Arc<SagaPlan>,
         records: impl IntoIterator<Item = SagaLogRecord<R>>,
-        config: SagaConfig,
     ) -> Self {
-        let steps = graph.steps().map(|_| StepState::Pending).collect();
         let mut saga = Self {
-            graph,
-            config,
-            steps,
+            steps: plan.graph.steps().map(|_| StepState::Pending).collect(),
+            plan,
+            signals: BTreeMap::new(),
             abort_requested: false,
             is_compensating: false,
             outcome: None,
             timers: Timers::new(),
             outputs: OutputQueue::new(),
         };
-        for record in records {
-            let (step, state) = match record {
-                SagaLogRecord::StepStarted(step) => (step, StepState::Executing(0)),
-                SagaLogRecord::StepCompleted(step, result) => (step, StepState::Completed(result)),
-                SagaLogRecord::StepCompensated(step) => (step, StepState::Compensated),
-                SagaLogRecord::Cancelled => {
-                    saga.abort_requested = true;
-                    continue;
-                }
-                SagaLogRecord::CompensationStarted => {
-                    saga.is_compensating = true;
-                    continue;
-                }
-                SagaLogRecord::Finished(outcome) => {
-                    saga.outcome = Some(outcome);
-                    continue;
-                }
-            };
-            if let Some(slot) = saga.steps.get_mut(step) {
-                *slot = state;
-            }
-        }
+        records.into_iter().for_each(|record| saga.apply(record));
         if saga.outcome.is_none() {
+            let is_late = saga.plan.deadline.is_some_and(|deadline| deadline <= now);
+            if is_late && saga.steps.iter().any(StepState::is_unsettled) {
+                saga.request_abort(AbortCause::Deadline);
+            }
             // Check this first, to avoid retrying steps that are about to be compensated.
             if saga.abort_requested && !saga.is_compensating {
                 saga.maybe_start_compensation();
@@ -110,12 +111,61 @@ impl<R: Clone> Saga<R> {
                     saga.attempt(step);
                 }
             }
-            if let Some(deadline) = saga.config.deadline {
-                saga.timers.set(Timer::Deadline, deadline.max(now));
+            if let Some(deadline) = saga.plan.deadline {
+                saga.timers.set(Timer::Deadline, deadline);
             }
-            saga.advance();
+            saga.advance(now);
         }
         saga
+    }
+
+    /// Makes the change that `record` describes.
+    fn apply(&mut self, record: SagaLogRecord<R>) {
+        let (step, state) = match record {
+            SagaLogRecord::StepStarted(step) => (step, StepState::Executing(0)),
+            SagaLogRecord::StepCompleted(step, result) => (step, StepState::Completed(result)),
+            SagaLogRecord::StepCompensated(step) => (step, StepState::Compensated),
+            SagaLogRecord::WaitStarted(step, until) => match self.signals.get(&step) {
+                Some(Some(value)) => (step, StepState::Completed(value.clone())),
+                _ => (step, StepState::Waiting(until)),
+            },
+            SagaLogRecord::Signaled(step, value) => {
+                self.signals.insert(step, Some(value.clone()));
+                if !matches!(self.steps.get(step), Some(StepState::Waiting(_))) {
+                    return;
+                }
+                (step, StepState::Completed(value))
+            }
+            SagaLogRecord::WaitElapsed(step) => {
+                self.signals.insert(step, None);
+                (step, StepState::Elapsed)
+            }
+            SagaLogRecord::AbortRequested(_) => return self.abort_requested = true,
+            SagaLogRecord::CompensationStarted => return self.is_compensating = true,
+            SagaLogRecord::Finished(outcome) => {
+                self.timers = Timers::new();
+                return self.outcome = Some(outcome);
+            }
+        };
+        self.set_state(step, state);
+    }
+
+    fn set_state(&mut self, step: usize, state: StepState<R>) {
+        let Some(slot) = self.steps.get_mut(step) else {
+            return;
+        };
+        self.timers.cancel(&Timer::Retry(step));
+        self.timers.cancel(&Timer::Wait(step));
+        if let StepState::Waiting(until) = state {
+            self.timers.set(Timer::Wait(step), until);
+        }
+        *slot = state;
+    }
+
+    /// Applies `record` and writes it.
+    fn record(&mut self, record: SagaLogRecord<R>) {
+        self.apply(record.clone());
+        self.outputs.write(record);
     }
 
     /// Returns the outcome of the saga, or `None` if it has not finished.
@@ -124,17 +174,60 @@ impl<R: Clone> Saga<R> {
         self.outcome
     }
 
-    /// Returns the result of `step`, or `None` unless the step is in the completed state.
+    /// Returns the state of each step.
     #[must_use]
-    pub fn result(&self, step: usize) -> Option<&R> {
-        match self.steps.get(step) {
-            Some(StepState::Completed(result)) => Some(result),
-            _ => None,
+    pub fn steps(&self) -> &[StepState<R>] {
+        &self.steps
+    }
+
+    /// Returns what has become of the signal of `step`. Handle any expired timeout first.
+    #[must_use]
+    pub fn signal(&self, step: usize) -> SignalState<&R> {
+        let kind = self.plan.graph.kind_of(step);
+        match self.signals.get(&step) {
+            _ if !matches!(kind, Some(StepKind::Signal | StepKind::OptionalSignal)) => {
+                SignalState::Closed
+            }
+            Some(Some(value)) => SignalState::Received(value),
+            Some(None) => SignalState::TimedOut,
+            None if self.is_compensating || self.outcome.is_some() => SignalState::Closed,
+            None => SignalState::Open,
         }
     }
 
+    /// If the saga only waits, returns when it continues without a signal. Once its records are
+    /// [durable](Self::is_durable), the driver can then drop it and open it again when needed.
+    #[must_use]
+    pub fn waits_until(&self) -> Option<Duration> {
+        if self.outcome.is_some() || self.steps.iter().any(StepState::is_unsettled) {
+            return None;
+        }
+        let ends = (0..self.steps.len())
+            .map(Timer::Wait)
+            .chain([Timer::Deadline]);
+        ends.filter_map(|timer| self.timers.get(&timer)).min()
+    }
+
+    /// Returns whether all records so far have been persisted.
+    #[must_use]
+    pub const fn is_durable(&self) -> bool {
+        self.outputs.is_durable()
+    }
+
+    /// Returns whether the saga can no longer be compensated: its pivot has completed, or a
+    /// retriable step has started.
+    #[must_use]
+    pub fn is_irreversible(&self) -> bool {
+        let mut steps = self.steps.iter().enumerate();
+        steps.any(|(step, state)| match self.kind(step) {
+            StepKind::Pivot => state.is_done(),
+            StepKind::Retriable => !state.has_no_effect(),
+            _ => false,
+        })
+    }
+
     fn kind(&self, step: usize) -> StepKind {
-        self.graph.as_slice()[step].kind
+        self.plan.graph.as_slice()[step].kind
     }
 
     /// Requests the next attempt to execute, resolve or compensate `step`.
@@ -158,43 +251,47 @@ impl<R: Clone> Saga<R> {
     }
 
     fn schedule_retry(&mut self, now: Duration, step: usize, attempts: u32) {
-        let backoff = self.config.backoff(attempts);
+        let backoff = self.plan.config(step).backoff(attempts);
         self.timers
             .set(Timer::Retry(step), now.saturating_add(backoff));
     }
 
     /// Starts every step or compensation that is ready, and finishes the saga if none remains.
-    fn advance(&mut self) {
+    fn advance(&mut self, now: Duration) {
         if self.outcome.is_some() {
             return;
         }
         if self.abort_requested && !self.is_compensating {
             self.maybe_start_compensation();
         }
-        for step in 0..self.steps.len() {
-            match self.is_compensating {
-                true => self.maybe_compensate_step(step),
-                false => self.maybe_start_step(step),
+        // A wait can end at once, which makes further steps ready.
+        let mut has_changed = true;
+        while std::mem::take(&mut has_changed) {
+            for step in 0..self.steps.len() {
+                let is_changed = match self.is_compensating {
+                    true => self.maybe_compensate_step(step),
+                    false => self.maybe_start_step(now, step),
+                };
+                has_changed |= is_changed && self.kind(step).is_wait();
             }
         }
-        let (mut all_completed, mut all_compensated) = (true, true);
-        for step in &self.steps {
-            all_completed &= matches!(step, StepState::Completed(_));
-            all_compensated &= matches!(step, StepState::Pending | StepState::Compensated);
+        let is_deadline_void = || self.is_compensating || self.is_irreversible();
+        if self.plan.deadline.is_some() && is_deadline_void() {
+            self.timers.cancel(&Timer::Deadline);
         }
-        let outcome = match self.is_compensating {
-            true => all_compensated.then_some(SagaOutcome::Compensated),
-            false => all_completed.then_some(SagaOutcome::Completed),
-        };
-        if let Some(outcome) = outcome {
-            self.finish(outcome);
+        match self.is_compensating {
+            true if self.steps.iter().all(StepState::has_no_effect) => {
+                self.finish(SagaOutcome::Compensated);
+            }
+            false if self.steps.iter().all(StepState::is_done) => {
+                self.finish(SagaOutcome::Completed);
+            }
+            _ => {}
         }
     }
 
     fn finish(&mut self, outcome: SagaOutcome) {
-        self.timers = Timers::new();
-        self.outcome = Some(outcome);
-        self.outputs.write(SagaLogRecord::Finished(outcome));
+        self.record(SagaLogRecord::Finished(outcome));
         self.outputs.emit_after_persist(Output::Finished(outcome));
     }
 
@@ -208,69 +305,61 @@ impl<R: Clone> Saga<R> {
 
     /// Starts `step` if all its dependencies have completed. The start is persisted before the step
     /// executes, so that recovery knows to compensate it.
-    fn maybe_start_step(&mut self, step: usize) {
-        let dependencies = &self.graph.as_slice()[step].dependencies;
-        let is_completed =
-            |dependency: &usize| matches!(self.steps[*dependency], StepState::Completed(_));
-        let is_ready =
-            matches!(self.steps[step], StepState::Pending) && dependencies.iter().all(is_completed);
-        if is_ready && !self.abort_requested {
-            self.steps[step] = StepState::Executing(0);
-            self.outputs.write(SagaLogRecord::StepStarted(step));
+    fn maybe_start_step(&mut self, now: Duration, step: usize) -> bool {
+        let dependencies = &self.plan.graph.as_slice()[step].dependencies;
+        let is_ready = matches!(self.steps[step], StepState::Pending)
+            && !self.abort_requested
+            && dependencies.iter().all(|it| self.steps[*it].is_done());
+        if is_ready && self.kind(step).is_wait() {
+            let until = now.saturating_add(self.plan.wait(step));
+            self.record(SagaLogRecord::WaitStarted(step, until));
+        } else if is_ready {
+            self.record(SagaLogRecord::StepStarted(step));
             self.attempt(step);
         }
+        is_ready
     }
 
     /// Compensates `step` if it may have executed and all its dependents are compensated.
-    fn maybe_compensate_step(&mut self, step: usize) {
-        let is_compensated = |dependent: &usize| {
-            matches!(
-                self.steps[*dependent],
-                StepState::Pending | StepState::Compensated
-            )
-        };
-        let may_have_run = matches!(
-            self.steps[step],
-            StepState::Executing(_) | StepState::Completed(_)
-        );
-        if may_have_run
-            && self.graph.as_slice()[step]
-                .dependents
-                .iter()
-                .all(is_compensated)
-        {
-            self.timers.cancel(&Timer::Retry(step));
-            self.steps[step] = StepState::Compensating(0);
+    fn maybe_compensate_step(&mut self, step: usize) -> bool {
+        let (state, node) = (&self.steps[step], &self.plan.graph.as_slice()[step]);
+        let may_have_run =
+            state.is_done() || matches!(state, StepState::Executing(_) | StepState::Waiting(_));
+        let mut dependents = node.dependents.iter();
+        let is_ready = may_have_run && dependents.all(|it| self.steps[*it].has_no_effect());
+        if is_ready && node.kind.is_wait() {
+            // This needs no record, because recovery comes to the same conclusion.
+            self.set_state(step, StepState::Compensated);
+        } else if is_ready {
+            self.set_state(step, StepState::Compensating(0));
             self.attempt(step);
         }
+        is_ready
     }
 
     /// Starts compensation unless the saga has passed its pivot. A pivot in flight is resolved
     /// first.
     fn maybe_start_compensation(&mut self) {
-        let steps = 0..self.steps.len();
-        let mut irreversible = steps.filter(|step| self.kind(*step) != StepKind::Compensatable);
-        let started = irreversible.find(|step| {
-            !matches!(
-                self.steps[*step],
-                StepState::Pending | StepState::Compensated
-            )
-        });
-        match started {
-            None => {
-                self.is_compensating = true;
-                self.outputs.write(SagaLogRecord::CompensationStarted);
+        if self.is_irreversible() {
+            self.abort_requested = false;
+            return;
+        }
+        let pivot = (0..self.steps.len()).find(|step| self.kind(*step) == StepKind::Pivot);
+        match pivot.map(|step| (step, &self.steps[step])) {
+            Some((step, StepState::Executing(_))) => {
+                self.set_state(step, StepState::Resolving(0));
+                self.attempt(step);
             }
-            Some(step) if self.kind(step) == StepKind::Pivot => {
-                if matches!(self.steps[step], StepState::Executing(_)) {
-                    self.steps[step] = StepState::Resolving(0);
-                    self.timers.cancel(&Timer::Retry(step));
-                    self.attempt(step);
-                }
-                // Once the pivot has completed, it is too late to abort.
-                self.abort_requested = !matches!(self.steps[step], StepState::Completed(_));
-            }
-            Some(_) => self.abort_requested = false,
+            Some((_, StepState::Resolving(_))) => {}
+            _ => self.record(SagaLogRecord::CompensationStarted),
+        }
+    }
+
+    /// Records the first cause for which the saga should compensate.
+    fn request_abort(&mut self, cause: AbortCause) {
+        let is_decided = self.outcome.is_some() || self.is_compensating || self.is_irreversible();
+        if !is_decided && !self.abort_requested {
+            self.record(SagaLogRecord::AbortRequested(cause));
         }
     }
 
@@ -281,33 +370,27 @@ impl<R: Clone> Saga<R> {
             // A late response to an earlier attempt.
             _ => return,
         };
+        let is_exhausted = attempts >= self.plan.config(step).max_attempts;
         match (outcome, self.kind(step)) {
             (StepOutcome::Completed(result), _) => {
-                self.timers.cancel(&Timer::Retry(step));
-                self.steps[step] = StepState::Completed(result.clone());
-                self.outputs
-                    .write_deferred(SagaLogRecord::StepCompleted(step, result));
+                let record = SagaLogRecord::StepCompleted(step, result);
+                self.apply(record.clone());
+                self.outputs.write_deferred(record);
             }
             (StepOutcome::Refused, StepKind::Compensatable | StepKind::Pivot) => {
-                self.timers.cancel(&Timer::Retry(step));
-                self.steps[step] = StepState::Compensated;
-                self.outputs.write(SagaLogRecord::StepCompensated(step));
-                self.abort_requested = true;
+                self.request_abort(AbortCause::Refused(step));
+                self.record(SagaLogRecord::StepCompensated(step));
             }
-            (StepOutcome::Unknown, StepKind::Compensatable)
-                if attempts >= self.config.max_attempts =>
-            {
-                self.abort_requested = true;
+            (StepOutcome::Unknown, StepKind::Compensatable) if is_exhausted => {
+                self.request_abort(AbortCause::Exhausted(step));
             }
-            (StepOutcome::Unknown, StepKind::Pivot)
-                if attempts >= self.config.max_attempts && !is_resolving =>
-            {
-                self.steps[step] = StepState::Resolving(0);
+            (StepOutcome::Unknown, StepKind::Pivot) if is_exhausted && !is_resolving => {
+                self.set_state(step, StepState::Resolving(0));
                 self.attempt(step);
             }
             _ => self.schedule_retry(now, step, attempts),
         }
-        self.advance();
+        self.advance(now);
         if !self.outputs.has_deferred() {
             self.timers.cancel(&Timer::Flush);
         } else if self.timers.get(&Timer::Flush).is_none() {
@@ -322,10 +405,9 @@ impl<R: Clone> Saga<R> {
         };
         let attempts = *attempts;
         if succeeded {
-            self.steps[step] = StepState::Compensated;
-            self.outputs.write(SagaLogRecord::StepCompensated(step));
-            self.advance();
-        } else if attempts >= self.config.max_compensation_attempts {
+            self.record(SagaLogRecord::StepCompensated(step));
+            self.advance(now);
+        } else if attempts >= self.plan.config(step).max_compensation_attempts {
             self.steps[step] = StepState::Stuck;
             self.outputs
                 .emit_after_persist(Output::CompensationStuck(step));
@@ -334,18 +416,26 @@ impl<R: Clone> Saga<R> {
         }
     }
 
-    fn cancel(&mut self) {
-        if self.outcome.is_none() && !self.abort_requested && !self.is_compensating {
-            self.abort_requested = true;
-            self.outputs.write(SagaLogRecord::Cancelled);
-            self.advance();
+    fn handle_wait_elapsed(&mut self, now: Duration, step: usize) {
+        self.record(SagaLogRecord::WaitElapsed(step));
+        if self.kind(step) == StepKind::Signal {
+            self.request_abort(AbortCause::TimedOut(step));
         }
+        self.advance(now);
+    }
+
+    fn abort(&mut self, now: Duration, cause: AbortCause) {
+        self.request_abort(cause);
+        self.advance(now);
     }
 
     fn resume(&mut self) {
         for step in 0..self.steps.len() {
             if matches!(self.steps[step], StepState::Stuck) {
                 self.steps[step] = StepState::Compensating(0);
+                self.attempt(step);
+            } else if self.timers.get(&Timer::Retry(step)).is_some() {
+                self.timers.cancel(&Timer::Retry(step));
                 self.attempt(step);
             }
         }
@@ -363,7 +453,13 @@ impl<R: Clone> Machine for Saga<R> {
                 self.handle_compensation_finished(now, step, succeeded)
             }
             Input::Persisted(seq) => self.outputs.handle_persisted(seq),
-            Input::Cancel => self.cancel(),
+            Input::Cancel => self.abort(now, AbortCause::Cancelled),
+            Input::Signal(step, value) => {
+                if matches!(self.signal(step), SignalState::Open) {
+                    self.record(SagaLogRecord::Signaled(step, value));
+                    self.advance(now);
+                }
+            }
             Input::Resume => self.resume(),
             Input::ForceFinish(outcome) => self.force_finish(outcome),
         }
@@ -371,9 +467,24 @@ impl<R: Clone> Machine for Saga<R> {
 
     fn handle_timeout(&mut self, now: Duration) {
         while let Some(timer) = self.timers.pop_expired(now) {
+            // After a pause, an earlier timer must not start an attempt beyond the deadline.
+            let is_late = self
+                .timers
+                .get(&Timer::Deadline)
+                .is_some_and(|it| it <= now);
+            let can_start = |step| self.kind(step) != StepKind::Signal;
+            if is_late && matches!(timer, Timer::Wait(step) if can_start(step)) {
+                self.request_abort(AbortCause::Deadline);
+            }
             match timer {
+                Timer::Retry(_) if is_late => {
+                    self.timers.set(timer, now);
+                    self.timers.cancel(&Timer::Deadline);
+                    self.abort(now, AbortCause::Deadline);
+                }
                 Timer::Retry(step) => self.attempt(step),
-                Timer::Deadline => self.cancel(),
+                Timer::Wait(step) => self.handle_wait_elapsed(now, step),
+                Timer::Deadline => self.abort(now, AbortCause::Deadline),
                 Timer::Flush => self.outputs.flush(),
             }
         }

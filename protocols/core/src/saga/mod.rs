@@ -14,14 +14,14 @@ mod step_graph;
 mod step_state;
 
 pub use choreography_progress::{Progress, StepAction, StepStatus};
-pub use config::SagaConfig;
+pub use config::{SagaConfig, SagaPlan, StepConfig};
 pub use idempotency_key::IdempotencyKey;
 pub use idempotency_table::{IdempotencyTable, ReceiverError};
-pub use machine::{Input, Saga};
-pub use output::{Output, SagaLogRecord, SagaOutcome};
+pub use machine::{Input, Saga, SignalState};
+pub use output::{AbortCause, Output, SagaLogRecord, SagaOutcome};
 pub use semantic_locks::{LockConflict, SemanticLocks};
 pub use step_graph::{StepGraph, StepGraphBuilder, StepGraphError, StepKind};
-pub use step_state::StepOutcome;
+pub use step_state::{StepOutcome, StepState};
 
 #[cfg(test)]
 mod tests;

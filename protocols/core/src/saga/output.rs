@@ -1,6 +1,7 @@
 //! Saga outputs and log records, and the queue that holds outputs until the log is durable.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,12 +14,33 @@ pub enum SagaLogRecord<R> {
     StepCompleted(usize, R),
     /// The step was refused or has been compensated.
     StepCompensated(usize),
-    /// Cancellation was requested. The saga compensates unless it has passed its pivot.
-    Cancelled,
+    /// The saga compensates, unless its pivot turns out to have completed.
+    AbortRequested(AbortCause),
     /// The saga started to compensate all of its steps.
     CompensationStarted,
     /// The saga finished with this outcome.
     Finished(SagaOutcome),
+    /// The step waits until this time, which is measured from the start of the saga.
+    WaitStarted(usize, Duration),
+    /// The step's signal arrived with this value, possibly before the step had started.
+    Signaled(usize, R),
+    /// The step's time has passed without a signal.
+    WaitElapsed(usize),
+}
+
+/// The reason why a saga compensates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum AbortCause {
+    /// The receiver refused the step.
+    Refused(usize),
+    /// The signal of the step did not arrive in time.
+    TimedOut(usize),
+    /// The outcome of the step was still unknown after its last attempt.
+    Exhausted(usize),
+    /// The saga's deadline passed.
+    Deadline,
+    /// The saga was [cancelled](super::Input::Cancel).
+    Cancelled,
 }
 
 /// The final outcome of a saga.
@@ -94,6 +116,10 @@ impl<R> OutputQueue<R> {
 
     pub(super) const fn has_deferred(&self) -> bool {
         !self.staged.is_empty() && !self.is_due
+    }
+
+    pub(super) const fn is_durable(&self) -> bool {
+        self.staged.is_empty() && !self.is_writing
     }
 
     pub(super) const fn flush(&mut self) {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The role of a step in failure recovery.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StepKind {
     /// A step whose effect can be compensated.
     Compensatable,
@@ -16,6 +16,30 @@ pub enum StepKind {
     Pivot,
     /// A step that eventually succeeds if it is retried.
     Retriable,
+    /// A step that waits for some time.
+    Sleep,
+    /// A step that waits for a signal. If that does not arrive in time, the saga is compensated.
+    Signal,
+    /// A step that waits for a signal. If that does not arrive in time, the saga continues.
+    OptionalSignal,
+}
+
+impl StepKind {
+    /// Returns whether the step only waits, and so has no receiver and no effect.
+    #[must_use]
+    pub const fn is_wait(self) -> bool {
+        matches!(self, Self::Sleep | Self::Signal | Self::OptionalSignal)
+    }
+
+    /// Returns a number that must not decrease along the graph, unless the step can be anywhere.
+    const fn phase(self) -> Option<u8> {
+        match self {
+            Self::Compensatable | Self::Signal => Some(0),
+            Self::Pivot => Some(1),
+            Self::Retriable => Some(2),
+            Self::Sleep | Self::OptionalSignal => None,
+        }
+    }
 }
 
 /// The steps of a saga and their dependencies, as a directed acyclic graph. Independent steps run
@@ -99,6 +123,20 @@ pub enum StepGraphError {
         /// The name of the step that lacks a direct or transitive dependency on `earlier`.
         later: String,
     },
+    /// The timeout of a signal could abort the saga after an irreversible step.
+    #[error(
+        "the timeout of signal `{signal}` compensates the saga, so it must precede step `{later}`, \
+         which cannot be compensated; add that dependency, or make the signal optional"
+    )]
+    LateSignal {
+        /// The name of the step that waits for the signal.
+        signal: String,
+        /// The name of the pivot or the retriable step that does not depend on it.
+        later: String,
+    },
+    /// There are settings for a step that does not exist, or that only waits.
+    #[error("there are retry settings for `{0}`, but no step of that name makes attempts")]
+    UnusedConfig(String),
 }
 
 impl StepGraph {
@@ -251,9 +289,16 @@ fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
     // Compensatable steps come first, then the pivot, then retriable steps.
     for later in 0..steps.len() {
         for first in 0..steps.len() {
-            if steps[first].kind < steps[later].kind && !is_before(first, later) {
+            let phases = steps[first].kind.phase().zip(steps[later].kind.phase());
+            if phases.is_some_and(|(first, later)| first < later) && !is_before(first, later) {
                 let (earlier, later) = (name(first), name(later));
-                return Err(StepGraphError::InvalidOrder { earlier, later });
+                return Err(match steps[first].kind {
+                    StepKind::Signal => StepGraphError::LateSignal {
+                        signal: earlier,
+                        later,
+                    },
+                    _ => StepGraphError::InvalidOrder { earlier, later },
+                });
             }
         }
     }

@@ -7,7 +7,7 @@ use greenroom_protocols::backup::{self, BackupError, Contents, Restore};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
 use greenroom_protocols::saga::{
-    IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepError,
+    Choreography, IdempotencyKey, SagaDefinition, SagaOutcome, StepError,
 };
 use greenroom_protocols::two_phase::{
     Coordinator, DecisionLog, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
@@ -41,7 +41,7 @@ async fn start_log<A: StateMachine>(system: &System, journals: &JournalStore) ->
 }
 
 #[test]
-fn restored_orchestrator_does_not_reuse_idempotency_keys() {
+fn restored_choreography_does_not_reuse_idempotency_keys() {
     let keys = Arc::new(Mutex::new(Vec::<IdempotencyKey>::new()));
     // Runs one process that completes the saga `id` and then takes a backup.
     let run = |disk: &MemoryDisk, id: &str| {
@@ -57,7 +57,12 @@ fn restored_orchestrator_does_not_reuse_idempotency_keys() {
                 async |_| Ok(()),
             );
             let journals = open(&system, disk).await;
-            let orders = Orchestrator::open(&system, order.build().unwrap(), journals.journal("o"));
+            let orders = Choreography::open(
+                &system,
+                order.build().unwrap(),
+                ["pay"],
+                journals.journal("o"),
+            );
             let outcome = orders.await.unwrap().run(id, 1).await;
             assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
             // The backup finds the saga in the archive.

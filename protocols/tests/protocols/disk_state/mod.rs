@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use greenroom::durable::EntityRuntime;
 use greenroom::durable::store::{
     EntityStore, EntityStoreState, Owner, Rejection, ReplicatedEntityStore, Scan, ShardWrite,
 };
@@ -17,14 +18,12 @@ use greenroom::remote::{Node, NodeBuilder};
 use greenroom::{System, testkit};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, StorageError};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::{
-    SagaDefinition, SagaOutcome, SagaStore, Sagas, StepContext, StepError,
-};
+use greenroom_protocols::saga::{SagaDefinition, Sagas, StepContext, StepError};
 use greenroom_protocols::sharding::Sharding;
 
 use crate::replicated_log::support::{NODES, TestReplicas};
 
-/// The size of a step's record. The buffer of the sagas holds 63 of them.
+/// The size of a large record.
 const RECORD_SIZE: usize = 64 << 10;
 
 fn record(number: u64) -> Vec<u8> {
@@ -196,8 +195,9 @@ fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
                 async { Ok::<_, StepError>(()) }
             };
             let order = SagaDefinition::builder("order").retriable("ship", [], ship);
-            let (order, store) = (order.build().unwrap(), SagaStore::replicated(&log));
-            let orders = Sagas::open(&system, "orders", order, &sharding, &store).await;
+            let store = Arc::new(ReplicatedEntityStore::new(&log));
+            let runtime = EntityRuntime::new(&system, &sharding, store);
+            let orders = Sagas::open(&runtime, "orders", order.build().unwrap()).await;
             started.replace(Some(orders.unwrap()));
         };
         cluster.start("ann", start).await;
@@ -205,7 +205,7 @@ fn sagas_are_deduplicated_and_keep_their_records_after_restart() {
             let orders = latest.take().unwrap();
             for order in 0..100 {
                 let outcome = orders.run(order.to_string(), order).await;
-                assert_eq!(outcome.unwrap(), SagaOutcome::Completed);
+                assert_eq!(outcome.unwrap(), Ok(()));
             }
             assert_eq!(attempts.load(Ordering::Relaxed), 100);
             let shipments = orders.records(SHIPMENTS).await.unwrap();

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::replicated_log::support::start_sole_node;
 
 /// Starts the node `name` as the only voter of a log on `disk`.
-async fn start_log<A: StateMachine>(
+pub(crate) async fn start_log<A: StateMachine>(
     system: &System,
     name: &str,
     disk: &MemoryDisk,

@@ -13,10 +13,13 @@ use greenroom::remote::Node;
 use greenroom::remote::TestCa;
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::Membership;
+use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::inspect::Inspector;
-use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryStorage};
+use greenroom_protocols::journal::{FileStorage, JournalStore, MemoryDisk};
 use greenroom_protocols::replicated_log::{KeyValue, MemberKind, ReplicatedLog, Sessions};
-use greenroom_protocols::saga::{Orchestrator, SagaConfig, SagaDefinition, StepContext, StepError};
+use greenroom_protocols::saga::{
+    SagaConfig, SagaDefinition, Sagas, StepConfig, StepContext, StepError,
+};
 use greenroom_protocols::sharding::Sharding;
 use greenroom_protocols::two_phase::{Coordinator, TwoPhaseConfig};
 use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline};
@@ -25,6 +28,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::{sleep, timeout};
 
 use super::deployment::{Deployment, SECOND};
+use crate::durable::custom_store::CustomStore;
 use crate::replicated_log::support::NODES;
 use crate::two_phase::bank::{Bank, NORTH, SOUTH, open_accounts};
 
@@ -145,9 +149,9 @@ fn age_of_an_in_doubt_transaction_is_reported() {
     assert!(is_reported, "no run left a transaction in doubt");
 }
 
-/// Opens an orchestrator whose sagas complete with input 0, are compensated with 1, and get stuck
+/// Defines sagas that complete with input 0, are compensated with 1, and get stuck
 /// with 2.
-async fn open_sagas(system: &System, store: &JournalStore) -> Orchestrator<u8> {
+fn trips() -> SagaDefinition<u8> {
     let book = |step: StepContext<u8>| match *step.input() {
         0 => ready(Ok(())),
         _ => ready(Err(StepError::Refused("full".to_owned()))),
@@ -158,23 +162,27 @@ async fn open_sagas(system: &System, store: &JournalStore) -> Orchestrator<u8> {
     };
     let definition = SagaDefinition::builder("trips")
         .config(SagaConfig {
-            max_compensation_attempts: 1,
+            steps: StepConfig {
+                max_compensation_attempts: 1,
+                ..StepConfig::default()
+            },
             ..SagaConfig::default()
         })
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), cancel)
         .compensatable("flight", ["hotel"], book, cancel);
-    let definition = definition.build().expect("the definition is valid");
-    let orchestrator = Orchestrator::open(system, definition, store.journal("trips")).await;
-    orchestrator.expect("the orchestrator opens")
+    definition.build().expect("the definition is valid")
 }
 
-#[tokio::test(start_paused = true)]
-async fn sagas_are_counted_until_the_system_stops() {
+#[test]
+fn sagas_are_counted_until_the_system_stops() {
+    greenroom::testkit::run(1, count_sagas);
+}
+
+async fn count_sagas(system: System) {
     let recorder = new_recorder();
     let _guard = set_default_local_recorder(&recorder);
-    let system = System::new("shop");
-    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-    let sagas = open_sagas(&system, &store.unwrap()).await;
+    let sagas = crate::saga::open(&system, &MemoryDisk::default(), trips()).await;
+    let sagas = sagas.expect("the sagas open");
     let reporter = spawn_reporter(Inspector::default().sagas("trips", &sagas), &system);
     for (id, input) in [0, 0, 0, 1, 1, 2].into_iter().enumerate() {
         let _ = timeout(30 * SECOND, sagas.run(id.to_string(), input)).await;
@@ -186,8 +194,11 @@ async fn sagas_are_counted_until_the_system_stops() {
     }
     let is_up = || value(&recorder, "component_up", &[("component", "sagas.trips")]);
     assert_eq!(is_up(), 1.0);
-    system.shutdown().await.unwrap();
-    timeout(SECOND, reporter).await.unwrap().unwrap();
+    system.shutdown().await.expect("it stops");
+    timeout(SECOND, reporter)
+        .await
+        .expect("it stops")
+        .expect("it stops");
     assert_eq!(is_up(), 0.0);
 }
 
@@ -215,16 +226,15 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
     let (_, participant) = open_accounts(&system, &NORTH, store.journal("north")).await?;
     let (journal, config) = (store.journal("teller"), TwoPhaseConfig::default());
     let coordinator = Coordinator::open(&system, "teller", journal, config).await?;
+    let sharding = sharding.start(&system).await?;
+    let runtime = EntityRuntime::new(&system, &sharding, Arc::new(CustomStore::default()));
     let inspector = Inspector::default()
         .node(node)
         .membership(&Membership::builder(node).start(&system).await?)
         .log("shards", &log)
         .log("prices", &prices)
-        .sharding(
-            "shop",
-            &crate::sharding::bank::host_idle(sharding.start(&system).await?).await?,
-        )
-        .sagas("trips", &open_sagas(&system, &store).await)
+        .sharding("shop", &crate::sharding::bank::host_idle(sharding).await?)
+        .sagas("trips", &Sagas::open(&runtime, "trips", trips()).await?)
         .coordinator("teller", &coordinator)
         .participant("north", &participant);
     Pipeline::builder("bank")
@@ -306,9 +316,6 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "pbft",
             "postgres_",
             "projection_",
-            "sagas_concurrency_limit",
-            "sagas_queued",
-            "sagas_refused_total",
             "timer",
         ];
         let is_elsewhere = |prefix| name.starts_with(&format!("greenroom_{prefix}"));

@@ -14,9 +14,7 @@ use greenroom::durable::store::EntityStoreState;
 use greenroom::durable::{DurableConfig, EntityContext, entity};
 use greenroom_protocols::journal::MemoryDisk;
 use greenroom_protocols::replicated_log::StateMachine;
-use greenroom_protocols::saga::{
-    Choreography, Orchestrator, SagaDefinition, SagaError, SagaOutcome,
-};
+use greenroom_protocols::saga::{Choreography, SagaDefinition, SagaError, SagaOutcome, Sagas};
 use serde::{Deserialize, Serialize};
 use stores::{Payload, STORES, Store, on_disk, open_log, open_runtime};
 
@@ -112,12 +110,7 @@ fn older_versions_pass_through_the_migration_hook() {
 
 #[test]
 fn journal_refuses_other_components_after_a_restart() {
-    let stores = [
-        Store::Command,
-        Store::SagaInput,
-        Store::ChoreographyInput,
-        Store::Row,
-    ];
+    let stores = [Store::Command, Store::ChoreographyInput, Store::Row];
     for owner in stores {
         let disk = MemoryDisk::default();
         owner.run(&disk, Some(Old::Retired)).unwrap();
@@ -229,8 +222,8 @@ fn equal_hash_maps_are_the_same_saga_input() {
     let disk = MemoryDisk::default();
     for _restart in 0..2 {
         on_disk(&disk, async |system, journal_store| {
-            let orchestrator =
-                Orchestrator::open(system, definition()?, journal_store.journal("sagas")).await?;
+            let runtime = open_runtime(system, &journal_store).await?;
+            let sagas = Sagas::open(&runtime, "orders", definition()?).await?;
             let service = Choreography::open(
                 system,
                 definition()?,
@@ -239,14 +232,11 @@ fn equal_hash_maps_are_the_same_saga_input() {
             )
             .await?;
             for _ in 0..5 {
-                assert_eq!(
-                    orchestrator.run("1", cart(9)).await?,
-                    SagaOutcome::Completed
-                );
+                assert_eq!(sagas.run("1", cart(9)).await?, Ok(()));
                 assert_eq!(service.run("1", cart(9)).await?, SagaOutcome::Completed);
             }
             assert!(matches!(
-                orchestrator.run("1", cart(8)).await,
+                sagas.run("1", cart(8)).await,
                 Err(SagaError::DuplicateId)
             ));
             assert!(matches!(
@@ -268,8 +258,8 @@ fn an_ended_saga_does_not_run_again_after_an_incompatible_change() {
                 .build()
         };
         on_disk(disk, async |system, journal_store| {
-            let orchestrator =
-                Orchestrator::open(system, definition()?, journal_store.journal("sagas")).await?;
+            let runtime = open_runtime(system, &journal_store).await?;
+            let sagas = Sagas::open(&runtime, "orders", definition()?).await?;
             let service = Choreography::open(
                 system,
                 definition()?,
@@ -278,7 +268,10 @@ fn an_ended_saga_does_not_run_again_after_an_incompatible_change() {
             )
             .await?;
             Ok([
-                orchestrator.run("1", input.clone()).await,
+                sagas
+                    .run("1", input.clone())
+                    .await
+                    .map(|_| SagaOutcome::Completed),
                 service.run("1", input).await,
             ])
         })

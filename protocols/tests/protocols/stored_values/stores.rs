@@ -14,7 +14,7 @@ use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog, Sessions, StateMachine};
 use greenroom_protocols::saga::{
-    Choreography, Orchestrator, SagaDefinition, StepContext, StepError,
+    Choreography, SagaDefinition, SagaState, Sagas, StepContext, StepError,
 };
 use greenroom_protocols::two_phase::{
     Coordinator, ParticipantKey, TableOperation, TableTransaction, TransactionalTable,
@@ -323,12 +323,15 @@ impl Store {
                     .transpose()?;
             }
         } else {
-            let runner = Orchestrator::open(system, definition, journal).await?;
+            let runtime = open_runtime(system, journal_store).await?;
+            let sagas = Sagas::open(&runtime, "orders", definition).await?;
             if let Some(input) = input {
-                timeout(step_timeout, runner.run("ann", input))
-                    .await
-                    .ok()
-                    .transpose()?;
+                sagas.start("ann", input).await?;
+            }
+            if let Some(SagaState::Active(saga)) = sagas.status("ann").await?
+                && let Some(reason) = saga.suspended
+            {
+                return Err(Failure::message(reason));
             }
         }
         Ok(timeout(step_timeout, reports.recv())

@@ -15,7 +15,7 @@ use greenroom_support::postgres::Server;
 use parking_lot::Mutex;
 use tokio_postgres::{Client, NoTls};
 
-use crate::orders::{Services, expected_outcome};
+use crate::orders::{Services, expected_outcome, run_order};
 use crate::shop::{
     Counter, CounterCalls as _, Counters, Deployment, add, counters, eventually, start,
 };
@@ -171,7 +171,7 @@ impl Shop {
 
     pub(super) async fn expect_outcome(&self, order: u64) {
         let orders = &self.nodes.last().expect("a node runs").orders;
-        let run = async || orders.run(order.to_string(), order).await.ok();
+        let run = async || run_order(orders, order).await.ok();
         eventually("the saga finishes", async || {
             run().await == Some(expected_outcome(order))
         })

@@ -90,15 +90,10 @@ async fn shards_of_other_databases_serve_during_an_outage() {
         shop.stop().await;
         for (server, shards) in servers.iter().zip(&RANGES) {
             let client = connect(&server.connection_string()).await;
-            for table in ["greenroom_records", "greenroom_journal_shards"] {
-                let query = format!("SELECT DISTINCT shard FROM greenroom_greenroom.{table}");
-                let rows = client.query(&query, &[]).await.unwrap();
-                let is_own = |shard: i64| shards.contains(&(shard as u32));
-                assert!(
-                    !rows.is_empty() && rows.iter().all(|it| is_own(it.get(0))),
-                    "{table}"
-                );
-            }
+            let query = "SELECT DISTINCT shard FROM greenroom_greenroom.greenroom_records";
+            let rows = client.query(query, &[]).await.unwrap();
+            let is_own = |shard: i64| shards.contains(&(shard as u32));
+            assert!(!rows.is_empty() && rows.iter().all(|it| is_own(it.get(0))));
             let clear = "SET lock_timeout = 0; DROP SCHEMA greenroom_greenroom CASCADE";
             client.batch_execute(clear).await.unwrap();
         }

@@ -3,6 +3,8 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use greenroom::journal::{FileStorage, RecordKey, Storage, StorageError, WriteOp};
@@ -15,6 +17,7 @@ pub struct CrashingStorage {
     storage: FileStorage,
     next_crash_point: u64,
     crash_at: Option<u64>,
+    is_counting: Arc<AtomicBool>,
 }
 
 impl CrashingStorage {
@@ -23,10 +26,21 @@ impl CrashingStorage {
             storage: FileStorage::open(directory)?,
             next_crash_point: 0,
             crash_at,
+            is_counting: Arc::new(AtomicBool::new(true)),
         })
     }
 
+    /// Ignores all writes until the returned function is called.
+    pub fn pause(&self) -> impl FnOnce() + use<> {
+        let is_counting = Arc::clone(&self.is_counting);
+        is_counting.store(false, Ordering::Relaxed);
+        move || is_counting.store(true, Ordering::Relaxed)
+    }
+
     fn crash_point(&mut self) {
+        if !self.is_counting.load(Ordering::Relaxed) {
+            return;
+        }
         if self.crash_at == Some(self.next_crash_point) {
             send_signal(process::id(), Signal::KILL).expect("send SIGKILL to this process");
             loop {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use ::greenroom::journal::{FileStorage, JournalStore, MemoryStorage, Storage};
-use ::greenroom::saga::{Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError};
+use ::greenroom::cluster::Cluster;
+use ::greenroom::journal::{FileStorage, MemoryStorage, Storage};
+use ::greenroom::saga::{AdmissionConfig, SagaDefinition, Sagas, StepContext, StepError};
 use greenroom::System;
 use greenroom_benches::{BoxError, check_eq};
 
@@ -28,25 +29,29 @@ pub async fn in_file(tasks: usize, duration: Duration) -> Result<Summary, BoxErr
 
 async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<Summary, BoxError> {
     let system = System::new("bench");
-    let store = JournalStore::open(&system, "journals", storage).await?;
+    let cluster = Cluster::builder().storage(storage, MemoryStorage::default());
+    let cluster = cluster.start(&system).await?;
     let reserve = async |ctx: StepContext<u64>| Ok::<_, StepError>(*ctx.input());
     let cancel = async |_: StepContext<u64>| Ok(());
-    let mut definition = SagaDefinition::builder("trip");
-    let mut previous = None;
-    for step in STEPS {
-        definition = definition.compensatable(step, previous, reserve, cancel);
-        previous = Some(step);
+    let mut definition =
+        SagaDefinition::builder("trip").compensatable(STEPS[0], [], reserve, cancel);
+    for pair in STEPS.windows(2) {
+        definition = definition.compensatable(pair[1], [pair[0]], reserve, cancel);
     }
-    let orchestrator = Orchestrator::open(&system, definition.build()?, store.journal(1)).await?;
-    let book = async |orchestrator: Orchestrator<u64>, task, iteration| {
-        let outcome = orchestrator
+    let trips = cluster.sagas("trips", definition.build()?).await?;
+    trips.set_admission(&AdmissionConfig {
+        concurrency: tasks..=tasks,
+        ..AdmissionConfig::default()
+    })?;
+    // Waits for the partitions.
+    trips.in_flight().await?;
+    let book = async |trips: Sagas<u64, u64>, task, iteration| {
+        let result = trips
             .run(format!("{task}/{iteration}"), iteration)
-            .await?;
-        check_eq(
-            "completed sagas",
-            u64::from(outcome == SagaOutcome::Completed),
-            1,
-        )
+            .await??;
+        check_eq("result of a saga", result, iteration)
     };
-    measure(tasks, duration, STEPS.len() as u64, orchestrator, book).await
+    let summary = measure(tasks, duration, STEPS.len() as u64, trips, book).await;
+    system.shutdown().await?;
+    summary
 }

@@ -13,8 +13,11 @@ fn run_with_crash(
     let mut receivers = Receivers::new(graph, scripts);
     let (mut journal, mut points) = (Vec::new(), 0);
     let config = SagaConfig {
-        max_attempts: 3,
-        max_compensation_attempts: 3,
+        steps: StepConfig {
+            max_attempts: 3,
+            max_compensation_attempts: 3,
+            ..StepConfig::default()
+        },
         ..SagaConfig::default()
     };
     let mut should_crash = || {
@@ -24,7 +27,7 @@ fn run_with_crash(
     let outcome = 'restart: loop {
         let mut now = Duration::ZERO;
         let records: Vec<SagaLogRecord<usize>> = journal.clone();
-        let mut saga = Saga::open(now, Arc::clone(graph), records, config.clone());
+        let mut saga = Saga::open(now, plan(StepGraph::clone(graph), &config), records);
         loop {
             while let Some(output) = saga.poll_output() {
                 // Crash points: before the output takes effect, and before its result is reported.

@@ -12,3 +12,8 @@ mod idempotency;
 mod receivers;
 mod rules;
 mod step_graph;
+mod waits;
+
+fn plan(graph: StepGraph, config: &SagaConfig) -> Arc<SagaPlan> {
+    Arc::new(SagaPlan::new(Arc::new(graph), config))
+}

@@ -4,13 +4,13 @@ use super::*;
 
 /// Returns a new saga with three steps: hotel (compensatable), payment (pivot) and tickets
 /// (retriable).
-fn trip(config: SagaConfig) -> Saga<char> {
+fn trip(config: &SagaConfig) -> Saga<char> {
     recover_trip(config, [])
 }
 
 /// Returns the `trip` saga, recovered from `records`.
 fn recover_trip<const N: usize>(
-    config: SagaConfig,
+    config: &SagaConfig,
     records: [SagaLogRecord<char>; N],
 ) -> Saga<char> {
     let trip = StepGraph::builder("trip")
@@ -18,11 +18,11 @@ fn recover_trip<const N: usize>(
         .step("payment", StepKind::Pivot, ["hotel"])
         .step("tickets", StepKind::Retriable, ["payment"]);
     let trip = trip.build().expect("graph is valid");
-    Saga::open(Duration::ZERO, Arc::new(trip), records, config)
+    Saga::open(Duration::ZERO, plan(trip, config), records)
 }
 
 /// Acknowledges every write immediately and returns the other outputs.
-fn drain_outputs(saga: &mut Saga<char>) -> Vec<Output<char>> {
+pub(super) fn drain_outputs(saga: &mut Saga<char>) -> Vec<Output<char>> {
     let mut outputs = Vec::new();
     while let Some(output) = saga.poll_output() {
         match output {
@@ -33,7 +33,7 @@ fn drain_outputs(saga: &mut Saga<char>) -> Vec<Output<char>> {
     outputs
 }
 
-fn finish_step(
+pub(super) fn finish_step(
     saga: &mut Saga<char>,
     step: usize,
     outcome: StepOutcome<char>,
@@ -44,7 +44,7 @@ fn finish_step(
 
 #[test]
 fn step_executes_only_after_its_start_is_persisted() {
-    let mut saga = trip(SagaConfig::default());
+    let mut saga = trip(&SagaConfig::default());
     let started = Output::Persist(1, vec![SagaLogRecord::StepStarted(0)]);
     assert_eq!(saga.poll_output(), Some(started));
     assert_eq!(saga.poll_output(), None);
@@ -58,7 +58,7 @@ fn cancel_during_pivot_follows_the_pivot_outcome() {
         (StepOutcome::Completed('p'), Output::Execute(2)),
         (StepOutcome::Refused, Output::Compensate(0)),
     ] {
-        let mut saga = trip(SagaConfig::default());
+        let mut saga = trip(&SagaConfig::default());
         drain_outputs(&mut saga);
         assert_eq!(
             finish_step(&mut saga, 0, StepOutcome::Completed('h')),
@@ -73,8 +73,11 @@ fn cancel_during_pivot_follows_the_pivot_outcome() {
 
 #[test]
 fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
-    let started = [SagaLogRecord::StepStarted(0), SagaLogRecord::Cancelled];
-    let mut saga = recover_trip(SagaConfig::default(), started);
+    let started = [
+        SagaLogRecord::StepStarted(0),
+        SagaLogRecord::AbortRequested(AbortCause::Cancelled),
+    ];
+    let mut saga = recover_trip(&SagaConfig::default(), started);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 
     // The cancellation arrived too late: the pivot completed.
@@ -82,17 +85,17 @@ fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
         SagaLogRecord::StepStarted(0),
         SagaLogRecord::StepCompleted(0, 'h'),
         SagaLogRecord::StepStarted(1),
-        SagaLogRecord::Cancelled,
+        SagaLogRecord::AbortRequested(AbortCause::Cancelled),
         SagaLogRecord::StepCompleted(1, 'p'),
         SagaLogRecord::StepStarted(2),
     ];
-    let mut saga = recover_trip(SagaConfig::default(), past_pivot);
+    let mut saga = recover_trip(&SagaConfig::default(), past_pivot);
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(2)]);
 }
 
 #[test]
 fn saga_compensates_when_its_deadline_expires() {
-    let mut saga = trip(SagaConfig {
+    let mut saga = trip(&SagaConfig {
         deadline: Some(Duration::from_secs(9)),
         ..SagaConfig::default()
     });
@@ -111,10 +114,13 @@ fn saga_compensates_when_its_deadline_expires() {
 #[test]
 fn exhausted_compensation_is_stuck_until_resumed() {
     let config = SagaConfig {
-        max_compensation_attempts: 2,
+        steps: StepConfig {
+            max_compensation_attempts: 2,
+            ..StepConfig::default()
+        },
         ..SagaConfig::default()
     };
-    let mut saga = trip(config);
+    let mut saga = trip(&config);
     drain_outputs(&mut saga);
     finish_step(&mut saga, 0, StepOutcome::Completed('h'));
     assert_eq!(
@@ -139,12 +145,10 @@ fn deadline_includes_time_spent_down() {
         ..SagaConfig::default()
     };
     let trip = StepGraph::builder("trip").step("hotel", StepKind::Compensatable, []);
-    let trip = Arc::new(trip.build().expect("graph is valid"));
+    let trip = plan(trip.build().expect("graph is valid"), &config);
     // The saga was started 20 s ago by an executor that has since crashed.
     let now = Duration::from_secs(20);
-    let mut saga: Saga<char> = Saga::open(now, trip, [SagaLogRecord::StepStarted(0)], config);
-    assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
-    saga.handle_timeout(now);
+    let mut saga: Saga<char> = Saga::open(now, trip, [SagaLogRecord::StepStarted(0)]);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 }
 
@@ -152,8 +156,11 @@ fn deadline_includes_time_spent_down() {
 /// were never compensated.
 #[test]
 fn step_with_unknown_outcome_is_compensated() {
-    let mut saga = trip(SagaConfig {
-        max_attempts: 1,
+    let mut saga = trip(&SagaConfig {
+        steps: StepConfig {
+            max_attempts: 1,
+            ..StepConfig::default()
+        },
         ..SagaConfig::default()
     });
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
@@ -174,7 +181,7 @@ fn compensation_resumes_after_a_crash() {
         SagaLogRecord::StepCompensated(1),
         SagaLogRecord::CompensationStarted,
     ];
-    let mut saga = recover_trip(SagaConfig::default(), records);
+    let mut saga = recover_trip(&SagaConfig::default(), records);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
     assert_eq!(
@@ -188,8 +195,8 @@ fn concurrent_steps_share_a_write_unless_one_is_slow() {
     let graph = StepGraph::builder("trip")
         .step("hotel", StepKind::Compensatable, [])
         .step("flight", StepKind::Compensatable, []);
-    let graph = Arc::new(graph.build().expect("graph is valid"));
-    let mut saga = Saga::open(Duration::ZERO, graph, [], SagaConfig::default());
+    let graph = graph.build().expect("graph is valid");
+    let mut saga = Saga::open(Duration::ZERO, plan(graph, &SagaConfig::default()), []);
     drain_outputs(&mut saga);
     let completed = |step| Input::StepFinished(step, StepOutcome::Completed('x'));
     let record = |step| SagaLogRecord::StepCompleted(step, 'x');

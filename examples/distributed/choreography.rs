@@ -1,0 +1,80 @@
+//! A saga without an orchestrator: a warehouse, a bank and a carrier each run their own step on
+//! their own node, and learn the progress of the others.
+//!
+//! ```sh
+//! cargo run --release -p greenroom-examples --example choreography
+//! ```
+
+use std::error::Error;
+
+use greenroom::prelude::*;
+use greenroom::saga::{SagaDefinition, SagaOutcome, StepContext, StepError, StepGraphError};
+use greenroom_support::ports;
+use greenroom_support::script::ScenarioRunner;
+
+/// Each node, and the step that it runs.
+const SERVICES: [(&str, &str); 3] = [
+    ("warehouse", "reserve"),
+    ("bank", "pay"),
+    ("carrier", "ship"),
+];
+
+/// Every node has the whole definition. Its input is the price in cents.
+fn order(node: &'static str) -> Result<SagaDefinition<u64>, StepGraphError> {
+    let act = |action: &'static str| {
+        move |step: StepContext<u64>| async move {
+            let is_refused = action == "pay" && *step.input() > 10_000;
+            let result = if is_refused { "refused" } else { "done" };
+            println!("  {node}: {action} {}: {result}", step.id());
+            match is_refused {
+                true => Err(StepError::refused("insufficient funds")),
+                false => Ok(()),
+            }
+        }
+    };
+    SagaDefinition::builder("order")
+        .compensatable("reserve", [], act("reserve"), act("release"))
+        .compensatable("pay", ["reserve"], act("pay"), act("refund"))
+        .retriable("ship", ["pay"], act("ship"))
+        .build()
+}
+
+async fn scenario() -> Result<(), Box<dyn Error>> {
+    let directory = tempfile::tempdir()?;
+    let voters = SERVICES.map(|(name, _)| (name, ports::reserve().to_string()));
+    let (mut systems, mut services) = (Vec::new(), Vec::new());
+    for (name, step) in SERVICES {
+        let system = System::new(name);
+        let cluster = Cluster::builder().node_name(name).voters(voters.clone());
+        let cluster = cluster.data_dir(directory.path().join(name));
+        let cluster = cluster.start(&system).await?;
+        services.push(
+            cluster
+                .choreography("orders", order(name)?, &[step])
+                .await?,
+        );
+        systems.push(system);
+    }
+    // Any service can start a saga.
+    for (service, id, cents, expected) in [
+        (&services[0], "book", 1_500, SagaOutcome::Completed),
+        (&services[2], "piano", 900_000, SagaOutcome::Compensated),
+    ] {
+        let outcome = service.run(id, cents).await?;
+        println!("{id}: {outcome:?}");
+        if outcome != expected {
+            return Err(format!("expected {expected:?}").into());
+        }
+    }
+    futures::future::try_join_all(systems.iter().map(System::shutdown)).await?;
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
+        scenario().await?;
+    }
+    Ok(())
+}

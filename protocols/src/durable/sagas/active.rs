@@ -1,0 +1,420 @@
+//! [`Active`]: a saga in memory, with its state machine, its attempts and its errors.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::mem::take;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{AbortHandle, BoxFuture, abortable};
+use futures::{FutureExt, TryFutureExt};
+use greenroom::codec;
+use greenroom::panic::catch_panic;
+use greenroom_machine::Machine;
+use greenroom_protocols_core::saga::{
+    AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepKind,
+    StepOutcome, StepState,
+};
+use tokio::time::{Instant, timeout};
+
+use super::host::SagaHost;
+use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
+use super::wire::{Answer, Caller};
+use crate::saga::{
+    Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
+    StepError, StepWrites, WaitingStep,
+};
+
+/// The most bytes of an error that are kept.
+const MAX_ERROR_LEN: usize = 500;
+
+/// The bytes that the record of a step takes in a commit, besides its value.
+const RECORD_OVERHEAD: usize = 32;
+
+pub(super) type Records = Vec<SagaLogRecord<Bytes>>;
+
+/// The handler that an attempt calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Handler {
+    Execute,
+    Resolve,
+    Compensate,
+}
+
+/// An attempt that has ended.
+pub(super) struct Attempted {
+    step: usize,
+    handler: Handler,
+    result: Result<Bytes, StepError>,
+    writes: StepWrites,
+}
+
+pub(super) struct Active {
+    pub(super) id: Arc<str>,
+    pub(super) number: u64,
+    pub(super) definition: Arc<AnyDefinition>,
+    pub(super) machine: Saga<Bytes>,
+    pub(super) input: SagaInput,
+    /// In milliseconds since the Unix epoch.
+    pub(super) started_at: u64,
+    /// The time since `started_at`. Unlike the wall clock, it never decreases.
+    pub(super) now: Duration,
+    /// The start, until it is part of a commit.
+    pub(super) start: Option<Start>,
+    /// The place after the last commit. A new saga counts as running.
+    pub(super) place: Place,
+    pub(super) log_len: u32,
+    /// The number of commits that are not durable yet.
+    pub(super) unwritten: usize,
+    /// The attempts in flight, each with its step.
+    attempts: Vec<(usize, Handler, AbortHandle)>,
+    outputs: Outputs,
+    /// The outputs at the end of the previous run.
+    earlier_outputs: Outputs,
+    aborted: Option<Aborted>,
+    /// The number of failed attempts of each step, and the last error.
+    errors: BTreeMap<usize, (u32, String)>,
+    /// The records to store with the outcome of a step, or with that of its compensation.
+    step_writes: BTreeMap<(usize, bool), StepWrites>,
+    /// When the partition next calls the machine, and the machine's time then.
+    pub(super) timer: Option<(Instant, Duration)>,
+    /// The answers that are sent once all that they reveal is durable.
+    pub(super) answers: Vec<(Caller, Answer)>,
+    /// The callers that wait until the saga has finished or only waits.
+    pub(super) settled: Vec<Caller>,
+}
+
+impl Active {
+    /// Creates a saga that has not been stored. Its first run has its `number`.
+    pub(super) fn new(
+        id: Arc<str>,
+        definition: &Arc<AnyDefinition>,
+        (number, input): (u64, SagaInput),
+        (started_at, now): (u64, Duration),
+        (plan, records): (Arc<SagaPlan>, Records),
+    ) -> Box<Self> {
+        let outputs = Outputs::default();
+        Box::new(Self {
+            id,
+            number,
+            definition: Arc::clone(definition),
+            machine: Saga::open(now, plan, records),
+            input,
+            started_at,
+            now,
+            start: None,
+            place: Place::Running(number),
+            log_len: 0,
+            unwritten: 0,
+            attempts: Vec::new(),
+            earlier_outputs: Arc::clone(&outputs),
+            outputs,
+            aborted: None,
+            errors: BTreeMap::new(),
+            step_writes: BTreeMap::new(),
+            timer: None,
+            answers: Vec::new(),
+            settled: Vec::new(),
+        })
+    }
+
+    /// Restores a saga from its `log`, or returns the reason why this node cannot.
+    pub(super) fn restore(
+        sagas: &SagaHost,
+        id: &Arc<str>,
+        log: &[Entry],
+    ) -> Result<Box<Self>, String> {
+        let first = log
+            .first()
+            .and_then(|it| Some((it.time, it.start.as_ref()?)));
+        let (started_at, start) = first.ok_or("its start is missing from the store")?;
+        let definition = sagas.definition(start.fingerprint);
+        let definition = definition.ok_or("it was started with steps that this release lacks")?;
+        let input = sagas.definitions[0].decode_input(id, &start.input);
+        let input = (start.number, input.map_err(|error| error.to_string())?);
+        let latest = log.iter().map(|entry| entry.time).max();
+        let now = latest.unwrap_or(0).max(sagas.host.wall_time()) - started_at;
+        let records = log.iter().flat_map(|it| it.records.clone()).collect();
+        let times = (started_at, Duration::from_millis(now));
+        let mut plan = Arc::clone(&definition.plan);
+        if start.deadline != definition.config.deadline {
+            Arc::make_mut(&mut plan).set_deadline(start.deadline);
+        }
+        let mut saga = Self::new(Arc::clone(id), definition, input, times, (plan, records));
+        log.iter().for_each(|entry| saga.append(entry));
+        Ok(saga)
+    }
+
+    /// Takes note of the next entry of the log.
+    pub(super) fn append(&mut self, entry: &Entry) {
+        let graph = &self.definition.graph;
+        for record in &entry.records {
+            match record {
+                SagaLogRecord::StepCompleted(step, value)
+                | SagaLogRecord::Signaled(step, value) => {
+                    let name = graph.name_of(*step).to_owned();
+                    Arc::make_mut(&mut self.outputs).insert(name, value.clone());
+                }
+                SagaLogRecord::AbortRequested(cause) => {
+                    self.aborted = Some(aborted(graph, *cause, entry.error.as_ref()));
+                }
+                _ => {}
+            }
+        }
+        if let Place::Waiting(_) = entry.place {
+            self.earlier_outputs = Arc::clone(&self.outputs);
+        }
+        (self.place, self.log_len) = (entry.place, self.log_len + 1);
+    }
+
+    /// Moves the saga's time forward to `wall_time`, and fires the timers that are due.
+    pub(super) fn advance(&mut self, wall_time: u64) {
+        let age = Duration::from_millis(wall_time.saturating_sub(self.started_at));
+        self.now = self.now.max(age);
+        if self.machine.poll_timeout().is_some_and(|it| it <= self.now) {
+            self.machine.handle_timeout(self.now);
+        }
+    }
+
+    pub(super) fn handle(&mut self, input: Input<Bytes>) {
+        self.machine.handle(self.now, input);
+    }
+
+    /// Returns whether the store has all that the saga knows.
+    pub(super) fn is_durable(&self) -> bool {
+        self.unwritten == 0 && self.machine.is_durable()
+    }
+
+    /// Returns the error to store with `records`, if they abort the saga because of a step.
+    pub(super) fn abort_error(&self, records: &Records) -> Option<String> {
+        records.iter().find_map(|record| match record {
+            SagaLogRecord::AbortRequested(
+                AbortCause::Refused(step) | AbortCause::Exhausted(step),
+            ) => Some(self.errors.get(step)?.1.clone()),
+            _ => None,
+        })
+    }
+
+    /// Returns the records that a step has asked to store with `record`, and the size of both.
+    pub(super) fn take_writes(
+        &mut self,
+        record: &SagaLogRecord<Bytes>,
+    ) -> (Vec<(u8, u64, Vec<u8>)>, usize) {
+        let (key, size) = match record {
+            SagaLogRecord::StepCompleted(step, value) => ((*step, false), value.len()),
+            SagaLogRecord::StepCompensated(step) => ((*step, true), 0),
+            SagaLogRecord::Signaled(_, value) => return (Vec::new(), value.len()),
+            _ => return (Vec::new(), 0),
+        };
+        let writes = self.step_writes.remove(&key);
+        let size = size + writes.as_ref().map_or(0, size_of_writes);
+        (
+            writes.map(|it| take(&mut *it.lock())).unwrap_or_default(),
+            size,
+        )
+    }
+
+    pub(super) fn cancel_attempts(&mut self, is_affected: impl Fn(usize) -> bool) {
+        let attempts = self.attempts.extract_if(.., |it| is_affected(it.0));
+        attempts.for_each(|it| it.2.abort());
+    }
+
+    /// Returns one attempt of `handler`, which does nothing until it is polled. It returns `None`
+    /// if it is cancelled.
+    pub(super) fn attempt(
+        &mut self,
+        executor: &Executor,
+        run: u64,
+        step: usize,
+        handler: Handler,
+    ) -> impl Future<Output = Option<Attempted>> + use<> {
+        if handler == Handler::Compensate {
+            // The step must not take effect after its compensation.
+            self.cancel_attempts(|other| other == step);
+        }
+        let (definition, writes) = (&self.definition, StepWrites::default());
+        let name = definition.graph.name_of(step);
+        let mut key = executor.idempotency_key((self.number, run), name);
+        key.completed_earlier = self.earlier_outputs.contains_key(name);
+        let context = StepContext::new(
+            Arc::clone(&self.id),
+            Arc::clone(&self.input.value),
+            Arc::new(key),
+            Arc::clone(&self.outputs),
+            Arc::clone(&writes),
+            definition.version,
+        );
+        let handlers = &definition.steps[step];
+        let call = match handler {
+            Handler::Execute => (handlers.execute)(context),
+            Handler::Resolve => (handlers.resolve)(context),
+            Handler::Compensate => (handlers.compensate)(context)
+                .map_ok(|()| Bytes::new())
+                .boxed(),
+        };
+        let limit = definition.plan.config(step).attempt_timeout;
+        let (call, handle) = abortable(guard(call, limit));
+        self.attempts.push((step, handler, handle));
+        call.map(move |result| {
+            Some(Attempted {
+                step,
+                handler,
+                result: result.ok()?,
+                writes,
+            })
+        })
+    }
+
+    /// Passes the result of an attempt to the machine. A commit has room for `max_size` bytes of
+    /// it.
+    pub(super) fn on_attempted(&mut self, attempted: Attempted, max_size: usize) {
+        let (step, is_compensation) = (attempted.step, attempted.handler == Handler::Compensate);
+        let mut attempts = self.attempts.iter();
+        if let Some(index) = attempts.position(|it| (it.0, it.1) == (step, attempted.handler)) {
+            self.attempts.swap_remove(index);
+        }
+        let is_expected = match self.machine.steps()[step] {
+            StepState::Executing(_) | StepState::Resolving(_) => !is_compensation,
+            StepState::Compensating(_) => is_compensation,
+            _ => false,
+        };
+        if !is_expected {
+            return;
+        }
+        let size = size_of_writes(&attempted.writes);
+        let outcome = match attempted.result {
+            Ok(_) if size > max_size => self.note_error(
+                step,
+                format!("its records take {size} bytes, but the limit is {max_size}"),
+                StepOutcome::Unknown,
+            ),
+            Ok(value) => {
+                self.errors.remove(&step);
+                if size > 0 {
+                    self.step_writes
+                        .insert((step, is_compensation), attempted.writes);
+                }
+                StepOutcome::Completed(self.limit_result(step, value, max_size - size))
+            }
+            Err(StepError::Refused(reason)) => self.note_error(step, reason, StepOutcome::Refused),
+            Err(StepError::Unknown(error)) => self.note_error(step, error, StepOutcome::Unknown),
+        };
+        self.handle(match is_compensation {
+            true => Input::CompensationFinished(step, matches!(outcome, StepOutcome::Completed(_))),
+            false => Input::StepFinished(step, outcome),
+        });
+    }
+
+    /// The step has taken effect, so it completes even if its result cannot be stored.
+    fn limit_result(&self, step: usize, value: Bytes, limit: usize) -> Bytes {
+        if value.len() <= limit {
+            return value;
+        }
+        let (saga, step, size) = (&*self.id, self.definition.graph.name_of(step), value.len());
+        tracing::error!(
+            saga,
+            step,
+            size,
+            limit,
+            "the result of a saga step is too large to store"
+        );
+        Bytes::new()
+    }
+
+    fn note_error<T>(&mut self, step: usize, mut error: String, outcome: T) -> T {
+        error.truncate(error.floor_char_boundary(MAX_ERROR_LEN));
+        let (saga, name) = (&*self.id, self.definition.graph.name_of(step));
+        tracing::debug!(saga, step = name, error, "saga step attempt failed");
+        let (attempts, last) = self.errors.entry(step).or_default();
+        (*attempts, *last) = (attempts.saturating_add(1), error);
+        outcome
+    }
+
+    pub(super) fn waiting_steps(&self) -> Vec<WaitingStep> {
+        let steps = self.definition.graph.steps().zip(self.machine.steps());
+        let waiting = steps.filter_map(|(name, state)| match state {
+            StepState::Waiting(until) => Some(waiting_step(name, self.started_at, *until)),
+            _ => None,
+        });
+        waiting.collect()
+    }
+
+    pub(super) fn status(&self) -> ActiveSaga {
+        let (graph, states) = (&self.definition.graph, self.machine.steps());
+        let stuck = graph.steps().zip(states);
+        let stuck = stuck.filter(|(_, state)| **state == StepState::Stuck);
+        let errors = self.errors.iter();
+        let failing = errors.filter(|(step, _)| states[**step] != StepState::Compensated);
+        let failing = failing.map(|(step, (attempts, error))| FailedStep {
+            step: graph.name_of(*step).to_owned(),
+            attempts: *attempts,
+            error: error.clone(),
+        });
+        ActiveSaga {
+            id: self.id.to_string(),
+            waiting: self.waiting_steps(),
+            failing: failing.collect(),
+            failed_compensations: stuck.map(|(name, _)| name.to_owned()).collect(),
+            suspended: None,
+        }
+    }
+
+    /// Returns the hash of the signal of `step` if it has arrived.
+    pub(super) fn signal(&self, step: usize) -> SignalState<u64> {
+        match self.machine.signal(step) {
+            SignalState::Received(value) => {
+                let digest = self.definition.digest_signal(step, value);
+                SignalState::Received(digest.unwrap_or_default())
+            }
+            SignalState::Open => SignalState::Open,
+            SignalState::TimedOut => SignalState::TimedOut,
+            SignalState::Closed => SignalState::Closed,
+        }
+    }
+
+    /// Returns what is kept of the saga, whose last entry must have been appended.
+    pub(super) fn outcome(&self) -> Outcome {
+        let (graph, last) = (&self.definition.graph, self.definition.steps.len() - 1);
+        let has_result = graph.kind_of(last) != Some(StepKind::OptionalSignal);
+        let value = self.outputs.get(graph.name_of(last)).filter(|_| has_result);
+        let unit = || codec::encode(1, &()).unwrap_or_default().into();
+        let signal = |(step, name): (usize, &str)| match self.signal(step) {
+            SignalState::Received(digest) => Some((name.to_owned(), Some(digest))),
+            SignalState::TimedOut => Some((name.to_owned(), None)),
+            SignalState::Open | SignalState::Closed => None,
+        };
+        Outcome {
+            digest: self.input.digest,
+            result: match self.machine.outcome() {
+                // Without a value, the last step only waits, or an operator has skipped it.
+                Some(SagaOutcome::Completed) => Ok(value.cloned().unwrap_or_else(unit)),
+                _ => Err(self.aborted.clone().unwrap_or(Aborted::Cancelled)),
+            },
+            signals: graph.steps().enumerate().filter_map(signal).collect(),
+        }
+    }
+}
+
+fn size_of_writes(writes: &StepWrites) -> usize {
+    let writes = writes.lock();
+    writes.iter().map(|it| it.2.len() + RECORD_OVERHEAD).sum()
+}
+
+/// Turns a panic or a timeout of `call` into an unknown outcome.
+async fn guard(
+    mut call: BoxFuture<'static, Result<Bytes, StepError>>,
+    limit: Duration,
+) -> Result<Bytes, StepError> {
+    let call = poll_fn(|cx| match catch_panic(|| call.as_mut().poll(cx)) {
+        Ok(poll) => poll,
+        Err(panic) => Poll::Ready(Err(panic.into())),
+    });
+    let late = |_| {
+        StepError::Unknown(format!(
+            "the attempt exceeded `attempt_timeout` ({limit:?})"
+        ))
+    };
+    timeout(limit, call).await.map_err(late)?
+}

@@ -1,0 +1,121 @@
+//! [`SagaClient`]: sends single requests to the partitions, on whichever node they run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use greenroom::System;
+use greenroom_resilience::deadline::Deadline;
+
+use super::wire::{Action, Answer, Denial, SagaRequest};
+use super::{key_of, max_value_size, shard_of_saga};
+use crate::durable::runtime::EntityRuntime;
+use crate::durable::wire::{Refusal, Request};
+use crate::inspect::{SagasInfo, Sample};
+use crate::saga::SagaError;
+
+/// The hint for a caller that a full partition has refused. Its sagas are probably in a backoff.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(crate) struct SagaClient {
+    runtime: EntityRuntime,
+    name: Arc<str>,
+    entity_type: Arc<str>,
+}
+
+impl SagaClient {
+    pub(crate) fn new(runtime: &EntityRuntime, name: &str) -> Self {
+        Self {
+            runtime: runtime.clone(),
+            name: name.into(),
+            entity_type: format!("greenroom.sagas.{name}").into(),
+        }
+    }
+
+    pub(crate) fn system(&self) -> &System {
+        &self.runtime.0.system
+    }
+
+    pub(crate) fn entity_type(&self) -> &str {
+        &self.entity_type
+    }
+
+    /// Returns the number of parts of the store that can fail separately.
+    pub(crate) fn databases(&self) -> usize {
+        self.runtime.0.partitions.count()
+    }
+
+    pub(crate) fn database_of(&self, id: &str) -> usize {
+        let runtime = &self.runtime.0;
+        let shard = shard_of_saga(id, runtime.sharding.shard_count());
+        runtime.partitions.of_shard(shard)
+    }
+
+    pub(crate) fn max_value_size(&self) -> usize {
+        max_value_size(self.runtime.0.store.max_write_size())
+    }
+
+    pub(crate) fn local_info(&self) -> Option<SagasInfo> {
+        Some(self.runtime.saga_host(&self.name)?.info())
+    }
+
+    pub(crate) fn local_samples(&self) -> Option<Vec<Sample>> {
+        Some(self.runtime.host(&self.entity_type)?.samples())
+    }
+
+    /// Sends one request. Gives up as soon as the partition has another owner.
+    pub(crate) async fn ask(
+        &self,
+        partition: u8,
+        id: &str,
+        action: Action,
+        timeout: Duration,
+    ) -> Result<Answer, SagaError> {
+        let request = SagaRequest {
+            id: id.to_owned(),
+            action,
+            timeout,
+        };
+        let request = |reply| Request::Saga(Box::new(request), reply);
+        let (name, key) = (&*self.entity_type, key_of(partition));
+        let refusal = match self.runtime.ask(name, key, timeout, request).await {
+            Ok(Answer::Denied(denial)) => return Err(denial.into_error(id)),
+            Ok(answer) => return Ok(answer),
+            Err(unanswered) => unanswered.refusal,
+        };
+        if self.system().terminated().now_or_never().is_some() {
+            return Err(SagaError::Stopped);
+        }
+        let (name, text) = (&self.name, refusal.text());
+        Err(SagaError::Unavailable(match refusal {
+            _ if Deadline::current().is_some_and(Deadline::is_expired) => format!(
+                "the caller's deadline passed before partition {partition} of {name:?} answered"
+            ),
+            Refusal::Failed(_) => format!("partition {partition} of {name:?} failed: {text}"),
+            _ => format!(
+                "partition {partition} of {name:?} did not answer ({text}); check that the cluster \
+                 has a quorum and that a node has started these sagas"
+            ),
+        }))
+    }
+}
+
+impl Denial {
+    pub(super) fn into_error(self, id: &str) -> SagaError {
+        let id = id.to_owned();
+        match self {
+            Self::NotFound => SagaError::NotFound(id),
+            Self::DuplicateId => SagaError::DuplicateId,
+            Self::SignalTimedOut => SagaError::SignalTimedOut,
+            Self::Finished => SagaError::Finished,
+            Self::SignalConflict => SagaError::SignalConflict,
+            Self::UnknownSignal(step, definition) => SagaError::UnknownStep { step, definition },
+            Self::Input(error) => SagaError::Input(error),
+            Self::Suspended(reason) => SagaError::Suspended { id, reason },
+            Self::Overloaded => SagaError::Overloaded {
+                retry_after: RETRY_AFTER,
+            },
+        }
+    }
+}

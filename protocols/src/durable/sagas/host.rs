@@ -1,0 +1,312 @@
+//! [`SagaHost`]: the partitions of one name on one node, and the way of requests to their tasks.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, select};
+use greenroom::codec::{self, CodecError};
+use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+
+use super::client::SagaClient;
+use super::partition::Partition;
+use super::wire::{Action, Answer, SagaRequest};
+use super::{PARTITIONS, key_of, partition_of};
+use crate::durable::config::DurableConfig;
+use crate::durable::context::SAGA_INPUT_VERSION;
+use crate::durable::host::{Host, not_owned};
+use crate::durable::records::Position;
+use crate::durable::runtime::EntityRuntime;
+use crate::durable::shard::Ownership;
+use crate::durable::wire::{Messages, Receipt, Refusal, Request, Response};
+use crate::durable::writer::RETRY_DELAYS;
+use crate::host::Retry;
+use crate::inspect::SagasInfo;
+use crate::saga::{AnyDefinition, SagaError};
+
+/// The most requests between the actor of a partition and its task. Further ones wait in the
+/// mailbox.
+const QUEUE_LEN: usize = 256;
+
+/// The time after which the timer of a saga is delivered again.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most due timers in memory, which are retried while their partitions are full. Further ones
+/// stay in the store.
+const MAX_DUE_TIMERS: usize = 8_192;
+
+pub(super) type Order = (Box<SagaRequest>, Response<Answer>);
+
+type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
+type StartFn = dyn Fn(String, &Bytes) -> StartFuture + Send + Sync;
+
+pub(in crate::durable) struct SagaHost {
+    pub(super) name: Arc<str>,
+    pub(super) host: Arc<Host>,
+    /// The definition that new sagas use, followed by its previous versions.
+    pub(super) definitions: Vec<Arc<AnyDefinition>>,
+    pub(super) gauges: [Gauges; PARTITIONS as usize],
+    pub(super) completed: AtomicU64,
+    pub(super) compensated: AtomicU64,
+    pub(super) throttled: AtomicU64,
+    client: SagaClient,
+    /// Starts a saga for an entity.
+    start: Box<StartFn>,
+    queues: Vec<mpsc::Sender<Order>>,
+}
+
+/// The state of one partition. All are zero while it does not run on this node.
+#[derive(Default)]
+pub(super) struct Gauges {
+    pub(super) running: AtomicUsize,
+    pub(super) waiting: AtomicU64,
+    pub(super) stuck: Mutex<BTreeSet<Arc<str>>>,
+}
+
+impl EntityRuntime {
+    /// Runs the sagas `name` on this node. `start` is called for those that entities start.
+    pub(crate) fn host_sagas<'a, I: Serialize + DeserializeOwned>(
+        &'a self,
+        name: &'a str,
+        definitions: Vec<Arc<AnyDefinition>>,
+        start: impl Fn(String, Result<I, CodecError>) -> StartFuture + Send + Sync + 'static,
+    ) -> BoxFuture<'a, Result<(), SpawnError>> {
+        let start = move |id, input: &Bytes| {
+            start(
+                id,
+                codec::decode(input, SAGA_INPUT_VERSION, |it| it.unsupported()),
+            )
+        };
+        SagaHost::start(self, name, definitions, Box::new(start))
+    }
+}
+
+impl SagaHost {
+    /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
+    fn start<'a>(
+        runtime: &'a EntityRuntime,
+        name: &'a str,
+        definitions: Vec<Arc<AnyDefinition>>,
+        start: Box<StartFn>,
+    ) -> BoxFuture<'a, Result<(), SpawnError>> {
+        Box::pin(async move {
+            if definitions[0].config.max_running == 0 {
+                let text = format!("cannot start the sagas {name:?}: `max_running` must not be 0");
+                return Err(SpawnError::Failed(Failure::message(text)));
+            }
+            let client = SagaClient::new(runtime, name);
+            let no_entities = Box::new(|_: &str| Err(CodecError::new("sagas have no entities")));
+            let config = DurableConfig {
+                max_backlog: MAX_DUE_TIMERS,
+                ..DurableConfig::default()
+            };
+            let host = Arc::new(Host::new(
+                runtime,
+                client.entity_type(),
+                config,
+                no_entities,
+            ));
+            let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
+            let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
+            let sagas = Arc::new(Self {
+                name: name.into(),
+                host: Arc::clone(&host),
+                definitions,
+                gauges: Default::default(),
+                completed: AtomicU64::new(0),
+                compensated: AtomicU64::new(0),
+                throttled: AtomicU64::new(0),
+                client,
+                start,
+                queues,
+            });
+            let hosted = Arc::clone(&sagas);
+            let actor = move |key: &str| PartitionActor {
+                sagas: Arc::clone(&hosted),
+                partition: (0..PARTITIONS).find(|it| key_of(*it) == key),
+                ownership: None,
+            };
+            let entities = runtime.start_host(host, actor).await?;
+            runtime.add_saga_host(name, Arc::clone(&sagas));
+            for (partition, orders) in (0..).zip(receivers) {
+                let task = Arc::clone(&sagas).run_partition(partition, orders);
+                runtime.spawn_task(&entities, task.boxed());
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs `partition` whenever this node has the lease on its shard.
+    async fn run_partition(
+        self: Arc<Self>,
+        partition: u8,
+        mut orders: mpsc::Receiver<Order>,
+    ) -> Infallible {
+        let shard = self.host.runtime.0.sharding.shard_of(key_of(partition));
+        let mut retry = Retry::new(RETRY_DELAYS);
+        loop {
+            let leased = self.wait_for_lease(shard);
+            let ownership = refuse_during(&mut orders, &not_owned(), leased).await;
+            match Partition::open(&self, partition, ownership).await {
+                Ok(mut open) => {
+                    retry.reset();
+                    open.run(&mut orders).await;
+                }
+                Err(refusal) => {
+                    if let Refusal::Failed(error) = &refusal
+                        && let Some(suppressed) = self.host.admit_warning("partition")
+                    {
+                        let sagas = &*self.name;
+                        tracing::error!(
+                            sagas,
+                            partition,
+                            error,
+                            suppressed,
+                            "cannot open a partition of sagas; retrying"
+                        );
+                    }
+                    refuse_during(&mut orders, &refusal, retry.wait()).await;
+                }
+            }
+        }
+    }
+
+    async fn wait_for_lease(&self, shard: u32) -> Ownership {
+        loop {
+            let changed = self.host.changed.notified();
+            if let Ok(epoch) = self.host.leased_epoch(shard)
+                && let Some(Ok(ownership)) = self.host.try_enter(shard, epoch)
+            {
+                return ownership;
+            }
+            changed.await;
+        }
+    }
+
+    /// Returns the registered definition that has the step graph with `fingerprint`.
+    pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
+        let mut definitions = self.definitions.iter();
+        definitions.find(|it| it.fingerprint == fingerprint)
+    }
+
+    /// Delivers the timers of the saga `id`, or the starts that entities have committed for it.
+    pub(in crate::durable) async fn deliver(
+        &self,
+        id: &str,
+        channels: Vec<Messages>,
+    ) -> Result<Vec<Receipt>, Refusal> {
+        let mut receipts = Vec::new();
+        for (_, messages) in channels {
+            let mut receipt = Receipt(0, None);
+            for (position, body) in messages {
+                let result = match position.is_timer() {
+                    true => self.wake(id, position).await,
+                    false => (self.start)(id.to_owned(), &body.0).await,
+                };
+                match result {
+                    Ok(()) => receipt.0 += 1,
+                    // The timer of a saga is never parked, because nothing else would wake it.
+                    Err(
+                        error @ (SagaError::Input(_)
+                        | SagaError::DuplicateId
+                        | SagaError::Suspended { .. }),
+                    ) if !position.is_timer() => {
+                        receipt.1 = Some(Refusal::failed(error));
+                        break;
+                    }
+                    Err(error) => return Err(Refusal::Unavailable(error.to_string())),
+                }
+            }
+            receipts.push(receipt);
+        }
+        Ok(receipts)
+    }
+
+    async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
+        let wake = Action::Wake(timer.into());
+        let woken = self.client.ask(partition_of(id), id, wake, WAKE_TIMEOUT);
+        woken.await.map(drop)
+    }
+
+    pub(super) fn info(&self) -> SagasInfo {
+        let mut info = SagasInfo {
+            completed: self.completed.load(Ordering::Relaxed),
+            compensated: self.compensated.load(Ordering::Relaxed),
+            throttled: self.throttled.load(Ordering::Relaxed),
+            ..SagasInfo::default()
+        };
+        for gauges in &self.gauges {
+            info.in_flight += gauges.running.load(Ordering::Relaxed);
+            info.waiting += gauges.waiting.load(Ordering::Relaxed);
+            let stuck = gauges.stuck.lock();
+            info.stuck.extend(stuck.iter().map(ToString::to_string));
+        }
+        info.stuck.sort_unstable();
+        info
+    }
+}
+
+/// Awaits `future`, and refuses the requests that arrive in the meantime.
+async fn refuse_during<T>(
+    orders: &mut mpsc::Receiver<Order>,
+    refusal: &Refusal,
+    future: impl Future<Output = T>,
+) -> T {
+    let mut future = pin!(future);
+    loop {
+        match select(&mut future, pin!(orders.recv())).await {
+            Either::Left((output, _)) => return output,
+            Either::Right((Some((_, reply)), _)) => reply.send(Err(refusal.clone())),
+            Either::Right((None, _)) => return future.await,
+        }
+    }
+}
+
+/// The sharded entity that passes requests to the task of its partition.
+struct PartitionActor {
+    sagas: Arc<SagaHost>,
+    partition: Option<u8>,
+    ownership: Option<Ownership>,
+}
+
+impl Actor for PartitionActor {
+    type Msg = Request;
+
+    async fn handle(&mut self, request: Request, _: &mut Context<Self>) -> ActorResult {
+        let (Request::Saga(request, reply), Some(partition)) = (request, self.partition) else {
+            return Ok(());
+        };
+        let host = &self.sagas.host;
+        let shard = host.runtime.0.sharding.shard_of(key_of(partition));
+        match host.enter(shard).await {
+            Ok(ownership) => {
+                self.ownership = Some(ownership);
+                let queue = &self.sagas.queues[usize::from(partition)];
+                drop(queue.send((request, reply)).await);
+            }
+            Err(refusal) => reply.send(Err(refusal)),
+        }
+        Ok(())
+    }
+
+    /// The next owner would fence the unfinished writes, and repeat their steps.
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+        if let Some(ownership) = self.ownership {
+            drop(self.sagas.host.flush(ownership, u64::MAX).await);
+        }
+        Ok(())
+    }
+
+    fn describe(_: &Request) -> &'static str {
+        "Saga"
+    }
+}

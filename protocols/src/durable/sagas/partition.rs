@@ -1,0 +1,614 @@
+//! [`Partition`]: runs the sagas of one partition while this node has the lease on its shard.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::poll_fn;
+use std::mem::take;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use greenroom_machine::Machine;
+use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+use super::active::{Active, Attempted, Handler, Records};
+use super::host::{Gauges, Order, SagaHost};
+use super::stored::{Entry, Head, Keys, Place, RUNNING, StoredSaga, WAITING, scan_all};
+use super::wire::{Action, Answer, Caller};
+use super::{key_of, max_value_size};
+use crate::durable::dispatcher::Route;
+use crate::durable::host::not_owned;
+use crate::durable::records::{Address, Destination, Position, Queued, ShardKey, decode, encode};
+use crate::durable::schedule::{MAX_MILLIS, millis};
+use crate::durable::shard::{Commit, Ownership};
+use crate::durable::wire::Refusal;
+use crate::journal::cluster_id_of;
+use crate::saga::Executor;
+
+/// The numbers of runs that one write of the head reserves.
+const RESERVED_RUNS: u64 = 1 << 10;
+
+/// A partition that was restored from a backup, or has lost writes, must not repeat an epoch or the
+/// number of a run. So both are at least the cluster's ID, followed by the wall clock in this many
+/// bits. Numbers then have room for 1,024 runs per millisecond.
+const CLOCK_BITS: u32 = 45;
+const RUN_BITS: u32 = 10;
+
+/// The rounds of events after which the task lets others run.
+const BUDGET: usize = 64;
+
+/// The longest sleep before the timer of a saga in memory, which keeps instants from overflowing.
+pub(super) const MAX_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
+
+pub(super) enum Event {
+    Loaded(Arc<str>, Result<StoredSaga, Refusal>),
+    /// An attempt of the saga with this ID and number has ended.
+    Attempted(Arc<str>, u64, Attempted),
+    /// The write with this sequence number is durable, or has failed and is repeated.
+    Written(u64, bool),
+    /// An attempt was cancelled.
+    Cancelled,
+    /// An attempt has found that the lease is no longer valid.
+    LeaseLost,
+    Answered,
+}
+
+pub(super) enum Slot {
+    /// The requests that wait for the load, and whether the saga is listed as running.
+    Loading(Vec<(Action, Caller)>, bool),
+    Active(Box<Active>),
+    /// This node cannot resume the saga, for the given reason.
+    Suspended(String),
+}
+
+/// A commit of a saga that is not durable yet.
+struct Unwritten {
+    sequence: u64,
+    id: Arc<str>,
+    /// The number by which the machine knows the write.
+    write: Option<u64>,
+    ended_run: Option<u64>,
+}
+
+pub(super) struct Partition {
+    pub(super) sagas: Arc<SagaHost>,
+    pub(super) keys: Keys,
+    pub(super) ownership: Ownership,
+    pub(super) executor: Executor,
+    head: Head,
+    pub(super) slots: BTreeMap<Arc<str>, Slot>,
+    /// The number of sagas that are listed as running.
+    pub(super) running: usize,
+    /// How many of them this node cannot resume.
+    pub(super) suspended: usize,
+    /// The callers that wait for the result of each saga, which need not be in memory.
+    pub(super) watchers: BTreeMap<Arc<str>, Vec<Caller>>,
+    /// When the next caller gives up.
+    pub(super) sweep_at: Option<Instant>,
+    pub(super) events: FuturesUnordered<BoxFuture<'static, Event>>,
+    timers: BTreeSet<(Instant, Arc<str>)>,
+    unwritten: VecDeque<Unwritten>,
+    /// The number of attempts in `events`, and when the lease under which they run can expire.
+    attempts: (usize, Instant),
+}
+
+impl Partition {
+    /// Begins a new epoch, and starts to load the sagas that were running.
+    pub(super) async fn open(
+        sagas: &Arc<SagaHost>,
+        partition: u8,
+        ownership: Ownership,
+    ) -> Result<Self, Refusal> {
+        let (host, keys) = (&sagas.host, Keys(partition));
+        host.flush(ownership, u64::MAX).await?;
+        let head = host.get(ownership, keys.head());
+        let listed = scan_all(host, ownership, keys.listed_after(RUNNING, "")).await?;
+        let head = head.await?.as_deref().map(decode).transpose()?;
+        let mut head = head.unwrap_or_else(|| Head {
+            executor: Executor::new_name(&host.runtime.0.system, sagas.definitions[0].graph.name()),
+            epoch: 0,
+            reserved: 0,
+            waiting: 0,
+        });
+        let cluster_id = u64::from(cluster_id_of(ownership.owner.epoch));
+        let floor = cluster_id << CLOCK_BITS | host.wall_time().min((1 << CLOCK_BITS) - 1);
+        let next = head.reserved.max(floor << RUN_BITS);
+        (head.epoch, head.reserved) = (floor.max(head.epoch + 1), next + RESERVED_RUNS);
+        let runs = listed.iter().map(|(_, run)| decode(run));
+        let runs = runs.collect::<Result<_, _>>()?;
+        let mut this = Self {
+            sagas: Arc::clone(sagas),
+            keys,
+            ownership,
+            executor: Executor::new(head.executor.clone(), head.epoch, next, runs),
+            head,
+            slots: BTreeMap::new(),
+            running: listed.len(),
+            suspended: 0,
+            watchers: BTreeMap::new(),
+            sweep_at: None,
+            events: FuturesUnordered::new(),
+            timers: BTreeSet::new(),
+            unwritten: VecDeque::new(),
+            attempts: (0, Instant::now()),
+        };
+        let mut commit = Commit::default();
+        commit.put(keys.head(), encode(&this.head));
+        let sequence = host.push(&mut host.state.lock(), ownership, commit)?;
+        host.flush(ownership, sequence).await?;
+        for (key, _) in listed {
+            this.load(Keys::listed(&key).into(), Vec::new(), true);
+        }
+        this.update_gauges();
+        Ok(this)
+    }
+
+    /// Serves `orders` until this node loses the shard or its lease.
+    pub(super) async fn run(&mut self, orders: &mut mpsc::Receiver<Order>) {
+        let host = Arc::clone(&self.sagas.host);
+        let mut changed = pin!(host.changed.notified());
+        let (mut alarm, mut is_armed) = (pin!(sleep_until(Instant::now())), false);
+        let run = poll_fn(|cx| -> Poll<Result<(), Refusal>> {
+            for _ in 0..BUDGET {
+                let has_changed = changed.as_mut().poll(cx).is_ready();
+                if has_changed {
+                    changed.set(host.changed.notified());
+                    host.state.lock().shard(self.ownership)?;
+                }
+                if let Some(at) = self
+                    .wake_at()
+                    .filter(|at| !is_armed || *at < alarm.deadline())
+                {
+                    alarm.as_mut().reset(at);
+                    is_armed = true;
+                }
+                let is_due = is_armed && alarm.as_mut().poll(cx).is_ready();
+                let (event, order) = (self.events.poll_next_unpin(cx), orders.poll_recv(cx));
+                let is_idle = !matches!(event, Poll::Ready(Some(_))) && order.is_pending();
+                if is_idle && !has_changed && !is_due {
+                    return Poll::Pending;
+                }
+                if host.leased_epoch(self.ownership.shard)? != self.ownership.owner.epoch {
+                    return Poll::Ready(Err(not_owned()));
+                }
+                if let Poll::Ready(Some(event)) = event {
+                    self.on_event(event)?;
+                }
+                if let Poll::Ready(Some((request, reply))) = order {
+                    self.on_request(*request, reply)?;
+                }
+                if is_due {
+                    is_armed = false;
+                    self.on_alarm()?;
+                }
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        });
+        drop(run.await);
+    }
+
+    fn wake_at(&self) -> Option<Instant> {
+        let (attempts, lease_expiry) = self.attempts;
+        let timer = self.timers.first().map(|(at, _)| *at);
+        timer
+            .into_iter()
+            .chain(self.sweep_at)
+            .chain((attempts > 0).then_some(lease_expiry))
+            .min()
+    }
+
+    fn on_alarm(&mut self) -> Result<(), Refusal> {
+        let now = Instant::now();
+        self.attempts.1 = self.sagas.host.runtime.0.sharding.lease_expiry();
+        if self.sweep_at.is_some_and(|at| at <= now) {
+            self.sweep(now);
+        }
+        while self.timers.first().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, id)) = self.timers.pop_first()
+        {
+            self.update(&id, |saga| {
+                // The wall clock may have been set back.
+                saga.now = saga.timer.take().map_or(saga.now, |it| it.1.max(saga.now));
+            })?;
+        }
+        Ok(())
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<(), Refusal> {
+        match event {
+            Event::Loaded(id, stored) => self.on_loaded(id, stored),
+            Event::Attempted(id, number, attempted) => {
+                self.attempts.0 -= 1;
+                let (max_size, now) = (self.max_value_size(), self.sagas.host.wall_time());
+                self.update(&id, |saga| {
+                    // The ID can belong to a new saga by now, if an operator has finished this one.
+                    if saga.number == number {
+                        saga.advance(now);
+                        saga.on_attempted(attempted, max_size);
+                    }
+                })
+            }
+            Event::Written(sequence, is_durable) => self.on_written(sequence, is_durable),
+            Event::Cancelled => {
+                self.attempts.0 -= 1;
+                Ok(())
+            }
+            Event::LeaseLost => Err(not_owned()),
+            Event::Answered => Ok(()),
+        }
+    }
+
+    fn on_written(&mut self, sequence: u64, is_durable: bool) -> Result<(), Refusal> {
+        if !is_durable {
+            self.sagas.host.state.lock().shard(self.ownership)?;
+        }
+        let is_written = |it: &&Unwritten| is_durable && it.sequence <= sequence;
+        let count = self.unwritten.iter().take_while(is_written).count();
+        let written: Vec<_> = self.unwritten.drain(..count).collect();
+        self.await_first_write();
+        for commit in written {
+            if let Some(run) = commit.ended_run {
+                self.executor.end_run(run);
+            }
+            self.update(&commit.id, |saga| {
+                saga.unwritten -= 1;
+                if let Some(write) = commit.write {
+                    saga.handle(Input::Persisted(write));
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    fn await_first_write(&self) {
+        let Some(&Unwritten { sequence, .. }) = self.unwritten.front() else {
+            return;
+        };
+        let (host, ownership) = (Arc::clone(&self.sagas.host), self.ownership);
+        self.events.push(Box::pin(async move {
+            Event::Written(sequence, host.flush(ownership, sequence).await.is_ok())
+        }));
+    }
+
+    pub(super) fn max_value_size(&self) -> usize {
+        max_value_size(self.sagas.host.runtime.0.store.max_write_size())
+    }
+
+    /// Changes the saga `id` if it is in memory, and does what follows from that.
+    fn update(&mut self, id: &str, change: impl FnOnce(&mut Active)) -> Result<(), Refusal> {
+        let Some(mut saga) = self.take_active(id) else {
+            return Ok(());
+        };
+        change(&mut saga);
+        self.drive(saga)
+    }
+
+    /// Takes the saga `id` out of its slot. It must then be passed to [`drive`](Self::drive).
+    pub(super) fn take_active(&mut self, id: &str) -> Option<Box<Active>> {
+        let slot = self.slots.get_mut(id)?;
+        match std::mem::replace(slot, Slot::Suspended(String::new())) {
+            Slot::Active(saga) => Some(saga),
+            other => {
+                *slot = other;
+                None
+            }
+        }
+    }
+
+    /// Carries out the outputs of `saga`. Keeps it in memory, unless it has finished or only waits.
+    pub(super) fn drive(&mut self, mut saga: Box<Active>) -> Result<(), Refusal> {
+        saga.advance(self.sagas.host.wall_time());
+        while let Some(output) = saga.machine.poll_output() {
+            match output {
+                Output::Persist(write, records) => self.persist(&mut saga, Some(write), records)?,
+                Output::Execute(step) => self.attempt(&mut saga, step, Handler::Execute),
+                Output::ResolveOrReject(step) => self.attempt(&mut saga, step, Handler::Resolve),
+                Output::Compensate(step) => self.attempt(&mut saga, step, Handler::Compensate),
+                Output::CompensationStuck(step) => self.on_stuck(&saga, step),
+                Output::Finished(outcome) => self.on_finished(&saga, outcome),
+            }
+        }
+        // Without any record, after the first part of a large write.
+        if saga.machine.is_durable() && self.is_misplaced(&saga) {
+            self.persist(&mut saga, None, Vec::new())?;
+        }
+        let is_durable = saga.is_durable();
+        let is_resident = !is_durable || matches!(saga.place, Place::Running(_));
+        if is_durable {
+            for (reply, answer) in saga.answers.drain(..) {
+                reply.send(Ok(answer));
+            }
+        }
+        self.set_timer(&mut saga, is_resident);
+        if is_resident {
+            self.slots.insert(Arc::clone(&saga.id), Slot::Active(saga));
+            return Ok(());
+        }
+        self.slots.remove(&saga.id);
+        saga.cancel_attempts(|_| true);
+        let (mut replies, mut answer) = (take(&mut saga.settled), Answer::Done);
+        if saga.place == Place::Finished {
+            replies.extend(self.watchers.remove(&saga.id).unwrap_or_default());
+            answer = Answer::Finished(saga.outcome().result);
+        }
+        replies
+            .into_iter()
+            .for_each(|it| it.send(Ok(answer.clone())));
+        Ok(())
+    }
+
+    fn set_timer(&mut self, saga: &mut Active, is_resident: bool) {
+        let next = saga.machine.poll_timeout().filter(|_| is_resident);
+        let next = next.map(|next| next.min(saga.now.saturating_add(MAX_SLEEP)));
+        if next == saga.timer.map(|(_, time)| time) {
+            return;
+        }
+        if let Some((at, _)) = saga.timer.take() {
+            self.timers.remove(&(at, Arc::clone(&saga.id)));
+        }
+        if let Some(next) = next {
+            let at = Instant::now() + next.saturating_sub(saga.now);
+            self.timers.insert((at, Arc::clone(&saga.id)));
+            saga.timer = Some((at, next));
+        }
+    }
+
+    fn attempt(&mut self, saga: &mut Active, step: usize, handler: Handler) {
+        let Place::Running(run) = saga.place else {
+            return;
+        };
+        let attempt = saga.attempt(&self.executor, run, step, handler);
+        let (host, ownership) = (Arc::clone(&self.sagas.host), self.ownership);
+        let (id, number) = (Arc::clone(&saga.id), saga.number);
+        self.attempts.0 += 1;
+        self.events.push(Box::pin(async move {
+            // Checked right before the handler, which a paused process may reach much later.
+            match host.leased_epoch(ownership.shard) == Ok(ownership.owner.epoch) {
+                true => attempt
+                    .await
+                    .map_or(Event::Cancelled, |it| Event::Attempted(id, number, it)),
+                false => Event::LeaseLost,
+            }
+        }));
+    }
+
+    fn on_stuck(&self, saga: &Active, step: usize) {
+        let (id, step) = (&*saga.id, saga.definition.graph.name_of(step));
+        let failing = saga.status().failing;
+        let error = failing
+            .iter()
+            .find(|it| it.step == step)
+            .map(|it| &it.error);
+        tracing::error!(
+            saga = id,
+            step,
+            error,
+            "saga compensation exhausted its retries; fix the cause and resume the saga"
+        );
+        self.gauges().stuck.lock().insert(Arc::clone(&saga.id));
+    }
+
+    fn on_finished(&self, saga: &Active, outcome: SagaOutcome) {
+        let count = match outcome {
+            SagaOutcome::Completed => &self.sagas.completed,
+            SagaOutcome::Compensated => &self.sagas.compensated,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        self.gauges().stuck.lock().remove(&saga.id);
+    }
+
+    pub(super) fn gauges(&self) -> &Gauges {
+        &self.sagas.gauges[usize::from(self.keys.0)]
+    }
+
+    fn update_gauges(&self) {
+        let gauges = self.gauges();
+        gauges.running.store(self.running, Ordering::Relaxed);
+        gauges.waiting.store(self.head.waiting, Ordering::Relaxed);
+    }
+
+    /// Returns the wall time at which the timer of `saga` must be due, if it only waits.
+    fn due_time(saga: &Active) -> Option<u64> {
+        let until = saga.machine.waits_until()?;
+        let until = millis(until.saturating_add(Duration::from_nanos(999_999)));
+        Some(saga.started_at.saturating_add(until).clamp(1, MAX_MILLIS))
+    }
+
+    fn is_misplaced(&self, saga: &Active) -> bool {
+        match saga.place {
+            Place::Running(_) => Self::due_time(saga).is_some(),
+            Place::Waiting(timer) => Self::due_time(saga) != Some(timer.due),
+            Place::Finished => false,
+        }
+    }
+
+    /// Returns the place of `saga` in its current run, or in a new one.
+    pub(super) fn running_place(&self, place: Place) -> Place {
+        match place {
+            Place::Running(_) => place,
+            _ => Place::Running(self.executor.start_run()),
+        }
+    }
+
+    /// Adds `records` to the log, in as few commits as their size allows.
+    fn persist(
+        &mut self,
+        saga: &mut Active,
+        write: Option<u64>,
+        records: Records,
+    ) -> Result<(), Refusal> {
+        let (mut commit, mut part) = (Commit::default(), Vec::new());
+        let mut size = saga.start.as_ref().map_or(0, |start| start.input.len());
+        for record in records {
+            let (writes, record_size) = saga.take_writes(&record);
+            // Only the first record that an input causes has a size, so the log is valid up to it.
+            if size + record_size > self.max_value_size() && size > 0 {
+                let place = self.running_place(saga.place);
+                self.commit(saga, (take(&mut commit), take(&mut part)), place, None)?;
+                size = 0;
+            }
+            for (keyspace, index, value) in writes {
+                commit.put(self.keys.record(keyspace, index), value);
+            }
+            size += record_size;
+            part.push(record);
+        }
+        let place = match (saga.machine.outcome(), Self::due_time(saga), saga.place) {
+            (Some(_), ..) => Place::Finished,
+            (None, Some(due), Place::Waiting(timer)) if timer.due == due => saga.place,
+            (None, Some(due), _) => Place::Waiting(self.position(due)),
+            (None, None, place) => self.running_place(place),
+        };
+        self.commit(saga, (commit, part), place, write)
+    }
+
+    fn position(&self, due: u64) -> Position {
+        let id = self.sagas.host.next_id(self.ownership);
+        Position { due, id }
+    }
+
+    fn commit(
+        &mut self,
+        saga: &mut Active,
+        (mut commit, records): (Commit, Records),
+        place: Place,
+        write: Option<u64>,
+    ) -> Result<(), Refusal> {
+        let (previous, is_new) = (saga.place, saga.log_len == 0);
+        let entry = Entry {
+            time: saga.started_at.saturating_add(millis(saga.now)),
+            start: saga.start.take(),
+            error: saga.abort_error(&records),
+            records,
+            place,
+        };
+        commit.put(self.keys.entry(&saga.id, saga.log_len), encode(&entry));
+        saga.append(&entry);
+        if is_new || place != previous {
+            let previous = Some(previous).filter(|_| !is_new);
+            self.relocate(&mut commit, &saga.id, previous, place);
+        }
+        match place {
+            Place::Waiting(_) => {
+                let steps = encode(&saga.waiting_steps());
+                commit.put(self.keys.listing(WAITING, &saga.id), steps);
+            }
+            Place::Finished => self.retain(&mut commit, saga),
+            Place::Running(_) => {}
+        }
+        // A saga that begins with a wait takes its number without being listed as running.
+        self.reserve(&mut commit, saga.number);
+        let (sequence, _) = self.sagas.host.commit(self.ownership, commit, false)?;
+        saga.unwritten += 1;
+        self.unwritten.push_back(Unwritten {
+            sequence,
+            id: Arc::clone(&saga.id),
+            write,
+            ended_run: match previous {
+                Place::Running(run) if place != previous => Some(run),
+                _ => None,
+            },
+        });
+        if self.unwritten.len() == 1 {
+            self.await_first_write();
+        }
+        Ok(())
+    }
+
+    /// Keeps the next owner from using the number `run` again.
+    fn reserve(&mut self, commit: &mut Commit, run: u64) {
+        if run >= self.head.reserved {
+            self.head.reserved = run + RESERVED_RUNS;
+            commit.put(self.keys.head(), encode(&self.head));
+        }
+    }
+
+    /// Changes the indexes and the timer of the saga `id`.
+    pub(super) fn relocate(
+        &mut self,
+        commit: &mut Commit,
+        id: &Arc<str>,
+        from: Option<Place>,
+        to: Place,
+    ) {
+        let (keys, waiting) = (self.keys, self.head.waiting);
+        let sender = || Arc::from(key_of(keys.0));
+        let name = Arc::clone(&self.sagas.name);
+        let address = Address(Destination::Sagas(name), Arc::clone(id));
+        match from {
+            Some(Place::Running(_)) => {
+                commit.delete(keys.listing(RUNNING, id));
+                self.running -= 1;
+            }
+            Some(Place::Waiting(timer)) => {
+                commit.delete(keys.listing(WAITING, id));
+                commit.delete(ShardKey::Queue(timer).encode());
+                commit.removed_timers.push(Route {
+                    shard: self.ownership.shard,
+                    sender: sender(),
+                    to: address.clone(),
+                    timer: Some(timer),
+                });
+                self.head.waiting = waiting.saturating_sub(1);
+            }
+            Some(Place::Finished) | None => {}
+        }
+        match to {
+            Place::Running(run) => {
+                commit.put(keys.listing(RUNNING, id), encode(&run));
+                self.running += 1;
+                self.reserve(commit, run);
+            }
+            Place::Waiting(timer) => {
+                let entry = Queued::Message {
+                    sender: sender(),
+                    to: address,
+                    since: timer.due,
+                    body: Arc::default(),
+                };
+                commit.enqueue(timer, encode(&entry));
+                self.head.waiting += 1;
+            }
+            Place::Finished => {}
+        }
+        if self.head.waiting != waiting {
+            commit.put(keys.head(), encode(&self.head));
+        }
+        self.update_gauges();
+    }
+
+    /// Stores the outcome of `saga`, and schedules the deletion of its records.
+    fn retain(&self, commit: &mut Commit, saga: &Active) {
+        let (config, key) = (
+            &self.sagas.definitions[0].config,
+            self.keys.outcome(&saga.id),
+        );
+        let now = self.sagas.host.wall_time();
+        // The log goes first, so that it never belongs to an earlier saga than the outcome.
+        let log = Queued::ListExpiry(self.keys.log(&saga.id).into(), saga.log_len);
+        for (retention, expiry) in [
+            (config.history_retention.min(config.retention), log),
+            (config.retention, Queued::Expiry(key.clone().into())),
+        ] {
+            // Whole seconds, so that many expire in one read.
+            let due = now.saturating_add(millis(retention)).clamp(1, MAX_MILLIS);
+            commit.enqueue(self.position(due.next_multiple_of(1_000)), encode(&expiry));
+        }
+        commit.put(key, encode(&saga.outcome()));
+    }
+}
+
+impl Drop for Partition {
+    fn drop(&mut self) {
+        (self.running, self.head.waiting) = (0, 0);
+        self.update_gauges();
+        self.gauges().stuck.lock().clear();
+    }
+}

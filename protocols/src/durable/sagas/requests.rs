@@ -1,0 +1,494 @@
+//! How a [`Partition`] loads sagas and answers requests.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom_protocols_core::saga::{Input, SagaOutcome, SignalState};
+use tokio::time::Instant;
+
+use super::PARTITIONS;
+use super::active::Active;
+use super::partition::{Event, MAX_SLEEP, Partition, Slot};
+use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
+use super::wire::{Action, Answer, Caller, Denial, SagaRequest};
+use crate::durable::records::{decode, encode, last_number};
+use crate::durable::shard::Commit;
+use crate::durable::wire::{Refusal, Response};
+use crate::durable::writer::RETRY_DELAYS;
+use crate::host::Retry;
+use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
+
+/// The size at which a page of records ends, which is well below the limit of a remote message.
+const PAGE_SIZE: usize = 1 << 20;
+
+/// The least time between two searches for callers that have given up.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Partition {
+    pub(super) fn on_request(
+        &mut self,
+        request: SagaRequest,
+        reply: Response<Answer>,
+    ) -> Result<(), Refusal> {
+        let SagaRequest {
+            id,
+            action,
+            timeout,
+        } = request;
+        let deadline = Instant::now() + timeout.min(MAX_SLEEP);
+        let reply = Caller { reply, deadline };
+        self.sweep_at = Some(self.sweep_at.map_or(deadline, |at| at.min(deadline)));
+        let has_room = self.has_room(2);
+        match action {
+            Action::InFlight => reply.send(Ok(self.list_running(&id))),
+            Action::History | Action::Waiting(_) | Action::Records(..) => {
+                self.query(id, action, reply);
+            }
+            action => match (self.take_active(&id), self.slots.get_mut(&*id)) {
+                (Some(mut saga), _) => {
+                    self.serve_active(&mut saga, action, reply);
+                    return self.drive(saga);
+                }
+                (_, Some(Slot::Loading(waiting, _))) => {
+                    waiting.push((action, reply));
+                }
+                (_, Some(Slot::Suspended(reason))) => {
+                    reply.send(Ok(serve_suspended(&id, reason, &action)));
+                }
+                // A timer is retried until there is room, so refusing it must not read the store.
+                _ if matches!(action, Action::Wake(_)) && !has_room => {
+                    reply.send(Ok(self.overloaded()));
+                }
+                _ => self.load(id.into(), vec![(action, reply)], false),
+            },
+        }
+        Ok(())
+    }
+
+    /// Starts to load the saga `id`. No request would repeat that for one that `is_running`.
+    pub(super) fn load(&mut self, id: Arc<str>, waiting: Vec<(Action, Caller)>, is_running: bool) {
+        let slot = Slot::Loading(waiting, is_running);
+        self.slots.insert(Arc::clone(&id), slot);
+        let (host, keys, ownership) = (Arc::clone(&self.sagas.host), self.keys, self.ownership);
+        self.events.push(Box::pin(async move {
+            let is_transient = |it: &Refusal| is_running && matches!(it, Refusal::Unavailable(_));
+            let load = || keys.load(&host, ownership, &id);
+            let stored = Retry::new(RETRY_DELAYS).run(load, is_transient).await;
+            Event::Loaded(id, stored)
+        }));
+    }
+
+    pub(super) fn on_loaded(
+        &mut self,
+        id: Arc<str>,
+        stored: Result<StoredSaga, Refusal>,
+    ) -> Result<(), Refusal> {
+        let Some(Slot::Loading(waiting, is_running)) = self.slots.remove(&id) else {
+            return Ok(());
+        };
+        let log = match stored {
+            Ok(StoredSaga {
+                outcome: Some(outcome),
+                log,
+            }) => {
+                for (action, reply) in waiting {
+                    reply.send(Ok(self.serve_finished(&id, &outcome, &log, action)));
+                }
+                return Ok(());
+            }
+            Ok(stored) if stored.log.is_empty() && !is_running => return self.start(&id, waiting),
+            Ok(stored) => stored.log,
+            Err(Refusal::Failed(reason)) => {
+                return self.suspend(id, reason, &[], waiting, is_running);
+            }
+            Err(refusal) => {
+                for (_, reply) in waiting {
+                    reply.send(Err(refusal.clone()));
+                }
+                return Ok(());
+            }
+        };
+        let mut saga = match Active::restore(&self.sagas, &id, &log) {
+            Ok(saga) => saga,
+            Err(reason) => return self.suspend(id, reason, &log, waiting, is_running),
+        };
+        // Sagas that wake up have room beyond the limit, so that new ones cannot keep them waiting.
+        if !is_running && !self.has_room(2) {
+            for (action, reply) in waiting {
+                self.serve_without_waking(&saga, &action, reply);
+            }
+            return Ok(());
+        }
+        for (action, reply) in waiting {
+            self.serve_active(&mut saga, action, reply);
+        }
+        self.drive(saga)
+    }
+
+    /// Returns this partition's share of the limit of running sagas, times `factor`.
+    fn limit(&self, factor: usize) -> usize {
+        let limit = self.sagas.definitions[0].config.max_running;
+        limit.div_ceil(PARTITIONS.into()).saturating_mul(factor)
+    }
+
+    /// Suspended sagas have a limit of their own, because they never make room.
+    fn has_room(&self, factor: usize) -> bool {
+        self.running.saturating_sub(self.suspended) < self.limit(factor)
+    }
+
+    fn overloaded(&self) -> Answer {
+        self.sagas.throttled.fetch_add(1, Ordering::Relaxed);
+        Denial::Overloaded.into()
+    }
+
+    fn decode_input(&self, id: &str, input: &[u8]) -> Result<SagaInput, Answer> {
+        let input = self.sagas.definitions[0].decode_input(id, input);
+        input.map_err(|error| Denial::Input(error).into())
+    }
+
+    /// Serves the requests for a saga that does not exist, unless one of them starts it.
+    fn start(&mut self, id: &Arc<str>, waiting: Vec<(Action, Caller)>) -> Result<(), Refusal> {
+        let mut saga = None::<Box<Active>>;
+        for (action, reply) in waiting {
+            let record = match (&mut saga, &action) {
+                (Some(saga), _) => {
+                    self.serve_active(saga, action, reply);
+                    continue;
+                }
+                (None, Action::Start(record) | Action::Run(record)) => record.clone(),
+                (None, Action::Signal(..)) => {
+                    reply.send(Ok(Denial::NotFound.into()));
+                    continue;
+                }
+                (None, _) => {
+                    reply.send(Ok(Answer::Nothing));
+                    continue;
+                }
+            };
+            match self.decode_input(id, &record) {
+                Ok(_) if !self.has_room(1) => reply.send(Ok(self.overloaded())),
+                Ok(input) => {
+                    on_started(saga.insert(self.create(id, input, record)), &action, reply)
+                }
+                Err(answer) => reply.send(Ok(answer)),
+            }
+        }
+        saga.map_or(Ok(()), |saga| self.drive(saga))
+    }
+
+    fn create(&self, id: &Arc<str>, input: SagaInput, record: Bytes) -> Box<Active> {
+        let (definition, number) = (&self.sagas.definitions[0], self.executor.start_run());
+        let times = (self.sagas.host.wall_time(), Duration::ZERO);
+        let mut saga = Active::new(
+            Arc::clone(id),
+            definition,
+            (number, input),
+            times,
+            (Arc::clone(&definition.plan), Vec::new()),
+        );
+        saga.start = Some(Start {
+            fingerprint: definition.fingerprint,
+            input: record,
+            number,
+            deadline: definition.config.deadline,
+        });
+        saga
+    }
+
+    /// Serves the requests for a saga that this node cannot resume. If that should run, it stays in
+    /// memory, so that operators see it and the next owner loads it.
+    fn suspend(
+        &mut self,
+        id: Arc<str>,
+        reason: String,
+        log: &[Entry],
+        waiting: Vec<(Action, Caller)>,
+        mut is_running: bool,
+    ) -> Result<(), Refusal> {
+        let is_due = |timer| {
+            let mut actions = waiting.iter().map(|(action, _)| action);
+            actions.any(|it| matches!(it, Action::Wake(due) if *due == <[u64; 3]>::from(timer)))
+        };
+        if let Some(last) = log.last()
+            && matches!(last.place, Place::Waiting(timer) if is_due(timer))
+            && self.suspended < self.limit(2)
+        {
+            let (mut commit, place) = (Commit::default(), self.running_place(last.place));
+            let entry = Entry {
+                time: last.time,
+                start: None,
+                records: Vec::new(),
+                error: None,
+                place,
+            };
+            commit.put(self.keys.entry(&id, log.len() as u32), encode(&entry));
+            self.relocate(&mut commit, &id, Some(last.place), place);
+            self.sagas.host.commit(self.ownership, commit, false)?;
+            is_running = true;
+        }
+        for (action, reply) in waiting {
+            reply.send(Ok(serve_suspended(&id, &reason, &action)));
+        }
+        if is_running {
+            if let Some(suppressed) = self.sagas.host.admit_warning("suspended") {
+                let error = Denial::Suspended(reason.clone()).into_error(&id);
+                tracing::error!(suppressed, "{error}");
+            }
+            self.gauges().stuck.lock().insert(Arc::clone(&id));
+            self.suspended += 1;
+            self.slots.insert(id, Slot::Suspended(reason));
+        }
+        Ok(())
+    }
+
+    fn serve_active(&mut self, saga: &mut Active, action: Action, reply: Caller) {
+        if let (Action::Wake(timer), Place::Waiting(current)) = (&action, saga.place)
+            && *timer == <[u64; 3]>::from(current)
+        {
+            // The wall clock may have been set back since it has made the timer due.
+            saga.advance(current.due);
+        }
+        saga.advance(self.sagas.host.wall_time());
+        let outcome = saga.machine.outcome();
+        let answer = match action {
+            Action::Start(ref input) | Action::Run(ref input) => {
+                match self.decode_input(&saga.id, input) {
+                    Ok(it) if it.digest == saga.input.digest => {
+                        return on_started(saga, &action, reply);
+                    }
+                    Ok(_) => Denial::DuplicateId.into(),
+                    Err(answer) => answer,
+                }
+            }
+            Action::Settled => return saga.settled.push(reply),
+            Action::Result => return self.watch(&saga.id, reply),
+            Action::Status => state(match outcome {
+                Some(outcome) => SagaState::Finished(outcome),
+                None => SagaState::Active(saga.status()),
+            }),
+            Action::Signal(name, value) => serve_signal(saga, &name, value),
+            // The timer is delivered again until its effect is durable.
+            Action::Wake(_) => Answer::Done,
+            _ if outcome.is_some() => return saga.settled.push(reply),
+            Action::Cancel if saga.machine.is_irreversible() => Answer::Nothing,
+            Action::Cancel => control(saga, Input::Cancel),
+            Action::Resume => {
+                self.gauges().stuck.lock().remove(&saga.id);
+                control(saga, Input::Resume)
+            }
+            Action::ForceFinish(outcome) => control(saga, Input::ForceFinish(outcome)),
+            _ => Answer::Nothing,
+        };
+        saga.answers.push((reply, answer));
+    }
+
+    /// Serves a request for a waiting saga for which there is no room in memory.
+    fn serve_without_waking(&mut self, saga: &Active, action: &Action, reply: Caller) {
+        let answer = match action {
+            Action::Result => return self.watch(&saga.id, reply),
+            Action::Status => state(SagaState::Active(saga.status())),
+            Action::Settled => Answer::Done,
+            Action::Start(input) | Action::Run(input) => match self.decode_input(&saga.id, input) {
+                Ok(input) if input.digest == saga.input.digest => Answer::Done,
+                Ok(_) => Denial::DuplicateId.into(),
+                Err(answer) => answer,
+            },
+            _ => self.overloaded(),
+        };
+        reply.send(Ok(answer));
+    }
+
+    fn watch(&mut self, id: &Arc<str>, reply: Caller) {
+        self.watchers.entry(Arc::clone(id)).or_default().push(reply);
+    }
+
+    /// Drops the callers that have given up.
+    pub(super) fn sweep(&mut self, now: Instant) {
+        let mut next = None::<Instant>;
+        let mut keep = |caller: &Caller| {
+            let is_waiting = caller.is_waiting(now);
+            if is_waiting && next.is_none_or(|next| caller.deadline < next) {
+                next = Some(caller.deadline);
+            }
+            is_waiting
+        };
+        self.watchers.retain(|_, callers| {
+            callers.retain(&mut keep);
+            !callers.is_empty()
+        });
+        for slot in self.slots.values_mut() {
+            match slot {
+                Slot::Loading(waiting, _) => waiting.retain(|(_, caller)| keep(caller)),
+                Slot::Active(saga) => {
+                    saga.settled.retain(&mut keep);
+                    saga.answers.retain(|(caller, _)| keep(caller));
+                }
+                Slot::Suspended(_) => {}
+            }
+        }
+        self.sweep_at = next.map(|next| next.max(now + SWEEP_INTERVAL));
+    }
+
+    fn serve_finished(&self, id: &str, outcome: &Outcome, log: &[Entry], action: Action) -> Answer {
+        match action {
+            Action::Start(input) | Action::Run(input) => {
+                // A change of the input's type changes its hash.
+                let stored = || {
+                    self.decode_input(id, &log.first()?.start.as_ref()?.input)
+                        .ok()
+                };
+                let is_same = |digest| {
+                    digest == outcome.digest || stored().is_some_and(|it| it.digest == digest)
+                };
+                match self.decode_input(id, &input) {
+                    Ok(input) if is_same(input.digest) => Answer::Finished(outcome.result.clone()),
+                    Ok(_) => Denial::DuplicateId.into(),
+                    Err(answer) => answer,
+                }
+            }
+            Action::Status => state(SagaState::Finished(match outcome.result {
+                Ok(_) => SagaOutcome::Completed,
+                Err(_) => SagaOutcome::Compensated,
+            })),
+            Action::Signal(name, value) => {
+                let mut definitions = self.sagas.definitions.iter();
+                let definition = definitions.find(|it| it.signal_step(&name).is_some());
+                let definition = definition.unwrap_or(&self.sagas.definitions[0]);
+                let state = match outcome.signals.iter().find(|(other, _)| *other == name) {
+                    Some((_, Some(digest))) => SignalState::Received(*digest),
+                    Some((_, None)) => SignalState::TimedOut,
+                    None => SignalState::Closed,
+                };
+                let checked = check_signal(definition, &name, &value, |_| state);
+                checked.map_or_else(Answer::Denied, |_| Answer::Done)
+            }
+            _ => Answer::Finished(outcome.result.clone()),
+        }
+    }
+
+    /// Returns a page of the running sagas whose IDs follow `after`.
+    fn list_running(&self, after: &str) -> Answer {
+        let later = (Bound::Excluded(after), Bound::Unbounded);
+        let sagas = self
+            .slots
+            .range::<str, _>(later)
+            .filter_map(|(id, slot)| match slot {
+                Slot::Active(saga) => {
+                    let is_listed = matches!(saga.place, Place::Running(_));
+                    is_listed.then(|| saga.status())
+                }
+                Slot::Loading(_, is_running) => is_running.then(|| bare_status(id, None)),
+                Slot::Suspended(reason) => Some(bare_status(id, Some(reason))),
+            });
+        Answer::Sagas(sagas.take(PAGE_LEN).collect())
+    }
+
+    /// Answers a request from the store, without regard to the sagas in memory.
+    fn query(&self, id: String, action: Action, reply: Caller) {
+        let (sagas, keys, ownership) = (Arc::clone(&self.sagas), self.keys, self.ownership);
+        let query = async move {
+            let (host, mut size) = (&sagas.host, 0);
+            let mut has_room = |it: &(Vec<u8>, Vec<u8>)| {
+                let has_room = size < PAGE_SIZE;
+                size += it.0.len() + it.1.len();
+                has_room
+            };
+            Ok(match action {
+                Action::Waiting(limit) => {
+                    let (range, limit) =
+                        (keys.listed_after(WAITING, &id), limit.clamp(1, PAGE_LEN));
+                    let mut listed = Vec::new();
+                    for (key, value) in host.scan(ownership, range, limit).await?.records {
+                        listed.push(ActiveSaga {
+                            waiting: decode(&value)?,
+                            ..bare_status(&Keys::listed(&key), None)
+                        });
+                    }
+                    Answer::Sagas(listed)
+                }
+                Action::Records(keyspace, first) => {
+                    let page = host.scan(ownership, keys.records_from(keyspace, first), PAGE_LEN);
+                    let mut records = Vec::new();
+                    for (key, value) in page.await?.records.into_iter().take_while(&mut has_room) {
+                        records.push((last_number(&key)?, value.into()));
+                    }
+                    Answer::Records(records)
+                }
+                _ => {
+                    let log = keys.load(host, ownership, &id).await?.log;
+                    let start = log.first().and_then(|entry| entry.start.as_ref());
+                    let definition = start.and_then(|it| sagas.definition(it.fingerprint));
+                    definition.map_or(Answer::Nothing, |it| {
+                        Answer::History(history(&it.graph, &log))
+                    })
+                }
+            })
+        };
+        self.events.push(Box::pin(async move {
+            reply.send(query.await);
+            Event::Answered
+        }));
+    }
+}
+
+fn state(state: SagaState) -> Answer {
+    Answer::State(Box::new(state))
+}
+
+fn bare_status(id: &str, suspended: Option<&str>) -> ActiveSaga {
+    ActiveSaga {
+        id: id.to_owned(),
+        suspended: suspended.map(str::to_owned),
+        ..ActiveSaga::default()
+    }
+}
+
+fn serve_suspended(id: &str, reason: &str, action: &Action) -> Answer {
+    match action {
+        Action::Status => state(SagaState::Active(bare_status(id, Some(reason)))),
+        _ => Denial::Suspended(reason.to_owned()).into(),
+    }
+}
+
+fn on_started(saga: &mut Active, action: &Action, reply: Caller) {
+    match action {
+        Action::Run(_) => saga.settled.push(reply),
+        _ => saga.answers.push((reply, Answer::Done)),
+    }
+}
+
+fn control(saga: &mut Active, input: Input<Bytes>) -> Answer {
+    saga.handle(input);
+    Answer::Done
+}
+
+fn serve_signal(saga: &mut Active, name: &str, value: Bytes) -> Answer {
+    match check_signal(&saga.definition, name, &value, |step| saga.signal(step)) {
+        Ok(step) => control(saga, Input::Signal(step, value)),
+        Err(denial) => denial.into(),
+    }
+}
+
+/// Returns the step of the signal `name`, if `value` is acceptable or has been accepted before.
+fn check_signal(
+    definition: &AnyDefinition,
+    name: &str,
+    value: &[u8],
+    state: impl FnOnce(usize) -> SignalState<u64>,
+) -> Result<usize, Denial> {
+    let unknown = || Denial::UnknownSignal(name.to_owned(), definition.graph.name().to_owned());
+    let step = definition.signal_step(name).ok_or_else(unknown)?;
+    let digest = definition
+        .digest_signal(step, value)
+        .map_err(Denial::Input)?;
+    match state(step) {
+        SignalState::Open => Ok(step),
+        SignalState::Received(earlier) if earlier == digest => Ok(step),
+        SignalState::Received(_) => Err(Denial::SignalConflict),
+        SignalState::TimedOut => Err(Denial::SignalTimedOut),
+        SignalState::Closed => Err(Denial::Finished),
+    }
+}

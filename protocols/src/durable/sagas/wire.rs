@@ -1,0 +1,102 @@
+//! The requests to a partition, and its answers. All requests are idempotent.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom::codec::CodecError;
+use greenroom_protocols_core::saga::SagaOutcome;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::durable::wire::{Refusal, Response};
+use crate::saga::{Aborted, ActiveSaga, HistoryEvent, SagaState};
+
+/// The encoded result of a saga, which is empty if it could not be stored.
+pub(crate) type SagaResult = Result<Bytes, Aborted>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::durable) struct SagaRequest {
+    /// The ID of a saga, or the one after which a list begins.
+    pub(super) id: String,
+    pub(super) action: Action,
+    /// How long the caller waits for the answer.
+    pub(super) timeout: Duration,
+}
+
+/// The way back to a caller. A reply to another node cannot tell that its caller has given up, and
+/// takes one of the connection's slots for asks until it is dropped.
+pub(super) struct Caller {
+    pub(super) reply: Response<Answer>,
+    pub(super) deadline: Instant,
+}
+
+impl Caller {
+    pub(super) fn send(self, answer: Result<Answer, Refusal>) {
+        self.reply.send(answer);
+    }
+
+    pub(super) fn is_waiting(&self, now: Instant) -> bool {
+        now < self.deadline && self.reply.is_awaited()
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Action {
+    /// Starts the saga with this input, and answers once that is durable.
+    Start(Bytes),
+    /// Like `Start`, but answers like `Settled`.
+    Run(Bytes),
+    /// Answers once the saga has finished or only waits.
+    Settled,
+    /// Answers once the saga has finished.
+    Result,
+    Status,
+    History,
+    /// The name and the value of a signal.
+    Signal(String, Bytes),
+    Cancel,
+    Resume,
+    ForceFinish(SagaOutcome),
+    /// The timer at this position is due.
+    Wake([u64; 3]),
+    InFlight,
+    /// Lists up to this many waiting sagas.
+    Waiting(usize),
+    /// Reads the records of steps in a keyspace, from an index on.
+    Records(u8, u64),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    Done,
+    /// There is no such saga, or the action does not apply to it.
+    Nothing,
+    Finished(SagaResult),
+    State(Box<SagaState>),
+    History(Vec<HistoryEvent>),
+    /// A page of a list. The last one is empty.
+    Sagas(Vec<ActiveSaga>),
+    Records(Vec<(u64, Bytes)>),
+    Denied(Denial),
+}
+
+/// A [`SagaError`](crate::saga::SagaError) in a form that can be sent to another node.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Denial {
+    NotFound,
+    DuplicateId,
+    SignalTimedOut,
+    Finished,
+    SignalConflict,
+    /// The names of the signal and of the definition.
+    UnknownSignal(String, String),
+    Input(CodecError),
+    Suspended(String),
+    Overloaded,
+}
+
+impl From<Denial> for Answer {
+    fn from(denial: Denial) -> Self {
+        Self::Denied(denial)
+    }
+}

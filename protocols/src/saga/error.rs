@@ -1,0 +1,142 @@
+//! [`Aborted`] and [`SagaError`]: why a saga has no result, and why a request has failed.
+
+use std::time::Duration;
+
+use greenroom::codec::CodecError;
+use greenroom::{AskError, SpawnError, TopicError};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::journal::JournalError;
+
+/// The reason why a saga was compensated. None of its steps has a remaining effect.
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Aborted {
+    /// A step returned [`StepError::Refused`](super::StepError::Refused).
+    #[error("step `{step}` was refused: {reason}")]
+    Refused {
+        /// The name of the step.
+        step: String,
+        /// The first 500 bytes of the step's reason.
+        reason: String,
+    },
+    /// A step failed [too often](super::StepConfig::max_attempts).
+    #[error("step `{step}` failed too often: {error}")]
+    Exhausted {
+        /// The name of the step.
+        step: String,
+        /// The first 500 bytes of the last error.
+        error: String,
+    },
+    /// The signal with this name did not arrive in time.
+    #[error("signal `{0}` did not arrive in time")]
+    TimedOut(String),
+    /// The saga's [deadline](super::SagaConfig::deadline) passed.
+    #[error("the deadline of the saga passed")]
+    Deadline,
+    /// The saga was [cancelled](super::Sagas::cancel), or an operator has finished it.
+    #[error("the saga was cancelled")]
+    Cancelled,
+}
+
+/// An error from [`Sagas`](super::Sagas) or a [`Choreography`](super::Choreography).
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum SagaError {
+    /// There is no saga with this ID, or it is no longer [retained](super#retention).
+    #[error("there is no saga {0:?}; it has not been started, or is no longer retained")]
+    NotFound(String),
+    /// A saga with this ID already exists. Either it has a different input, or it has finished and
+    /// its input can no longer be [compared](super#retention).
+    #[error("a saga with this ID already exists with a different input")]
+    DuplicateId,
+    /// The signal was not accepted, because the wait for it had already timed out.
+    #[error("the signal is too late: the saga's wait for it has timed out")]
+    SignalTimedOut,
+    /// The signal was not accepted, because the saga has finished or is being compensated.
+    #[error("the signal is too late: the saga has finished or is being compensated")]
+    Finished,
+    /// The signal was not accepted, because it had already arrived with another value.
+    #[error("the saga has already received this signal with another value")]
+    SignalConflict,
+    /// The definition has no step, or no signal, with the given name.
+    #[error("saga definition `{definition}` has no step `{step}` of the required kind")]
+    UnknownStep {
+        /// The name of the step.
+        step: String,
+        /// The name of the saga definition that lacks the step.
+        definition: String,
+    },
+    /// An ID, an input or a signal is too large, or cannot be encoded or decoded. The request had
+    /// no effect.
+    #[error(transparent)]
+    Input(#[from] CodecError),
+    /// The saga has completed, but its result was not stored or does not have the expected type.
+    #[error("the saga has completed, but its result is unusable: {0}")]
+    Result(#[source] CodecError),
+    /// The node that hosts this saga cannot resume it. Nothing is lost: it continues once that node
+    /// runs a release that can, or another node takes it over.
+    #[error(
+        "saga {id:?} is suspended: {reason}; run a release that has its definition on all nodes, \
+         see `SagaDefinition::with_previous_version`"
+    )]
+    Suspended {
+        /// The ID of the saga.
+        id: String,
+        /// The reason why the node cannot resume the saga.
+        reason: String,
+    },
+    /// No node has served the request, for the given reason. It may have taken effect. Repeat it
+    /// with the same ID.
+    #[error("the sagas are unavailable: {0}")]
+    Unavailable(String),
+    /// The cluster has more sagas than it [can finish](super#overload). The request had no effect.
+    #[error("the request was refused because of overload; retry after {retry_after:.1?}")]
+    Overloaded {
+        /// The time to wait before repeating the call.
+        retry_after: Duration,
+    },
+    /// The journal of a choreography could not be claimed, read or written.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// The journal of a choreography contains other records.
+    #[error("cannot decode the journal's records as sagas of this definition: {0}")]
+    JournalMismatch(#[from] postcard::Error),
+    /// An unfinished saga of a choreography was started with a different definition.
+    #[error(
+        "cannot resume unfinished saga {id:?}: the steps of `{definition}` have changed since it \
+         started"
+    )]
+    DefinitionChanged {
+        /// The ID of the saga.
+        id: String,
+        /// The name of the saga definition that has changed since the saga started.
+        definition: String,
+    },
+    /// The definition of a choreography has a step with this name that sleeps or waits.
+    #[error("step `{0}` waits, which a choreography cannot do; run the definition as `Sagas`")]
+    CannotWait(String),
+    /// The choreography's progress topic could not be created.
+    #[error(transparent)]
+    Topic(#[from] TopicError),
+    /// An actor could not be spawned.
+    #[error(transparent)]
+    Spawn(#[from] SpawnError),
+    /// This node or the choreography service has stopped. Repeat the request with the same ID on
+    /// another node, or after a restart.
+    #[error("the node or the choreography service has stopped; retry elsewhere or after a restart")]
+    Stopped,
+}
+
+impl SagaError {
+    /// Converts the error of a request to a choreography service.
+    pub(super) fn unanswered(error: &AskError) -> Self {
+        match error {
+            AskError::Expired | AskError::Timeout | AskError::Full => Self::Unavailable(
+                "the request timed out, or the caller's deadline passed".to_owned(),
+            ),
+            _ => Self::Stopped,
+        }
+    }
+}

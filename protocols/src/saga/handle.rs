@@ -1,0 +1,638 @@
+//! [`Sagas`]: the handle to sagas that are spread over the nodes of a cluster.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::try_join_all;
+use greenroom::codec::{self, CodecError, Stored};
+use greenroom_protocols_core::saga::SagaOutcome;
+use greenroom_resilience::deadline::{self, Deadline};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout_at;
+
+use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
+use super::definition::{SagaDefinition, SagaSignal};
+use super::error::{Aborted, SagaError};
+use super::status::{ActiveSaga, HistoryEvent, SagaState};
+use crate::durable::EntityRuntime;
+use crate::durable::sagas::{Action, Answer, PARTITIONS, SagaClient, SagaResult, partition_of};
+use crate::host::Retry;
+use crate::inspect::{SagasInfo, Sample, Statistics};
+
+/// The most bytes in the ID of a saga, which is part of keys in the store.
+const MAX_ID_SIZE: usize = 1_024;
+
+/// The time after which a request is repeated, because it may have been lost.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The same for a request that is answered only when its saga finishes. It doubles each time.
+const WAIT_TIMEOUTS: RangeInclusive<Duration> = ATTEMPT_TIMEOUT..=Duration::from_secs(60);
+
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// How long a request is retried. It outlasts an election and the expiry of a lease.
+const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A handle to the sagas of one [`SagaDefinition`] in a whole cluster, whose input has type `I` and
+/// whose result has type `O`. Cheap to clone.
+///
+/// Each saga runs on one node at a time, and on another one if that fails or leaves. All methods
+/// work on any node. The [module](super) has an example, and lists the guarantees.
+#[doc(alias = "process manager", alias = "orchestrator", alias = "workflow")]
+pub struct Sagas<I, O = ()> {
+    shared: Arc<Shared>,
+    /// The schema version with which inputs and signals are encoded.
+    version: u32,
+    types: PhantomData<fn(I) -> O>,
+}
+
+/// A handle to [`Sagas`] of any type. It can do everything except start one or decode its result.
+pub type AnySagas = Sagas<Infallible, Infallible>;
+
+struct Shared {
+    client: SagaClient,
+    /// By database, because calls that wait for one would take the slots of the others.
+    admissions: Vec<Arc<Admission>>,
+}
+
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
+    /// Starts this node's part of the sagas `name`, which are kept in the store of `runtime`. They
+    /// run on the nodes that have called this. Unfinished sagas resume in the background.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Spawn`] if `name` is in use, `max_running` is zero or the system is
+    /// shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, this node does not run the sagas.
+    pub async fn open(
+        runtime: &EntityRuntime,
+        name: &str,
+        definition: SagaDefinition<I, O>,
+    ) -> Result<Self, SagaError> {
+        let sagas = Self::client(runtime, name).version(definition.inner.parts.version);
+        let (starter, definitions) = (sagas.cast::<I, ()>(), definition.inner.into_all_versions());
+        let start = move |id: String, input: Result<I, CodecError>| {
+            let sagas = starter.clone();
+            async move { sagas.start(id, input?).await }.boxed()
+        };
+        runtime.host_sagas(name, definitions, start).await?;
+        Ok(sagas)
+    }
+
+    /// Returns a handle to the sagas `name`, without running any on this node.
+    #[must_use]
+    pub fn client(runtime: &EntityRuntime, name: &str) -> Self {
+        let client = SagaClient::new(runtime, name);
+        let admissions = (0..client.databases()).map(|_| Admission::new()).collect();
+        Self {
+            shared: Arc::new(Shared { client, admissions }),
+            version: 1,
+            types: PhantomData,
+        }
+    }
+
+    /// Starts the saga `id` with `input`, unless it exists, and waits until that is durable. From
+    /// then on, the saga finishes even if this node fails.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Overloaded`] if the call is [not admitted](super#overload),
+    /// [`SagaError::DuplicateId`] if `id` was used with a different input, and
+    /// [`SagaError::Input`] if `id` exceeds 1 KiB, `input` is [too large](super#limitations) or the
+    /// saga's node cannot decode it. Otherwise, it fails like [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be started.
+    pub async fn start(&self, id: impl Into<String>, input: I) -> Result<(), SagaError> {
+        let (id, shared) = (id.into(), &self.shared);
+        let start = Action::Start(self.encode("the input of a saga", &input)?);
+        let slot = shared.admission(&id).admit().await?;
+        let started = Slot::hold(&mut Some(slot), shared.call(&id, start)).await;
+        started.map(drop)
+    }
+}
+
+impl<I, O> Sagas<I, O>
+where
+    I: Serialize + DeserializeOwned + Send + Sync + 'static,
+    O: Serialize + DeserializeOwned,
+{
+    /// [Starts](Self::start) the saga `id` and waits for its [result](Self::result). Repeating the
+    /// call on any node waits for the same saga, for as long as that is
+    /// [retained](super#retention).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`start`](Self::start) and [`result`](Self::result).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, a saga that has started keeps running.
+    pub async fn run(
+        &self,
+        id: impl Into<String>,
+        input: I,
+    ) -> Result<Result<O, Aborted>, SagaError> {
+        let input = self.encode("the input of a saga", &input)?;
+        decode_result(self.shared.run(&id.into(), input).await?)
+    }
+}
+
+impl<I, O: Serialize + DeserializeOwned> Sagas<I, O> {
+    /// Waits until the saga `id` has finished. Returns the result of its last step, or the reason
+    /// why it was compensated.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::NotFound`] if there is no such saga, and [`SagaError::Result`] if the
+    /// result cannot be decoded. Otherwise, it fails like [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn result(&self, id: impl Into<String>) -> Result<Result<O, Aborted>, SagaError> {
+        decode_result(self.shared.result(&id.into()).await?)
+    }
+}
+
+fn decode_result<O: Serialize + DeserializeOwned>(
+    result: SagaResult,
+) -> Result<Result<O, Aborted>, SagaError> {
+    let decode = |record: &[u8]| Stored::parse(record)?.decode();
+    let value = match result {
+        Err(aborted) => return Ok(Err(aborted)),
+        Ok(record) if record.is_empty() => Err(CodecError::new(
+            "the result of the last step could not be stored; its node has logged why",
+        )),
+        Ok(record) => decode(&record),
+    };
+    value.map(Ok).map_err(SagaError::Result)
+}
+
+impl<I, O> Sagas<I, O> {
+    /// Sets the [version](super::SagaDefinitionBuilder::version) that the inputs and signals of a
+    /// [client](Self::client) have. Default: 1.
+    #[must_use]
+    pub const fn version(mut self, version: u32) -> Self {
+        self.version = version;
+        self
+    }
+
+    /// Sends `signal` to the saga `id`, and waits until that is durable. `Ok` means that the signal
+    /// has beaten its timeout. It is kept if the saga does not wait for it yet. A repeat with the
+    /// same value has no effect and also returns `Ok`, for as long as the saga is retained.
+    ///
+    /// # Errors
+    ///
+    /// The signal was not accepted if the error is [`SagaError::SignalTimedOut`],
+    /// [`Finished`](SagaError::Finished), [`NotFound`](SagaError::NotFound),
+    /// [`SignalConflict`](SagaError::SignalConflict), [`UnknownStep`](SagaError::UnknownStep) or
+    /// [`Input`](SagaError::Input). Otherwise, it fails like [`cancel`](Self::cancel), and can be
+    /// repeated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the signal may or may not be accepted.
+    pub async fn signal<T: Serialize + DeserializeOwned>(
+        &self,
+        id: impl Into<String>,
+        signal: SagaSignal<T>,
+        value: T,
+    ) -> Result<(), SagaError> {
+        let value = self.encode("a signal", &value)?;
+        let signal = Action::Signal(signal.name().to_owned(), value);
+        self.shared.call(&id.into(), signal).await.map(drop)
+    }
+
+    /// Waits like [`result`](Self::result), but returns only whether the saga has completed.
+    /// Returns `None` if there is no such saga.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn outcome(&self, id: impl Into<String>) -> Result<Option<SagaOutcome>, SagaError> {
+        Ok(match self.shared.wait(&id.into(), Action::Result).await? {
+            Answer::Finished(Ok(_)) => Some(SagaOutcome::Completed),
+            Answer::Finished(Err(_)) => Some(SagaOutcome::Compensated),
+            _ => None,
+        })
+    }
+
+    /// Returns the state of the saga `id`, or `None` if there is no such saga.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SagaError::Unavailable`] if no node has answered for 30 s or the caller's
+    /// [`Deadline`] has passed, and [`SagaError::Stopped`] if this node has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn status(&self, id: impl Into<String>) -> Result<Option<SagaState>, SagaError> {
+        Ok(match self.shared.call(&id.into(), Action::Status).await? {
+            Answer::State(state) => Some(*state),
+            _ => None,
+        })
+    }
+
+    /// Returns the history of the saga `id`, or `None` if there is no such saga, its node lacks
+    /// its definition, or the history is no longer [retained](super#retention).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn history(
+        &self,
+        id: impl Into<String>,
+    ) -> Result<Option<Vec<HistoryEvent>>, SagaError> {
+        Ok(match self.shared.call(&id.into(), Action::History).await? {
+            Answer::History(events) => Some(events),
+            _ => None,
+        })
+    }
+
+    /// Returns the unfinished sagas of all nodes, except those that only
+    /// [wait](Self::waiting). They are ordered by ID.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn in_flight(&self) -> Result<Vec<ActiveSaga>, SagaError> {
+        self.shared.list(Action::InFlight, "", usize::MAX).await
+    }
+
+    /// Returns up to `limit` of the sagas that only sleep or wait for signals, ordered by ID. Pass
+    /// `""` as `after` for the first page, and the last ID of a page for the next one.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn waiting(&self, after: &str, limit: usize) -> Result<Vec<ActiveSaga>, SagaError> {
+        self.shared.list(Action::Waiting(limit), after, limit).await
+    }
+
+    /// Requests compensation of the saga `id`, and waits until the request is durable. Returns
+    /// `false` if the saga does not exist, has finished or has passed its pivot. A pivot that is in
+    /// flight can still complete.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status). Also returns [`SagaError::Suspended`] if the saga's node
+    /// cannot resume it, and [`SagaError::Overloaded`] if it has no room to wake it up.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be cancelled.
+    pub async fn cancel(&self, id: impl Into<String>) -> Result<bool, SagaError> {
+        self.shared.control(&id.into(), Action::Cancel).await
+    }
+
+    /// Retries the failed steps and the stuck compensations of the saga `id` now. Returns `false`
+    /// if the saga does not exist or has finished.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the steps may or may not be retried.
+    pub async fn resume(&self, id: impl Into<String>) -> Result<bool, SagaError> {
+        self.shared.control(&id.into(), Action::Resume).await
+    }
+
+    /// Finishes the saga `id` with `outcome`, without running any more steps or compensations.
+    /// Returns `false` if the saga does not exist or has finished.
+    ///
+    /// This is for a saga that cannot finish, such as one that was [restored](crate::backup#sagas)
+    /// after it had finished. The caller must make its effects agree with `outcome`.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`cancel`](Self::cancel).
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the saga may or may not be finished.
+    pub async fn force_finish(
+        &self,
+        id: impl Into<String>,
+        outcome: SagaOutcome,
+    ) -> Result<bool, SagaError> {
+        let finish = Action::ForceFinish(outcome);
+        self.shared.control(&id.into(), finish).await
+    }
+
+    /// Returns all records that steps have [written](super::StepContext::persist_with_step) to
+    /// `keyspace`, with their indices. Each partition has its own records, so a step does not
+    /// reliably replace the record of another saga, and an index can occur more than once.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`status`](Self::status).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn records(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
+        let read = |partition| self.shared.records(partition, keyspace);
+        let mut records = try_join_all((0..PARTITIONS).map(read)).await?.concat();
+        records.sort_unstable();
+        Ok(records)
+    }
+
+    /// Changes the [admission control](super#overload) of this handle and its clones. Calls that
+    /// are queued or running continue. With several databases, `config` applies to each.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error, and changes nothing, if `config` is invalid.
+    pub fn set_admission(&self, config: &AdmissionConfig) -> Result<(), InvalidAdmissionConfig> {
+        let mut admissions = self.shared.admissions.iter();
+        admissions.try_for_each(|it| it.configure(config))
+    }
+
+    /// Returns the state of the [admission control](super#overload), summed over the databases.
+    #[must_use]
+    pub fn admission(&self) -> AdmissionInfo {
+        let infos = || self.shared.admissions.iter().map(|it| it.info());
+        AdmissionInfo {
+            limit: infos().map(|it| it.limit).sum(),
+            queued: infos().map(|it| it.queued).sum(),
+            refused: infos().map(|it| it.refused).sum(),
+        }
+    }
+
+    /// Returns a handle to the same sagas without their types, for administration.
+    #[must_use]
+    pub fn erase(&self) -> AnySagas {
+        self.cast()
+    }
+
+    /// Returns the name of the [sharded](crate::sharding) entity type that runs these sagas.
+    #[must_use]
+    pub fn entity_type(&self) -> &str {
+        self.shared.client.entity_type()
+    }
+
+    /// Describes the sagas that this node runs.
+    pub(crate) fn info(&self) -> Option<SagasInfo> {
+        let admission = self.admission();
+        let info = self.shared.client.local_info()?;
+        Some(SagasInfo { admission, ..info })
+    }
+
+    fn cast<J, R>(&self) -> Sagas<J, R> {
+        Sagas {
+            shared: Arc::clone(&self.shared),
+            version: self.version,
+            types: PhantomData,
+        }
+    }
+
+    fn encode<T>(&self, what: &str, value: &T) -> Result<Bytes, CodecError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let record = codec::encode(self.version, value).map_err(|it| it.in_record(what))?;
+        check_size(what, record.len(), self.shared.client.max_value_size())?;
+        Ok(record.into())
+    }
+}
+
+fn check_size(what: &str, size: usize, limit: usize) -> Result<(), CodecError> {
+    if (1..=limit).contains(&size) {
+        return Ok(());
+    }
+    Err(CodecError::new(format!(
+        "{what} must have 1 to {limit} bytes, but has {size}; store large data elsewhere and pass \
+         a reference"
+    )))
+}
+
+fn is_transient(error: &SagaError) -> bool {
+    matches!(error, SagaError::Unavailable(_))
+        && !Deadline::current().is_some_and(Deadline::is_expired)
+}
+
+impl Shared {
+    fn admission(&self, id: &str) -> &Arc<Admission> {
+        &self.admissions[self.client.database_of(id)]
+    }
+
+    async fn run(self: &Arc<Self>, id: &str, input: Bytes) -> Result<SagaResult, SagaError> {
+        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        let mut running = Running {
+            slot: Some(self.admission(id).admit().await?),
+            id,
+            shared: self,
+        };
+        let run = async {
+            // One request suffices unless the saga is slow or its partition is unavailable.
+            let run = Action::Run(input.clone());
+            match self
+                .client
+                .ask(partition_of(id), id, run, ATTEMPT_TIMEOUT)
+                .await
+            {
+                Err(SagaError::Unavailable(_)) => {}
+                answer => return answer,
+            }
+            self.repeat(partition_of(id), id, Action::Start(input), true)
+                .await?;
+            self.wait(id, Action::Settled).await
+        };
+        match Slot::hold(&mut running.slot, run).await? {
+            Answer::Finished(result) => Ok(result),
+            _ => self.result(id).await,
+        }
+    }
+
+    async fn result(&self, id: &str) -> Result<SagaResult, SagaError> {
+        match self.wait(id, Action::Result).await? {
+            Answer::Finished(result) => Ok(result),
+            _ => Err(SagaError::NotFound(id.to_owned())),
+        }
+    }
+
+    /// Sends an `action` that is answered only when the saga has come far enough.
+    async fn wait(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
+        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        let (mut timeouts, mut retry) = (Retry::new(WAIT_TIMEOUTS), Retry::fixed(RETRY_DELAY));
+        loop {
+            let (partition, timeout) = (partition_of(id), timeouts.next_delay());
+            match self
+                .client
+                .ask(partition, id, action.clone(), timeout)
+                .await
+            {
+                Err(error) if is_transient(&error) => retry.wait().await,
+                answer => return answer,
+            }
+            // Distinguishes a slow saga from an unavailable partition.
+            self.call(id, Action::Status).await?;
+        }
+    }
+
+    async fn control(&self, id: &str, action: Action) -> Result<bool, SagaError> {
+        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        let partition = partition_of(id);
+        match self
+            .client
+            .ask(partition, id, action.clone(), ATTEMPT_TIMEOUT)
+            .await
+        {
+            Err(error) if is_transient(&error) => {}
+            answer => return Ok(matches!(answer?, Answer::Done)),
+        }
+        // The saga may have finished because of an attempt whose answer was lost.
+        let answer = self.repeat(partition, id, action.clone(), true).await?;
+        Ok(match (action, answer) {
+            (Action::ForceFinish(outcome), Answer::Finished(result)) => match outcome {
+                SagaOutcome::Completed => result.is_ok(),
+                SagaOutcome::Compensated => result.is_err(),
+            },
+            (Action::Cancel, Answer::Finished(result)) => result == Err(Aborted::Cancelled),
+            (_, answer) => matches!(answer, Answer::Done),
+        })
+    }
+
+    async fn call(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
+        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        self.repeat(partition_of(id), id, action, false).await
+    }
+
+    /// Repeats `action` until the partition answers. `is_repeat` says that it was sent before.
+    async fn repeat(
+        &self,
+        partition: u8,
+        id: &str,
+        action: Action,
+        mut is_repeat: bool,
+    ) -> Result<Answer, SagaError> {
+        let attempt = || {
+            let is_repeat = std::mem::replace(&mut is_repeat, true);
+            let answer = self
+                .client
+                .ask(partition, id, action.clone(), ATTEMPT_TIMEOUT);
+            answer.map(move |answer| match answer {
+                // The caller must not be told that an earlier attempt had no effect.
+                Err(error @ SagaError::Overloaded { .. }) if is_repeat => {
+                    Err(SagaError::Unavailable(error.to_string()))
+                }
+                answer => answer,
+            })
+        };
+        let retry = Retry::fixed(RETRY_DELAY).limit(UNAVAILABLE_TIMEOUT);
+        retry.run(attempt, is_transient).await
+    }
+
+    async fn list(
+        &self,
+        action: Action,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<ActiveSaga>, SagaError> {
+        let action = &action;
+        let list = |partition| async move {
+            let mut sagas = Vec::<ActiveSaga>::new();
+            while sagas.len() < limit {
+                let after = sagas.last().map_or(after, |saga| &saga.id);
+                match self.repeat(partition, after, action.clone(), false).await? {
+                    Answer::Sagas(page) if !page.is_empty() => sagas.extend(page),
+                    _ => break,
+                }
+            }
+            Ok::<_, SagaError>(sagas)
+        };
+        let mut sagas = try_join_all((0..PARTITIONS).map(list)).await?.concat();
+        sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        sagas.truncate(limit);
+        Ok(sagas)
+    }
+
+    async fn records(&self, partition: u8, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
+        let (mut records, mut next) = (Vec::new(), Some(0));
+        while let Some(first) = next.take() {
+            let read = self.repeat(partition, "", Action::Records(keyspace, first), false);
+            if let Answer::Records(page) = read.await? {
+                next = page.last().and_then(|(index, _)| index.checked_add(1));
+                records.extend(page.into_iter().map(|(index, it)| (index, it.into())));
+            }
+        }
+        Ok(records)
+    }
+}
+
+/// The slot of a call to [`Sagas::run`]. The saga outlives a cancelled call, so the slot must too.
+/// Otherwise, callers that time out would lift the limit when it is needed most.
+struct Running<'a> {
+    slot: Option<Slot>,
+    id: &'a str,
+    shared: &'a Arc<Shared>,
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let is_in_runtime = || tokio::runtime::Handle::try_current().is_ok();
+        let Some(slot) = self.slot.take().filter(|_| is_in_runtime()) else {
+            return;
+        };
+        let (shared, id) = (Arc::clone(self.shared), self.id.to_owned());
+        let system = self.shared.client.system();
+        system.spawn_task(deadline::none(async move {
+            let settled = timeout_at(slot.expires_at(), shared.wait(&id, Action::Settled)).await;
+            if !matches!(settled, Ok(Err(_) | Ok(Answer::Nothing))) {
+                slot.record();
+            }
+        }));
+    }
+}
+
+impl Statistics for AnySagas {
+    // The timers and writes of sagas are those of an entity type, and need the same alerts.
+    const KIND: &'static str = "entities";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        self.shared.client.local_samples()
+    }
+}
+
+impl<I, O> Clone for Sagas<I, O> {
+    fn clone(&self) -> Self {
+        self.cast()
+    }
+}
+
+impl<I, O> fmt::Debug for Sagas<I, O> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Sagas").field(&self.entity_type()).finish()
+    }
+}
