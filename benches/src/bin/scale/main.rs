@@ -11,6 +11,7 @@ mod node;
 mod process;
 mod projection;
 mod report;
+mod sagas;
 mod scale_out;
 mod storage;
 mod testbed;
@@ -43,6 +44,8 @@ enum Command {
     Projection(projection::Options),
     /// The time that an empty voter needs to catch up under load.
     CatchUp(catch_up::Options),
+    /// CPU time per saga, and the memory of a node with many waiting ones.
+    Sagas(sagas::Options),
     /// Draws the saved results of `storage` and `nodes`.
     Charts {
         /// The directory with the results.
@@ -63,6 +66,7 @@ fn main() -> Result<(), BoxError> {
         Command::Databases(options) => ("databases", scale_out::databases(&options)?),
         Command::Projection(options) => ("projection", projection::run(&options)?),
         Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
+        Command::Sagas(options) => ("sagas", sagas::run(&options)?),
         Command::Charts { results, output } => return chart::write(&results, &output),
         Command::Serve { config } => return node::serve(config),
     };

@@ -14,6 +14,7 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::ledger::Ledger;
 use crate::load::{self, Load, Running};
 use crate::projection::Observer;
+use crate::sagas::{Work, Workload};
 use crate::usage::{self, Usage};
 
 #[derive(Serialize, Deserialize)]
@@ -40,6 +41,8 @@ pub enum Request {
         numbers: Range<u64>,
         rate: f64,
     },
+    /// Works on the sagas with these numbers with this many callers. Returns how many then wait.
+    Sagas(Work, Range<u64>, usize),
 }
 
 struct Node {
@@ -47,6 +50,7 @@ struct Node {
     ledgers: DurableEntities<Ledger>,
     load: Option<Running>,
     observer: Observer,
+    sagas: Option<Workload>,
 }
 
 /// Runs a node with the TOML document `config` until standard input ends.
@@ -61,6 +65,7 @@ pub fn serve(config: String) -> Result<(), BoxError> {
             ledgers: cluster.durable(|_| Ledger).await?,
             cluster,
             load: None,
+            sagas: None,
             observer: Observer::default(),
         })
     });
@@ -103,6 +108,13 @@ impl Node {
                 json!(load::count_events(ledgers.clone(), entities).await?)
             }
             Request::Rebuild(events) => json!(self.observer.rebuild(cluster, events).await?),
+            Request::Sagas(work, numbers, callers) => {
+                let sagas = match &mut self.sagas {
+                    Some(sagas) => sagas,
+                    empty => empty.insert(Workload::start(cluster).await?),
+                };
+                json!(sagas.run(cluster, (work, numbers, callers)).await?)
+            }
             Request::Lag { numbers, rate } => {
                 json!(self.observer.lag(ledgers, numbers, rate).await?)
             }
