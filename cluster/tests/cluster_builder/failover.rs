@@ -97,18 +97,25 @@ async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
 }
 
 /// Kills the member at index `victim`, and checks the time until all entities have answered.
+/// Each split vote adds up to one election timeout, during which leases can expire.
 fn check_failover(victim: usize, expected: &Range<Duration>) {
-    simulation(5, Member::start).run(0..1, async |sim| {
+    simulation(5, Member::start).run(2..3, async |sim| {
         let members = start(sim).await;
         let (client, victim) = (&members[1], members[victim].cluster.node().name());
         let before = client.activations().await;
         assert!(before.iter().any(|entity| entity.node == victim));
-        let killed_at = Instant::now();
+        let term = async || client.cluster.inspect().await.replicas["greenroom.shards"].term;
+        let (first_term, killed_at) = (term().await, Instant::now());
         sim.inject(Crash(number(victim)));
         // What is sent before the connection is seen to be closed is lost with the node.
         sleep(ms(10)).await;
         let (after, ()) = tokio::join!(client.activations(), client.append_to_all());
         let elapsed = killed_at.elapsed();
+        let split_votes = (term().await - first_term).saturating_sub(1);
+        assert!(
+            split_votes == 0 || sim.seed() != 2,
+            "one seed must check the usual case"
+        );
         for (before, after) in before
             .iter()
             .zip(client.activations().await.iter().zip(after))
@@ -116,10 +123,11 @@ fn check_failover(victim: usize, expected: &Range<Duration>) {
             let (latest, first) = after;
             if before.node == victim {
                 assert!(first.epoch > before.epoch, "{before:?} {first:?}");
-            } else if latest.epoch == before.epoch {
+            } else if latest.epoch == before.epoch && split_votes == 0 {
                 assert_eq!(latest.calls, 3, "a survivor lost its lease");
             }
         }
+        let expected = expected.start..expected.end + ms(1_000 * split_votes);
         assert!(expected.contains(&elapsed), "{elapsed:?}");
     });
 }
