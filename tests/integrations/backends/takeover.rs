@@ -75,7 +75,9 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     let orders = join_all(nodes.iter().map(|node| services.orders(node, 1))).await;
     start_all(&orders[0], 0..40).await;
 
-    let (process, builder) = (Process::new(), deployment.builder("n4").postgres(&url));
+    // With an equal weight, its random share of the shards can miss all partitions of the sagas.
+    let builder = deployment.builder("n4").postgres(&url).weight(1_000);
+    let process = Process::new();
     let remote = services.clone();
     process
         .run(async move { remote.orders(&start(builder).await, 1).await })
