@@ -123,21 +123,41 @@ impl Backend {
     }
 
     /// Refuses the sagas `name` if an earlier release has stored them in journals in PostgreSQL.
+    ///
+    /// A node must be able to start while the first of several databases is down. The check then
+    /// continues in the background, and fails the node.
     #[cfg(feature = "postgres")]
     pub(crate) async fn refuse_old_sagas(&self, name: &str) -> Result<(), ClusterError> {
-        // With several databases, a node must be able to start while the first one is down.
-        let database = match &self.providers.data {
-            Data::Postgres(database) if database.databases.list().len() == 1 => database,
-            _ => return Ok(()),
+        const PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
+        let Data::Postgres(database) = &self.providers.data else {
+            return Ok(());
         };
-        let journal = format!("greenroom/sagas/{name}/0");
-        match super::storage::recorded_owner(&database.journals, &journal).await {
-            Some(_) => Err(ClusterError::config(
-                database.key,
-                super::storage::OLD_SAGAS,
-            )),
-            None => Ok(()),
+        let journal = database
+            .journals
+            .journal(&format!("greenroom/sagas/{name}/0"));
+        let refusal = ClusterError::config(database.key, super::storage::OLD_SAGAS);
+        let mut check = Box::pin(async move {
+            let read = || journal.read(super::storage::OWNER_KEYSPACE, 1..=1);
+            let retry = greenroom_protocols::host::Retry::fixed(PATIENCE);
+            match retry.run(read, |_| true).await {
+                Ok(owner) if !owner.is_empty() => Err(refusal),
+                _ => Ok(()),
+            }
+        });
+        if let Ok(result) = tokio::time::timeout(PATIENCE, &mut check).await {
+            return result;
         }
+        let system = self.providers.local.system.clone();
+        let background = async move {
+            if let Err(refusal) = check.await {
+                system.fail(refusal);
+            }
+        };
+        self.providers
+            .local
+            .tasks
+            .spawn("the check for old sagas", background);
+        Ok(())
     }
 
     /// Checks that this node has a place for events and sagas, and that it is the cluster's.

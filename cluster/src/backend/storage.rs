@@ -40,7 +40,7 @@ const NODE_NAME: &str = "greenroom/node-name";
 const CLUSTER_NAME: &str = "greenroom/cluster-name";
 
 /// The keyspace in which a journal records its owner.
-const OWNER_KEYSPACE: u8 = u8::MAX;
+pub(super) const OWNER_KEYSPACE: u8 = u8::MAX;
 
 /// How long to wait for a previous process, which may still be exiting, to release a file.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);

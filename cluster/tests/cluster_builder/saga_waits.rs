@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::cluster::Cluster;
 use greenroom::saga::{
-    Aborted, SagaConfig, SagaDefinition, SagaError, SagaSignal, SagaState, Sagas, StepConfig,
-    StepContext, StepError,
+    Aborted, SagaConfig, SagaDefinition, SagaError, SagaOutcome, SagaSignal, SagaState, Sagas,
+    StepConfig, StepContext, StepError,
 };
-use greenroom::testkit::ClusterFault::{ClockAhead, Crash};
+use greenroom::testkit::ClusterFault::{ClockAhead, Crash, SlowDisk};
 use greenroom::testkit::SimulatedCluster;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -401,5 +401,27 @@ fn callers_that_have_given_up_leave_room_for_other_asks() {
             assert!(timeout(SECOND, calls).await.is_err());
         }
         orders.signal("a", PAID, 5).await.unwrap();
+    });
+}
+
+#[test]
+fn operator_is_told_of_the_effect_of_a_request_that_had_to_be_repeated() {
+    simulate(1, (SagaConfig::default(), DAY), async |sim, _| {
+        let orders = sim.node(0).await;
+        for id in ["forced", "late"] {
+            orders.start(id, 0).await.unwrap();
+        }
+        sleep(SECOND).await;
+        // The write outlasts an attempt, so the next one finds a saga that has finished.
+        sim.inject(SlowDisk(0, 3 * SECOND));
+        let force = || orders.force_finish("forced", SagaOutcome::Completed);
+        assert!(force().await.unwrap());
+        orders.set_timeout(SECOND);
+        let started = Instant::now();
+        let late = orders.signal("late", PAID, 1).await;
+        assert!(matches!(late, Err(SagaError::Unavailable(_))), "{late:?}");
+        assert!(started.elapsed() < 3 * SECOND);
+        sim.settle().await;
+        assert!(!force().await.unwrap());
     });
 }

@@ -439,6 +439,10 @@ impl Actor for ChoreographyService {
         }
         self.retention.look_up(ctx, ServiceMsg::LookedUp)
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 /// Returns the caller-supplied part of an internal saga ID.

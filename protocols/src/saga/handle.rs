@@ -13,6 +13,7 @@ use futures::future::try_join_all;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::SagaOutcome;
 use greenroom_resilience::deadline::{self, Deadline};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
@@ -37,8 +38,8 @@ const WAIT_TIMEOUTS: RangeInclusive<Duration> = ATTEMPT_TIMEOUT..=Duration::from
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How long a request is retried. It outlasts an election and the expiry of a lease.
-const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// It outlasts an election and the expiry of a lease.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A handle to the sagas of one [`SagaDefinition`] in a whole cluster, whose input has type `I` and
 /// whose result has type `O`. Cheap to clone.
@@ -60,6 +61,8 @@ struct Shared {
     client: SagaClient,
     /// By database, because calls that wait for one would take the slots of the others.
     admissions: Vec<Arc<Admission>>,
+    /// How long a request is retried.
+    timeout: Mutex<Duration>,
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
@@ -68,7 +71,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     ///
     /// # Errors
     ///
-    /// Returns [`SagaError::Spawn`] if `name` is in use, `max_running` is zero or the system is
+    /// Returns [`SagaError::Spawn`] if `name` is in use, a limit is zero or the system is
     /// shutting down.
     ///
     /// # Cancel safety
@@ -95,7 +98,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
         let client = SagaClient::new(runtime, name);
         let admissions = (0..client.databases()).map(|_| Admission::new()).collect();
         Self {
-            shared: Arc::new(Shared { client, admissions }),
+            shared: Arc::new(Shared {
+                client,
+                admissions,
+                timeout: Mutex::new(DEFAULT_TIMEOUT),
+            }),
             version: 1,
             types: PhantomData,
         }
@@ -166,6 +173,13 @@ impl<I, O: Serialize + DeserializeOwned> Sagas<I, O> {
     }
 }
 
+const fn outcome_of(result: &SagaResult) -> SagaOutcome {
+    match result {
+        Ok(_) => SagaOutcome::Completed,
+        Err(_) => SagaOutcome::Compensated,
+    }
+}
+
 fn decode_result<O: Serialize + DeserializeOwned>(
     result: SagaResult,
 ) -> Result<Result<O, Aborted>, SagaError> {
@@ -226,19 +240,20 @@ impl<I, O> Sagas<I, O> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn outcome(&self, id: impl Into<String>) -> Result<Option<SagaOutcome>, SagaError> {
-        Ok(match self.shared.wait(&id.into(), Action::Result).await? {
-            Answer::Finished(Ok(_)) => Some(SagaOutcome::Completed),
-            Answer::Finished(Err(_)) => Some(SagaOutcome::Compensated),
-            _ => None,
-        })
+        match self.shared.result(&id.into()).await {
+            Ok(result) => Ok(Some(outcome_of(&result))),
+            Err(SagaError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the state of the saga `id`, or `None` if there is no such saga.
     ///
     /// # Errors
     ///
-    /// Returns [`SagaError::Unavailable`] if no node has answered for 30 s or the caller's
-    /// [`Deadline`] has passed, and [`SagaError::Stopped`] if this node has stopped.
+    /// Returns [`SagaError::Unavailable`] if no node has answered within the
+    /// [timeout](Self::set_timeout) or the caller's [`Deadline`], and [`SagaError::Stopped`] if
+    /// this node has stopped.
     ///
     /// # Cancel safety
     ///
@@ -368,6 +383,12 @@ impl<I, O> Sagas<I, O> {
         Ok(records)
     }
 
+    /// Sets for how long the calls of this handle and its clones are retried while the saga's node
+    /// does not answer. It does not limit the wait for a result. Default: 30 s.
+    pub fn set_timeout(&self, timeout: Duration) {
+        *self.shared.timeout.lock() = timeout;
+    }
+
     /// Changes the [admission control](super#overload) of this handle and its clones. Calls that
     /// are queued or running continue. With several databases, `config` applies to each.
     ///
@@ -465,7 +486,7 @@ impl Shared {
                 Err(SagaError::Unavailable(_)) => {}
                 answer => return answer,
             }
-            self.repeat(partition_of(id), id, Action::Start(input), true)
+            self.repeat(partition_of(id), id, Action::Start(input), &mut 1)
                 .await?;
             self.wait(id, Action::Settled).await
         };
@@ -503,22 +524,16 @@ impl Shared {
 
     async fn control(&self, id: &str, action: Action) -> Result<bool, SagaError> {
         check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
-        let partition = partition_of(id);
-        match self
-            .client
-            .ask(partition, id, action.clone(), ATTEMPT_TIMEOUT)
-            .await
-        {
-            Err(error) if is_transient(&error) => {}
-            answer => return Ok(matches!(answer?, Answer::Done)),
-        }
-        // The saga may have finished because of an attempt whose answer was lost.
-        let answer = self.repeat(partition, id, action.clone(), true).await?;
+        let mut attempts = 0;
+        let answer = self
+            .repeat(partition_of(id), id, action.clone(), &mut attempts)
+            .await?;
         Ok(match (action, answer) {
-            (Action::ForceFinish(outcome), Answer::Finished(result)) => match outcome {
-                SagaOutcome::Completed => result.is_ok(),
-                SagaOutcome::Compensated => result.is_err(),
-            },
+            (_, answer) if attempts == 1 => matches!(answer, Answer::Done),
+            // The saga may have finished because of an attempt whose answer was lost.
+            (Action::ForceFinish(outcome), Answer::Finished(result)) => {
+                outcome == outcome_of(&result)
+            }
             (Action::Cancel, Answer::Finished(result)) => result == Err(Aborted::Cancelled),
             (_, answer) => matches!(answer, Answer::Done),
         })
@@ -526,19 +541,20 @@ impl Shared {
 
     async fn call(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
         check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
-        self.repeat(partition_of(id), id, action, false).await
+        self.repeat(partition_of(id), id, action, &mut 0).await
     }
 
-    /// Repeats `action` until the partition answers. `is_repeat` says that it was sent before.
+    /// Repeats `action` until the partition answers. `attempts` counts how often it has been sent.
     async fn repeat(
         &self,
         partition: u8,
         id: &str,
         action: Action,
-        mut is_repeat: bool,
+        attempts: &mut u32,
     ) -> Result<Answer, SagaError> {
         let attempt = || {
-            let is_repeat = std::mem::replace(&mut is_repeat, true);
+            *attempts = attempts.saturating_add(1);
+            let is_repeat = *attempts > 1;
             let answer = self
                 .client
                 .ask(partition, id, action.clone(), ATTEMPT_TIMEOUT);
@@ -550,7 +566,7 @@ impl Shared {
                 answer => answer,
             })
         };
-        let retry = Retry::fixed(RETRY_DELAY).limit(UNAVAILABLE_TIMEOUT);
+        let retry = Retry::fixed(RETRY_DELAY).limit(*self.timeout.lock());
         retry.run(attempt, is_transient).await
     }
 
@@ -565,7 +581,10 @@ impl Shared {
             let mut sagas = Vec::<ActiveSaga>::new();
             while sagas.len() < limit {
                 let after = sagas.last().map_or(after, |saga| &saga.id);
-                match self.repeat(partition, after, action.clone(), false).await? {
+                match self
+                    .repeat(partition, after, action.clone(), &mut 0)
+                    .await?
+                {
                     Answer::Sagas(page) if !page.is_empty() => sagas.extend(page),
                     _ => break,
                 }
@@ -581,8 +600,8 @@ impl Shared {
     async fn records(&self, partition: u8, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
         let (mut records, mut next) = (Vec::new(), Some(0));
         while let Some(first) = next.take() {
-            let read = self.repeat(partition, "", Action::Records(keyspace, first), false);
-            if let Answer::Records(page) = read.await? {
+            let read = Action::Records(keyspace, first);
+            if let Answer::Records(page) = self.repeat(partition, "", read, &mut 0).await? {
                 next = page.last().and_then(|(index, _)| index.checked_add(1));
                 records.extend(page.into_iter().map(|(index, it)| (index, it.into())));
             }

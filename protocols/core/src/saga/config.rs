@@ -66,6 +66,9 @@ pub struct SagaConfig {
     /// The most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas that
     /// only wait do not count, and can wake up until there are twice as many. Default: 65,536.
     pub max_running: usize,
+    /// The most due timers that a node keeps in memory. They are retried while their sagas have no
+    /// room to wake up, and further ones wait in the store meanwhile. Default: 8,192.
+    pub max_due_timers: usize,
 }
 
 impl Default for SagaConfig {
@@ -76,6 +79,7 @@ impl Default for SagaConfig {
             retention: Duration::from_secs(24 * 60 * 60),
             history_retention: Duration::from_secs(60 * 60),
             max_running: 65_536,
+            max_due_timers: 8_192,
         }
     }
 }
