@@ -1,13 +1,14 @@
-# Three nodes of `counter_service`. README.md describes the two Secrets that they need.
+# Three nodes of the service from `greenroom new shop`.
+# README.md describes the two Secrets that they need.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: counters
+  name: shop
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: counters
+  name: shop
 rules:
   # For `discovery.pod_selector`.
   - apiGroups: [""]
@@ -19,61 +20,61 @@ rules:
     verbs: [create]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    resourceNames: [counters]
+    resourceNames: [shop]
     verbs: [get, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: counters
+  name: shop
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: counters
+  name: shop
 subjects:
   - kind: ServiceAccount
-    name: counters
+    name: shop
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: counters
+  name: shop
 data:
   cluster.toml: |
     [cluster]
-    name = "counters"
+    name = "shop"
     # Further replicas join as learners.
-    expected_voters = ["counters-0", "counters-1", "counters-2"]
+    expected_voters = ["shop-0", "shop-1", "shop-2"]
 
     [discovery]
-    pod_selector = "app.kubernetes.io/name=counters"
+    pod_selector = "app.kubernetes.io/name=shop"
 
     # Optional. Without it, the voters elect the leader that runs the singletons.
     [kubernetes]
-    lease = "counters"
+    lease = "shop"
 
     [node]
     listen = "0.0.0.0:7000"
-    data_dir = "/var/lib/counters"
+    data_dir = "/var/lib/shop"
 
     [tls]
-    ca = "/run/counters/tls/ca.pem"
+    ca = "/run/shop/tls/ca.pem"
 
     # Reachable with `kubectl exec` and `kubectl port-forward` only.
     [admin]
     listen = "127.0.0.1:7100"
-    token_file = "/run/counters/admin/token"
+    token_file = "/run/shop/admin/token"
 ---
 # The headless Service of the StatefulSet. Nodes become ready only after they have met.
 apiVersion: v1
 kind: Service
 metadata:
-  name: counters-nodes
+  name: shop-nodes
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: counters
+    app.kubernetes.io/name: shop
   ports:
     - { name: cluster, port: 7000, targetPort: cluster }
 ---
@@ -81,10 +82,10 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: counters
+  name: shop
 spec:
   selector:
-    app.kubernetes.io/name: counters
+    app.kubernetes.io/name: shop
   ports:
     - { name: http, port: 80, targetPort: http }
 ---
@@ -92,31 +93,31 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: counters
+  name: shop
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      app.kubernetes.io/name: counters
+      app.kubernetes.io/name: shop
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: counters
+  name: shop
 spec:
   replicas: 3
-  serviceName: counters-nodes
+  serviceName: shop-nodes
   # No node is ready without a quorum, so the Pods must not wait for each other.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
-      app.kubernetes.io/name: counters
+      app.kubernetes.io/name: shop
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: counters
+        app.kubernetes.io/name: shop
     spec:
-      serviceAccountName: counters
+      serviceAccountName: shop
       # Covers the preStop delay, the running requests and the handoff of the shards.
       terminationGracePeriodSeconds: 90
       securityContext:
@@ -131,34 +132,35 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
-              app.kubernetes.io/name: counters
+              app.kubernetes.io/name: shop
       containers:
-        - name: counters
-          image: counter-service:0.1.0
+        - name: shop
+          image: shop:0.1.0
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
-            - { name: COUNTER_CONFIG, value: /etc/counters/cluster.toml }
+            - { name: SERVICE_CONFIG, value: /etc/shop/cluster.toml }
             - { name: GREENROOM__NODE__NAME, value: "$(POD_NAME)" }
             # With IPv6, use "[$(POD_IP)]:7000", and "[::]" instead of "0.0.0.0" to listen.
             - { name: GREENROOM__NODE__ADVERTISE, value: "$(POD_IP):7000" }
-            - { name: GREENROOM__TLS__CERTIFICATE, value: "/run/counters/tls/$(POD_NAME).pem" }
-            - { name: GREENROOM__TLS__KEY, value: "/run/counters/tls/$(POD_NAME).key" }
+            - { name: GREENROOM__TLS__CERTIFICATE, value: "/run/shop/tls/$(POD_NAME).pem" }
+            - { name: GREENROOM__TLS__KEY, value: "/run/shop/tls/$(POD_NAME).key" }
           ports:
             - { name: cluster, containerPort: 7000 }
             - { name: http, containerPort: 8080 }
-          # The HTTP server starts after the journal files have been checked.
+            - { name: monitor, containerPort: 9080 }
+          # The probes are answered after the journal files have been checked.
           startupProbe:
-            httpGet: { path: /healthz, port: http }
+            httpGet: { path: /healthz, port: monitor }
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: { path: /healthz, port: http }
+            httpGet: { path: /healthz, port: monitor }
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: monitor }
             periodSeconds: 2
             timeoutSeconds: 2
           # Keeps serving until the Service has stopped sending requests to the Pod.
@@ -175,17 +177,17 @@ spec:
             capabilities: { drop: [ALL] }
           # No `subPath`, which would keep renewed certificates from reaching the node.
           volumeMounts:
-            - { name: data, mountPath: /var/lib/counters }
-            - { name: config, mountPath: /etc/counters, readOnly: true }
-            - { name: tls, mountPath: /run/counters/tls, readOnly: true }
-            - { name: admin, mountPath: /run/counters/admin, readOnly: true }
+            - { name: data, mountPath: /var/lib/shop }
+            - { name: config, mountPath: /etc/shop, readOnly: true }
+            - { name: tls, mountPath: /run/shop/tls, readOnly: true }
+            - { name: admin, mountPath: /run/shop/admin, readOnly: true }
       volumes:
         - name: config
-          configMap: { name: counters }
+          configMap: { name: shop }
         - name: tls
-          secret: { secretName: counters-tls }
+          secret: { secretName: shop-tls }
         - name: admin
-          secret: { secretName: counters-admin }
+          secret: { secretName: shop-admin }
   volumeClaimTemplates:
     - metadata:
         name: data

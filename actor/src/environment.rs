@@ -19,6 +19,7 @@ use crate::service_registry::ServiceRegistry;
 use crate::shutdown_hooks::ShutdownState;
 use crate::sync::Mutex;
 use crate::time::TimerDriver;
+use crate::trace::Tracer;
 use crate::watch_channel;
 
 /// The shared state of one system. Different systems share nothing.
@@ -34,6 +35,7 @@ pub(crate) struct Environment {
     pub(crate) services: ServiceRegistry,
     pub(crate) origin: Instant,
     pub(crate) wall_clock: WallClock,
+    pub(crate) tracer: Tracer,
     rng: Mutex<ChaCha12Rng>,
     next_id: AtomicU64,
     runtime: OnceLock<Handle>,
@@ -110,6 +112,7 @@ impl Environment {
             services: ServiceRegistry::default(),
             origin,
             wall_clock: WallClock::default(),
+            tracer: Tracer::default(),
             rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             next_id: AtomicU64::new(0),
             runtime: OnceLock::new(),

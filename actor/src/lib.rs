@@ -33,6 +33,7 @@ mod system;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 mod time;
+pub mod trace;
 mod tree;
 mod watch_channel;
 
@@ -52,6 +53,8 @@ pub use greenroom_macros::{actor, message, signal, started, stopped, supervision
 pub use greenroom_resilience::Outcome;
 pub use id::{ActorId, ActorPath};
 pub use inspect::{ActorInfo, Snapshot};
+#[cfg(feature = "axum")]
+pub use inspect::{AdminToken, InvalidAdminToken};
 pub use mailbox::{MailboxConfig, MailboxConfigError, Overflow};
 pub use pool::{Autoscale, AutoscaleError, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
 pub use refs::{

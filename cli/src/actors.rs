@@ -1,13 +1,20 @@
 //! `greenroom actors`.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::Args;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use crate::client::{Connection, on_node};
-use crate::output::{Output, or_dash, table};
+use crate::output::{Output, or_dash, printable, table};
+
+/// The time over which the message rates are measured.
+const RATE_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub(crate) struct Actors {
@@ -16,7 +23,7 @@ pub(crate) struct Actors {
     /// Omit actors that are more than this many levels below the root
     #[arg(long, value_name = "LEVELS")]
     max_depth: Option<u32>,
-    /// List only this many children of each actor
+    /// List only this many idle children of each actor, and as many busy ones
     #[arg(long, value_name = "COUNT")]
     max_children: Option<u32>,
 }
@@ -25,14 +32,17 @@ pub(crate) struct Actors {
 struct ActorList {
     count: usize,
     actors: Vec<ActorRow>,
+    cycles: Vec<Vec<String>>,
     dead_letters: Vec<(String, u64)>,
 }
 
 #[derive(Deserialize)]
 struct ActorRow {
+    id: u64,
     path: String,
     state: String,
     queued: usize,
+    per_second: Option<u64>,
     handled: u64,
     restarts: u32,
     waits_for: Option<String>,
@@ -47,32 +57,62 @@ impl Actors {
             connection.client()?,
             on_node(self.node.as_deref(), "actors"),
         );
-        let json: Value = client.call(Method::GET, &path, &query).await?;
+        let earlier: ActorList = client.call(Method::GET, &path, &query).await?;
+        let started = Instant::now();
+        sleep(RATE_WINDOW).await;
+        let mut json: Value = client.call(Method::GET, &path, &query).await?;
+        add_rates(&mut json, &earlier, started.elapsed());
         let list = ActorList::deserialize(&json)?;
-        output.print(&json, || {
-            let mut summary = format!("{} of {} actors", list.actors.len(), list.count);
-            for (reason, count) in list.dead_letters {
-                summary += &format!("\ndead letters ({reason}): {count}");
-            }
-            let rows = list.actors.into_iter().map(|actor| {
-                [
-                    actor.path,
-                    actor.state,
-                    actor.queued.to_string(),
-                    actor.handled.to_string(),
-                    actor.restarts.to_string(),
-                    or_dash(actor.waits_for),
-                ]
-            });
-            let header = [
-                "ACTOR",
-                "STATE",
-                "QUEUED",
-                "HANDLED",
-                "RESTARTS",
-                "WAITS FOR",
-            ];
-            format!("{}\n\n{summary}", table(header, rows))
-        })
+        output.print(&json, || show(list))
     }
+}
+
+/// Adds `per_second` to those actors in `list` that were listed `elapsed` ago.
+fn add_rates(list: &mut Value, earlier: &ActorList, elapsed: Duration) {
+    let earlier: BTreeMap<_, _> = earlier
+        .actors
+        .iter()
+        .map(|it| (it.id, it.handled))
+        .collect();
+    for actor in list["actors"].as_array_mut().into_iter().flatten() {
+        let handled = || {
+            actor["handled"]
+                .as_u64()?
+                .checked_sub(*earlier.get(&actor["id"].as_u64()?)?)
+        };
+        let rate = handled().map(|count| (count as f64 / elapsed.as_secs_f64()).round() as u64);
+        actor["per_second"] = rate.into();
+    }
+}
+
+fn show(list: ActorList) -> String {
+    let mut summary = format!("{} of {} actors", list.actors.len(), list.count);
+    for (reason, count) in list.dead_letters {
+        summary += &format!("\ndead letters ({reason}): {count}");
+    }
+    for mut cycle in list.cycles {
+        cycle.extend(cycle.first().cloned());
+        summary += &format!("\ncycle of asks: {}", printable(&cycle.join(" -> ")));
+    }
+    let rows = list.actors.into_iter().map(|actor| {
+        [
+            actor.path,
+            actor.state,
+            actor.queued.to_string(),
+            or_dash(actor.per_second),
+            actor.handled.to_string(),
+            actor.restarts.to_string(),
+            or_dash(actor.waits_for),
+        ]
+    });
+    let header = [
+        "ACTOR",
+        "STATE",
+        "QUEUED",
+        "PER SECOND",
+        "HANDLED",
+        "RESTARTS",
+        "WAITS FOR",
+    ];
+    format!("{}\n\n{summary}", table(header, rows))
 }

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Subcommand;
+use greenroom::cluster::admin::record_to_json;
 use greenroom::inspect::{DumpError, JournalItem, dump_journal, list_journals};
 use greenroom::journal::FileStorage;
 use serde_json::{Value, json};
 
-use crate::cbor;
 use crate::output::{Output, table, written};
 
 /// The storages in a data directory.
@@ -103,7 +103,7 @@ fn dump(path: &Path, name: &str, output: &Output) -> Result<()> {
 fn to_json(item: &JournalItem<'_>) -> Value {
     match *item {
         JournalItem::Snapshot { index, state } => {
-            json!({ "index": index, "snapshot": cbor::record(state) })
+            json!({ "index": index, "snapshot": record_to_json(state) })
         }
         JournalItem::Entry {
             index,
@@ -113,7 +113,7 @@ fn to_json(item: &JournalItem<'_>) -> Value {
         } => {
             let mut entry = json!({ "index": index, "term": term });
             if let Some(command) = command {
-                entry["command"] = cbor::record(command);
+                entry["command"] = record_to_json(command);
             }
             if let Some(members) = members {
                 let members = members.members();
@@ -127,7 +127,7 @@ fn to_json(item: &JournalItem<'_>) -> Value {
             index,
             data,
         } => {
-            json!({ "keyspace": keyspace, "index": index, "record": cbor::record(data) })
+            json!({ "keyspace": keyspace, "index": index, "record": record_to_json(data) })
         }
     }
 }

@@ -2,12 +2,13 @@
 
 mod actors;
 mod backup;
-mod cbor;
 mod certs;
 mod client;
 mod drain;
+mod history;
 mod journal;
 mod members;
+mod new;
 mod output;
 mod parked;
 mod projections;
@@ -23,7 +24,7 @@ use clap::{Parser, Subcommand};
 use crate::client::Connection;
 use crate::output::Output;
 
-/// Inspects and operates a Greenroom cluster.
+/// Creates a Greenroom service, and inspects and operates its cluster.
 ///
 /// Exits with 0 on success, 1 if the command failed, and 2 if its arguments are invalid.
 #[derive(Parser)]
@@ -40,6 +41,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Create a service with an entity, a saga, a projection, the dashboard and tests
+    New(new::New),
     /// Show whether a node is ready, and the state of its logs
     Status(status::Status),
     /// List the nodes, or remove one that has stopped permanently
@@ -53,13 +56,15 @@ enum Command {
     /// Add or remove a voter
     #[command(subcommand)]
     Voter(members::Voter),
+    /// Show the events of a durable entity
+    History(history::History),
     /// List, retry or discard the parked messages of durable entities
     #[command(subcommand)]
     Parked(parked::Parked),
     /// List, pause, resume, rebuild or remove the projections of durable entities
     #[command(subcommand)]
     Projections(projections::Projections),
-    /// List, resume or cancel sagas
+    /// List, show, resume or cancel sagas
     #[command(subcommand)]
     Sagas(sagas::Sagas),
     /// List or resolve in-doubt transactions
@@ -85,12 +90,14 @@ async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let (connection, output) = (&arguments.connection, Output::new(arguments.json));
     let result = match arguments.command {
+        Command::New(command) => command.run(&output),
         Command::Status(command) => command.run(connection, &output).await,
         Command::Members(command) => command.run(connection, &output).await,
         Command::Actors(command) => command.run(connection, &output).await,
         Command::Drain(command) => command.run(connection, &output).await,
         Command::TransferLeader(command) => command.run(connection, &output).await,
         Command::Voter(command) => command.run(connection, &output).await,
+        Command::History(command) => command.run(connection, &output).await,
         Command::Parked(command) => command.run(connection, &output).await,
         Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,

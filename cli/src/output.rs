@@ -1,7 +1,7 @@
 //! [`Output`]: tables or JSON on stdout, and progress, warnings and errors on stderr.
 
 use std::io::{self, ErrorKind, Write};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use comfy_table::{Table, presets};
@@ -105,6 +105,12 @@ pub(crate) fn table<const N: usize>(
     table.trim_fmt()
 }
 
+/// Formats milliseconds since the Unix epoch as in RFC 3339, which ends with the year 9999.
+pub(crate) fn timestamp(ms: u64) -> String {
+    const LATEST: u64 = 253_402_300_799_999;
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(LATEST))).to_string()
+}
+
 /// Returns the text of `value`, or a hyphen if there is none.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
@@ -112,7 +118,7 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
 
 /// Escapes control characters, because the users of a service choose entity keys and saga IDs and
 /// must not control the operator's terminal.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     let escape = |c: char| match c.is_control() {
         true => c.escape_default().to_string(),
         false => c.to_string(),

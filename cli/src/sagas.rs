@@ -1,20 +1,20 @@
 //! `greenroom sagas`.
 
-use std::time::SystemTime;
-
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use greenroom::cluster::admin::{Listing, UnfinishedSaga};
+use greenroom::cluster::admin::{Listing, SagaTimeline, UnfinishedSaga};
 use reqwest::Method;
 use serde_json::json;
 
 use crate::client::Connection;
-use crate::output::{Output, table};
+use crate::output::{Output, printable, table, timestamp};
 
 #[derive(Subcommand)]
 pub(crate) enum Sagas {
     /// List the unfinished sagas of the cluster
     List,
+    /// Show the timeline of a saga, and what it waits for
+    Show(Saga),
     /// Retry the failed steps and compensations of a saga now
     Resume(Saga),
     /// Compensate a saga, unless its outcome is already decided
@@ -47,6 +47,12 @@ impl Sagas {
                 let header = ["NAME", "ID", "STATE", "DETAILS"];
                 return output.print(&list, || table(header, list.items.iter().map(row)));
             }
+            Self::Show(Saga { name, id }) => {
+                let timeline = client
+                    .call(Method::GET, &["sagas", name], &[("id", id)])
+                    .await?;
+                return output.print(&timeline, || show(&timeline));
+            }
             Self::Resume(saga) => (saga, "resume", "resumed"),
             Self::Cancel(saga) => (saga, "cancel", "requested the cancellation of"),
             Self::ForceFinish { saga, outcome } => (saga, outcome.as_str(), "finished"),
@@ -58,36 +64,25 @@ impl Sagas {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the command runs in real time")]
 fn row(saga: &UnfinishedSaga) -> [String; 4] {
-    let (state, details) = match (&saga.suspended, &saga.failed_compensations[..]) {
-        (Some(reason), _) => ("suspended", reason.clone()),
-        (None, []) => match (saga.failing.first(), saga.waiting.first()) {
-            (Some(it), _) => {
-                let (step, attempts, error) = (&it.step, it.attempts, &it.error);
-                (
-                    "retrying",
-                    format!("{step} failed {attempts} times: {error}"),
-                )
-            }
-            (None, Some(it)) => {
-                let left = it
-                    .until
-                    .duration_since(SystemTime::now())
-                    .unwrap_or_default();
-                (
-                    "waiting",
-                    format!("{} for up to {} s", it.step, left.as_secs()),
-                )
-            }
-            (None, None) => ("running", String::new()),
-        },
-        (None, steps) => ("stuck", format!("cannot compensate {}", steps.join(", "))),
-    };
-    [
-        saga.name.clone(),
-        saga.id.clone(),
-        state.to_owned(),
+    [&saga.name, &saga.id, &saga.state, &saga.details].map(String::clone)
+}
+
+fn show(
+    SagaTimeline {
+        state,
         details,
-    ]
+        events,
+        ..
+    }: &SagaTimeline,
+) -> String {
+    let rows = events
+        .iter()
+        .map(|it| [timestamp(it.time_ms), it.text.clone()]);
+    let events = match events.is_empty() {
+        true => "its history is not available".to_owned(),
+        false => table(["TIME", "EVENT"], rows),
+    };
+    let separator = if details.is_empty() { "" } else { ": " };
+    format!("{events}\n\n{state}{separator}{}", printable(details))
 }

@@ -290,7 +290,9 @@ impl ClusterBuilder {
         // invalid is not recorded.
         let node = node.start(system).await.map_err(node_error)?;
         #[cfg(feature = "axum")]
-        let admin = crate::admin::Server::bind(&config, identity).await?;
+        let token = crate::admin::load_token(&config.admin)?;
+        #[cfg(feature = "axum")]
+        let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
         let local = LocalNode::new(system, node, topology);
         // Opened before the node gossips, so that one whose data is refused never becomes a member.
         let providers = Providers::open(&local, &config, self.storage).await?;
@@ -302,7 +304,7 @@ impl ClusterBuilder {
         let backend = Backend::start(providers, &config, &membership).await?;
         let cluster = Cluster::new(config, local, backend, membership);
         #[cfg(feature = "axum")]
-        crate::admin::start(&cluster, admin).await?;
+        crate::admin::start(&cluster, admin, token).await?;
         Ok(cluster)
     }
 }

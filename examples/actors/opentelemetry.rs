@@ -1,4 +1,4 @@
-//! Exports an OpenTelemetry span per message, linked to the span that sent the message.
+//! Exports an OpenTelemetry span per message, connected to the span that sent the message.
 //!
 //! ```sh
 //! cargo run -p greenroom-examples --example opentelemetry
@@ -9,35 +9,31 @@
 //! that it receives:
 //!
 //! ```text
-//! /user/payments  Pay      from Buy
-//! /user/shop      Buy      from buyer
-//! /user/stock     Reserve  from Buy
+//! /user/payments  Pay      linked to Buy
+//! /user/shop      Buy      child of buyer
+//! /user/stock     Reserve  child of Buy
 //! ```
 //!
-//! A message's span has a link to the sender's span instead of being its child, because child spans
-//! would nest without bound when actors exchange messages for hours. The payments actor runs on
-//! another node, and `traced_node` propagates the trace context to it. Metrics need no extra code:
-//! a collector can scrape the service's Prometheus endpoint, such as `/metrics` in the `cluster`
-//! example.
+//! An ask is a child of its caller's span, and a tell is linked to it. The payments actor runs on
+//! another node, which needs nothing but the `opentelemetry` feature of Greenroom. Metrics need no
+//! extra code: a collector can scrape the service's Prometheus endpoint, such as `/metrics` in the
+//! `cluster` example.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use axum::routing::post;
 use axum::{Json, Router};
 use greenroom::prelude::*;
-use greenroom::remote::{Node, NodeBuilder};
+use greenroom::remote::Node;
 use greenroom_support::script::ScenarioRunner;
-use opentelemetry::propagation::TextMapPropagator as _;
-use opentelemetry::trace::{TraceContextExt as _, TracerProvider as _};
+use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _};
-use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
-use tracing::{Instrument as _, Span, info_span};
-use tracing_opentelemetry::OpenTelemetrySpanExt as _;
+use tracing::{Instrument as _, info_span};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -114,16 +110,13 @@ async fn main() -> Result<(), BoxError> {
 
 /// Starts the shop and the bank, makes one purchase and stops them.
 async fn purchase() -> Result<(), BoxError> {
-    let system = System::new("shop");
-    let stock = system.spawn("stock", || Stock(10)).trace_messages().await?;
-    let bank = System::new("bank");
-    let payments = bank
-        .spawn("payments", Payments::default)
-        .trace_messages()
-        .await?;
-    let bank_node = traced_node("bank").start(&bank).await?;
+    let system = System::builder("shop").trace_messages().build();
+    let stock = system.spawn("stock", || Stock(10)).await?;
+    let bank = System::builder("bank").trace_messages().build();
+    let payments = bank.spawn("payments", Payments::default).await?;
+    let bank_node = Node::builder("bank", "127.0.0.1:0").start(&bank).await?;
     bank_node.publish("payments", &payments);
-    let shop_node = traced_node("shop").start(&system).await?;
+    let shop_node = Node::builder("shop", "127.0.0.1:0").start(&system).await?;
     let payments: ActorRef<PaymentsMsg> = shop_node
         .connect(bank_node.address())
         .await?
@@ -133,27 +126,11 @@ async fn purchase() -> Result<(), BoxError> {
         stock: stock.clone(),
         payments: payments.clone(),
     };
-    let shop = system.spawn("shop", shop).trace_messages().await?;
+    let shop = system.spawn("shop", shop).await?;
     shop.buy(3).instrument(info_span!("buyer")).await??;
     system.shutdown().await?;
     bank.shutdown().await?;
     Ok(())
-}
-
-/// Returns a builder for a node that sends and receives W3C trace context with remote messages.
-fn traced_node(name: &str) -> NodeBuilder {
-    const PARENT: &str = "traceparent";
-    let inject = |span: &Span| {
-        let mut headers = HashMap::new();
-        TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
-        headers.remove(PARENT)
-    };
-    let extract = |span: &Span, parent: &str| {
-        let headers = HashMap::from([(PARENT.to_owned(), parent.to_owned())]);
-        let sender_context = TraceContextPropagator::new().extract(&headers);
-        span.add_link(sender_context.span().span_context().clone());
-    };
-    Node::builder(name, "127.0.0.1:0").trace_propagation(inject, extract)
 }
 
 /// Starts a minimal OTLP/HTTP collector. Returns its URL and a channel of the batches it receives.
@@ -190,15 +167,16 @@ fn check(received: &mut mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> 
         let Some(actor) = attribute(span, "actor") else {
             continue;
         };
-        let cause = spans.get(&span["links"][0]["spanId"].to_string());
-        let cause = cause.ok_or("a message span has no link to its sender")?;
-        let cause =
-            attribute(cause, "variant").or_else(|| Some(cause["name"].as_str()?.to_owned()));
-        let (variant, cause) = (attribute(span, "variant"), cause.unwrap_or_default());
-        lines.push(format!(
-            "{actor:14}  {:7}  from {cause}",
-            variant.unwrap_or_default()
-        ));
+        let (relation, cause) = match spans.get(&span["parentSpanId"].to_string()) {
+            Some(parent) => ("child of", Some(parent)),
+            None => (
+                "linked to",
+                spans.get(&span["links"][0]["spanId"].to_string()),
+            ),
+        };
+        let cause = cause.ok_or("a message span is not connected to its sender")?;
+        let [name, cause] = [span, cause].map(|it| it["name"].as_str().unwrap_or_default());
+        lines.push(format!("{actor:14}  {name:7}  {relation} {cause}"));
     }
     lines.sort();
     println!("{}", lines.join("\n"));

@@ -56,7 +56,7 @@ mod load;
 mod node;
 mod open_loop;
 mod order;
-#[path = "../service/prometheus.rs"]
+#[path = "../../cli/template/src/prometheus.rs"]
 mod prometheus;
 mod recovery;
 mod saga;

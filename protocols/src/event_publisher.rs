@@ -13,4 +13,8 @@ impl<E: Clone + Send + Sync + 'static> Actor for EventPublisher<E> {
         self.0.publish(event).await;
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }

@@ -49,6 +49,8 @@ pub mod durable;
 mod event_publisher;
 #[doc(hidden)]
 pub mod host;
+#[cfg(feature = "axum")]
+mod http_status;
 pub mod inspect;
 pub mod journal;
 pub mod lock;

@@ -80,6 +80,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("greenroom-gateway", FACADE),
     ("greenroom-integration-tests", FACADE_AND_CORE),
     ("greenroom-service-example", &["greenroom"]),
+    ("greenroom-test-node", &["greenroom"]),
     ("greenroom-tests", FACADE_AND_CORE),
 ];
 

@@ -13,6 +13,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "id",
     "erased_key",
     "failure",
+    "trace",
     "signal",
     "time",
     "dead_letters",

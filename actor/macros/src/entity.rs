@@ -179,6 +179,10 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
         .messages
         .iter()
         .map(|it| call_method(actor, it, &command));
+    let names = actor.messages.iter().map(|Message { cfgs, variant, .. }| {
+        let text = variant.to_string();
+        quote!(#(#cfgs)* #command::#variant { .. } => #text,)
+    });
     let command_doc = format!("The commands of `{type_name}`.");
     let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
     quote_spanned! {actor.span()=>
@@ -198,6 +202,8 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
             type Command = #command;
             #event
             #(#trait_items)*
+
+            fn describe(command: &#command) -> &'static str { match *command { #(#names)* } }
 
             async fn dispatch(
                 &mut self,

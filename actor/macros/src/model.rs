@@ -39,6 +39,8 @@ pub(crate) struct ActorConfig {
     pub(crate) upgrade_from: Vec<Path>,
     /// Other versions of the message type that messages can be converted to for sending.
     pub(crate) downgrade_to: Vec<Path>,
+    /// Whether the messages get no spans.
+    pub(crate) is_untraced: bool,
 }
 
 /// A `#[message]` method.

@@ -155,4 +155,12 @@ pub trait Actor: Sized + Send + 'static {
         let _ = message;
         std::any::type_name::<Self::Msg>()
     }
+
+    /// Returns whether `message` gets a [span](crate::trace) if the actor traces its messages.
+    /// Default: `true`. Override it for messages that belong to no request, such as heartbeats.
+    /// `#[actor(untraced)]` generates an implementation that returns `false`.
+    fn is_traced(message: &Self::Msg) -> bool {
+        let _ = message;
+        true
+    }
 }

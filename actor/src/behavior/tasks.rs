@@ -16,6 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::task::{AbortHandle, JoinSet};
+use tracing::Instrument;
 
 use super::actor::Actor;
 use super::context::Context;
@@ -25,6 +26,7 @@ use crate::id::ActorPath;
 use crate::mailbox::{Attachment, Envelope, StartDecision};
 use crate::process::TaskSpawner;
 use crate::refs::{Deliver, Permit, Undelivered};
+use crate::tree::message_spans::task_span;
 
 /// The maximum number of running tasks and attached streams per instance.
 const MAX_TASKS: usize = 10_000;
@@ -142,7 +144,13 @@ impl<A: Actor> Context<A> {
         task: impl Future<Output = ()> + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
         let tasks = &mut self.extras.get_or_insert_default().tasks;
-        tasks.spawn(&self.cell.header.environment.spawner, Box::pin(task))
+        let header = &self.cell.header;
+        let task = task.boxed();
+        let task = match header.spec.traced {
+            true => task.instrument(task_span(header)).boxed(),
+            false => task,
+        };
+        tasks.spawn(&header.environment.spawner, task)
     }
 
     /// Returns `Ready` once all of the instance's tasks have finished.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::actor::Actor;
 use super::context::Context;
 use crate::erased_key::Key;
+use crate::mailbox::{Attachment, Envelope, with_cause};
 use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
 /// The maximum number of timers per actor. Timers are meant to be set per pending event, not per
@@ -34,6 +35,9 @@ enum TimerKind<M> {
     Interval(Box<dyn FnMut() -> M + Send>),
 }
 
+/// A timer's message, and the span in which it was set.
+type Slot<M> = (TimerKind<M>, Option<Arc<dyn Attachment>>);
+
 struct Timer {
     due: Instant,
     seq: u64,
@@ -47,7 +51,7 @@ struct Timer {
 pub(crate) struct Timers<M> {
     schedule: Schedule,
     /// The message, or message factory, of each timer.
-    slots: Vec<Option<TimerKind<M>>>,
+    slots: Vec<Option<Slot<M>>>,
 }
 
 /// The due times of the timers. It holds no messages, so it is compiled only once.
@@ -262,11 +266,17 @@ impl<A: Actor> Context<A> {
         delay: Duration,
         kind: TimerKind<A::Msg>,
     ) -> Result<(), TimerError> {
+        let header = &self.cell.header;
+        let cause = header
+            .spec
+            .traced
+            .then(|| header.environment.tracer.lasting_cause());
+        let cause = cause.flatten().map(|cause| with_cause(cause, None));
         let Timers { schedule, slots } = &mut self.extras_mut().timers;
         let period = matches!(kind, TimerKind::Interval(_)).then_some(delay);
         match slots.get_mut(schedule.insert(key, instant_after(delay), period)?) {
-            Some(slot) => *slot = Some(kind),
-            None => slots.push(Some(kind)),
+            Some(slot) => *slot = Some((kind, cause)),
+            None => slots.push(Some((kind, cause))),
         }
         self.arm_timers();
         Ok(())
@@ -292,21 +302,26 @@ impl<A: Actor> Context<A> {
     ///
     /// Only timers that were due at the call of `fire_timers` count. After the last of them, this
     /// returns `None` and registers the earliest remaining timer with the timer driver.
-    pub(crate) fn next_tick(&mut self) -> Option<A::Msg> {
+    pub(crate) fn next_tick(&mut self) -> Option<Envelope<A::Msg>> {
         let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
         schedule.firing?;
         let Some(slot) = schedule.pop_due() else {
             self.arm_timers();
             return None;
         };
-        match slots[slot].take()? {
-            TimerKind::Once(message) => Some(message),
+        let (kind, attachment) = slots[slot].take()?;
+        let message = match kind {
+            TimerKind::Once(message) => message,
             TimerKind::Interval(mut make_message) => {
                 let message = make_message();
-                slots[slot] = Some(TimerKind::Interval(make_message));
-                Some(message)
+                slots[slot] = Some((TimerKind::Interval(make_message), attachment.clone()));
+                message
             }
-        }
+        };
+        Some(Envelope {
+            message,
+            attachment,
+        })
     }
 
     pub(crate) fn cancel_timers(&mut self) {

@@ -125,7 +125,7 @@ where
     }
 
     /// Creates a tracing span for each message, like
-    /// [`Spawn::trace_messages`](crate::Spawn::trace_messages). Default: disabled.
+    /// [`Spawn::trace_messages`](crate::Spawn::trace_messages). Default: as the system does.
     pub fn trace_messages(mut self) -> Self {
         self.spec.is_traced = true;
         self
@@ -192,8 +192,8 @@ where
             let spawn = spawn_child::<A, _>(parent, Strategy::default, name, InstanceFn(factory));
             let spawn = spawn.mailbox(move |mailbox| mailbox_spec.configure(mailbox));
             match spec.is_traced {
-                true => spawn.trace_messages().spawn_passivated(),
-                false => spawn.spawn_passivated(),
+                true => spawn.trace_messages().spawn_entity(),
+                false => spawn.spawn_entity(),
             }
         },
     )

@@ -151,4 +151,8 @@ impl Actor for EntitySupervisor {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }

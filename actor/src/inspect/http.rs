@@ -1,13 +1,15 @@
 //! An HTTP endpoint for inspecting a system (feature `axum`).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::ActorInfo;
+use super::snapshot::{ActorInfo, Snapshot};
+use crate::id::ActorPath;
 use crate::system::System;
 
 /// The maximum number of actors in a response. A system may have a million, far more than a page
@@ -21,12 +23,15 @@ struct ActorsResponse {
     /// The total number of actors, including those omitted from `actors`.
     count: usize,
     actors: Vec<ActorRow>,
+    /// The paths of the actors in each cycle of asks.
+    cycles: Vec<Vec<String>>,
     /// The number of dead letters per reason. Reasons with a count of zero are omitted.
     dead_letters: Vec<(&'static str, u64)>,
 }
 
 #[derive(Serialize)]
 struct ActorRow {
+    id: u64,
     path: String,
     tree_depth: usize,
     state: String,
@@ -42,11 +47,12 @@ struct ActorRow {
     waits_for: Option<String>,
 }
 
-impl From<ActorInfo> for ActorRow {
-    fn from(actor: ActorInfo) -> Self {
+impl ActorRow {
+    fn new(actor: &ActorInfo, paths: &Paths<'_>) -> Self {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         Self {
-            path: actor.path.to_string(),
+            id: actor.id.as_u64(),
+            path: paths.show(&actor.path),
             tree_depth: actor.tree_depth,
             state: format!("{:?}", actor.state).to_lowercase(),
             queued: actor.mailbox_len,
@@ -57,7 +63,38 @@ impl From<ActorInfo> for ActorRow {
             shed: actor.shed,
             busy_ms: ms(actor.busy_time),
             queue_wait_ms: actor.queue_wait.map(ms),
-            waits_for: actor.waits_for.map(|path| path.to_string()),
+            waits_for: actor.waits_for.as_ref().map(|path| paths.show(path)),
+        }
+    }
+}
+
+/// The paths of some actors without the keys of entities, or `None` if keys are shown.
+struct Paths<'a>(Option<BTreeMap<&'a str, String>>);
+
+impl<'a> Paths<'a> {
+    /// Replaces each key with the entity's ID, for those actors whose paths are `needed`.
+    fn without_keys(snapshot: &'a Snapshot, needed: &BTreeSet<&str>) -> Self {
+        let (mut paths, mut ancestors) = (BTreeMap::new(), Vec::<&ActorInfo>::new());
+        for actor in &snapshot.actors {
+            ancestors.truncate(actor.tree_depth);
+            ancestors.push(actor);
+            if needed.contains(actor.path.as_str()) {
+                let segments = ancestors.iter().map(|it| match it.is_entity {
+                    true => format!("/#{}", it.id.as_u64()),
+                    false => format!("/{}", it.path.name()),
+                });
+                paths.insert(actor.path.as_str(), segments.collect());
+            }
+        }
+        Self(Some(paths))
+    }
+
+    fn show(&self, path: &ActorPath) -> String {
+        match self.0.as_ref().map(|paths| paths.get(path.as_str())) {
+            None => path.to_string(),
+            Some(Some(path)) => path.clone(),
+            // Its path may have a key.
+            Some(None) => "(not on this node)".to_owned(),
         }
     }
 }
@@ -76,11 +113,11 @@ impl System {
     /// query parameters filter the list:
     ///
     /// - `?max_depth=2` omits actors more than 2 levels below the root.
-    /// - `?max_children=30` lists only the first 30 children of each actor, which is useful when
-    ///   there are many entities.
+    /// - `?max_children=30` lists only the first 30 children of each actor, and as many others that
+    ///   have queued messages or wait for a reply. This is useful when there are many entities.
     ///
-    /// Each request visits every actor, so poll at most every few seconds. The response reveals
-    /// actor names, so mount the router where only authorized clients can reach it.
+    /// An entity is shown as `#ID` instead of by its key. Each request visits every actor, so poll
+    /// at most every few seconds.
     ///
     /// ```
     /// # use greenroom::System;
@@ -92,43 +129,69 @@ impl System {
     /// # let _: axum::Router = service; Ok(()) }
     /// ```
     pub fn routes(&self) -> Router {
-        let handler = async |State(system): State<Self>, Query(query): Query<ActorsQuery>| {
-            Json(list_actors(&system, &query))
-        };
-        Router::new()
-            .route("/actors", get(handler))
-            .with_state(self.clone())
+        self.actor_routes(false)
+    }
+
+    /// Like [`routes`](Self::routes), but shows the keys of entities. Mount it only behind your own
+    /// authentication.
+    pub fn routes_with_keys(&self) -> Router {
+        self.actor_routes(true)
+    }
+
+    fn actor_routes(&self, shows_keys: bool) -> Router {
+        let system = self.clone();
+        let list = async move |Query(query)| Json(list_actors(&system, &query, shows_keys));
+        Router::new().route("/actors", get(list))
     }
 }
 
-fn list_actors(system: &System, query: &ActorsQuery) -> ActorsResponse {
-    let (max_depth, max_children) = (
-        query.max_depth.unwrap_or(usize::MAX),
-        query.max_children.unwrap_or(usize::MAX),
-    );
-    // For each depth, the 1-based position of the current actor or its ancestor among its siblings.
-    let mut sibling_counts = Vec::new();
-    let mut is_included = |actor: &ActorInfo| {
-        sibling_counts.resize(actor.tree_depth + 1, 0);
-        sibling_counts[actor.tree_depth] += 1;
-        // Check the ancestors too, so that omitting a parent omits its descendants.
-        actor.tree_depth <= max_depth
-            && sibling_counts
-                .iter()
-                .skip(1)
-                .all(|position| *position <= max_children)
+impl ActorsQuery {
+    fn select<'a>(&self, snapshot: &'a Snapshot) -> Vec<&'a ActorInfo> {
+        let max_depth = self.max_depth.unwrap_or(usize::MAX);
+        let max_children = self.max_children.unwrap_or(usize::MAX);
+        // For each listed ancestor of the current actor, its numbers of idle and of busy children.
+        let mut children = Vec::<[usize; 2]>::new();
+        let is_listed = |actor: &&ActorInfo| {
+            if actor.tree_depth > children.len().min(max_depth) {
+                return false;
+            }
+            children.truncate(actor.tree_depth);
+            if let Some(siblings) = children.last_mut() {
+                let is_busy = actor.mailbox_len > 0 || actor.waits_for.is_some();
+                siblings[usize::from(is_busy)] += 1;
+                if siblings[usize::from(is_busy)] > max_children {
+                    return false;
+                }
+            }
+            children.push([0; 2]);
+            true
+        };
+        snapshot
+            .actors
+            .iter()
+            .filter(is_listed)
+            .take(MAX_ACTORS)
+            .collect()
+    }
+}
+
+fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> ActorsResponse {
+    let snapshot = system.inspect();
+    let (actors, mut cycles) = (query.select(&snapshot), snapshot.ask_cycles());
+    cycles.truncate(MAX_ACTORS);
+    let shown = actors.iter().chain(cycles.iter().flatten());
+    let shown = shown.flat_map(|it| it.waits_for.iter().chain([&it.path]));
+    let paths = match shows_keys {
+        true => Paths(None),
+        false => Paths::without_keys(&snapshot, &shown.map(ActorPath::as_str).collect()),
     };
-    let actors = system.inspect().actors;
+    let show = |cycle: &Vec<&ActorInfo>| cycle.iter().map(|it| paths.show(&it.path)).collect();
     let dead_letters = system.dead_letter_counts().by_reason().into_iter();
     ActorsResponse {
         system: system.name().to_owned(),
-        count: actors.len(),
-        actors: actors
-            .into_iter()
-            .filter(|actor| is_included(actor))
-            .take(MAX_ACTORS)
-            .map(ActorRow::from)
-            .collect(),
+        count: snapshot.actors.len(),
+        actors: actors.iter().map(|it| ActorRow::new(it, &paths)).collect(),
+        cycles: cycles.iter().map(show).collect(),
         dead_letters: dead_letters.filter(|(_, count)| *count > 0).collect(),
     }
 }

@@ -1,5 +1,6 @@
 //! Snapshots of the supervision tree.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,6 +21,8 @@ pub struct ActorInfo {
     pub path: ActorPath,
     /// The depth in the supervision tree. The root has depth 0.
     pub tree_depth: usize,
+    /// Whether the actor is an [entity](crate::Entities), so that its name is a key.
+    pub is_entity: bool,
     /// The actor's current state.
     pub state: ActorState,
     /// The number of queued messages. The actor may hold up to 256 more in a dequeued batch.
@@ -39,7 +42,8 @@ pub struct ActorInfo {
     /// The time that the most recently sampled message spent in the mailbox.
     pub queue_wait: Option<Duration>,
     /// The actor whose reply or mailbox capacity the handler is waiting for. If there are several,
-    /// the one it has waited for longest.
+    /// the one it has waited for longest. The path of a remote actor starts with its node, as in
+    /// `/@n2/user/stock`.
     pub waits_for: Option<ActorPath>,
 }
 
@@ -57,6 +61,34 @@ impl Snapshot {
     #[must_use]
     pub fn find(&self, path: &str) -> Option<&ActorInfo> {
         self.actors.iter().find(|actor| actor.path.as_str() == path)
+    }
+
+    /// Returns the cycles of actors that [wait](ActorInfo::waits_for) for each other. Each waits
+    /// for the next one, and the last for the first, until one of their asks times out.
+    ///
+    /// A cycle that passes through another node is not found. The actors are not read at the same
+    /// instant, so a cycle that is gone in the next snapshot may never have existed.
+    #[must_use]
+    pub fn ask_cycles(&self) -> Vec<Vec<&ActorInfo>> {
+        let waiting = self.actors.iter().filter(|it| it.waits_for.is_some());
+        let mut unvisited: BTreeMap<_, _> = waiting.map(|it| (it.path.as_str(), it)).collect();
+        let mut cycles = Vec::new();
+        while let Some((_, mut last)) = unvisited.pop_first() {
+            let mut chain = vec![last];
+            while let Some(next) = last
+                .waits_for
+                .as_ref()
+                .and_then(|it| unvisited.remove(it.as_str()))
+            {
+                chain.push(next);
+                last = next;
+            }
+            let start = chain
+                .iter()
+                .position(|it| Some(&it.path) == last.waits_for.as_ref());
+            cycles.extend(start.map(|start| chain.split_off(start)));
+        }
+        cycles
     }
 }
 
@@ -142,6 +174,7 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
         id: header.id,
         path: header.path(),
         tree_depth,
+        is_entity: header.spec.is_entity,
         state: if stopping {
             ActorState::Stopping
         } else {
@@ -155,6 +188,9 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
         restarts: stats.restarts.load(Ordering::Relaxed),
         busy_time: stats.busy_time(),
         queue_wait: stats.queue_wait(),
-        waits_for: target.map(|target| target.path()),
+        waits_for: target.map(|target| match target.peer_name() {
+            Some(node) => ActorPath::root(&format!("@{node}{}", target.path())),
+            None => target.path(),
+        }),
     }
 }

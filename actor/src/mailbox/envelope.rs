@@ -16,11 +16,10 @@ use greenroom_resilience::deadline::Deadline;
 use tokio::time::Instant;
 use tracing::Span;
 
-#[cfg(feature = "remote")]
-use super::trace_parent::TraceParent;
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::failure::Failure;
+use crate::trace::Cause;
 
 /// A mailbox entry: a message and its optional metadata, such as an ask's reply state.
 pub(crate) struct Envelope<M> {
@@ -98,7 +97,6 @@ pub(crate) trait Attachment: Send + Sync {
     }
 
     /// Returns whether the message is an ask.
-    #[cfg(feature = "remote")]
     fn is_ask(&self) -> bool {
         self.inner().is_some_and(|inner| inner.is_ask())
     }
@@ -114,18 +112,9 @@ pub(crate) trait Attachment: Send + Sync {
         self.inner().is_some_and(|inner| inner.is_finished())
     }
 
-    /// Marks the message's `span` as following from the sender's span. Called only if the actor
-    /// traces its messages.
-    fn link_span(&self, span: &Span) {
-        if let Some(inner) = self.inner() {
-            inner.link_span(span);
-        }
-    }
-
-    /// Returns the trace context of the sender, if the message came from another node.
-    #[cfg(feature = "remote")]
-    fn trace_parent(&self) -> Option<TraceParent> {
-        self.inner().and_then(|inner| inner.trace_parent())
+    /// Returns the span in which the message was sent, if that was recorded.
+    fn cause(&self) -> Option<&Cause> {
+        self.inner().and_then(|inner| inner.cause())
     }
 
     /// Called when the message leaves the mailbox without being handled.
@@ -133,6 +122,35 @@ pub(crate) trait Attachment: Send + Sync {
         if let Some(inner) = self.inner() {
             inner.on_refused(reason);
         }
+    }
+}
+
+/// Adds `cause` to the metadata of a message.
+pub(crate) fn with_cause(cause: Cause, inner: Option<Arc<dyn Attachment>>) -> Arc<dyn Attachment> {
+    Arc::new(Caused { cause, inner })
+}
+
+/// Records the current span as the cause of a message, unless it is relayed and already has one.
+#[cold]
+pub(crate) fn attach_current_span(attachment: &mut Option<Arc<dyn Attachment>>) {
+    let span = Span::current();
+    if !span.is_none() && attachment.as_ref().is_none_or(|it| it.cause().is_none()) {
+        *attachment = Some(with_cause(Cause::Local(span), attachment.take()));
+    }
+}
+
+struct Caused {
+    cause: Cause,
+    inner: Option<Arc<dyn Attachment>>,
+}
+
+impl Attachment for Caused {
+    fn inner(&self) -> Option<&dyn Attachment> {
+        self.inner.as_deref()
+    }
+
+    fn cause(&self) -> Option<&Cause> {
+        Some(&self.cause)
     }
 }
 

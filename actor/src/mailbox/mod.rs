@@ -20,8 +20,6 @@ mod receiver;
 mod sender;
 mod state;
 mod termination_signals;
-#[cfg(feature = "remote")]
-mod trace_parent;
 mod waiters;
 
 #[cfg(all(test, greenroom_loom))]
@@ -32,7 +30,9 @@ mod tests;
 pub(crate) use config::MailboxPolicy;
 pub use config::{MailboxConfig, Overflow};
 pub(crate) use dequeued_count::DequeuedCount;
-pub(crate) use envelope::{Attachment, Envelope, HandlerStatus, StartDecision};
+pub(crate) use envelope::{
+    Attachment, Envelope, HandlerStatus, StartDecision, attach_current_span, with_cause,
+};
 pub use error::MailboxConfigError;
 pub(crate) use receive_buffer::Batch;
 pub(crate) use receiver::Received;
@@ -41,7 +41,5 @@ pub(crate) use sender::{
 };
 pub(crate) use state::Mailbox;
 pub(crate) use termination_signals::{QueuedSignal, SignalPayload, SupersededFlag};
-#[cfg(feature = "remote")]
-pub(crate) use trace_parent::TraceParent;
 #[cfg(feature = "remote")]
 pub(crate) use waiters::Waiters;

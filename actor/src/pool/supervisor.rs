@@ -189,4 +189,8 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }

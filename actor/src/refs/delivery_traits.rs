@@ -59,6 +59,11 @@ pub(crate) trait AnyActor: Send + Sync {
         None
     }
 
+    /// Returns the name of the actor's node, if that is another one. Its path is then not unique.
+    fn peer_name(&self) -> Option<&str> {
+        None
+    }
+
     /// Records that this actor is waiting for `target`.
     fn add_wait_target(&self, target: Arc<dyn AnyActor>);
 
@@ -139,6 +144,10 @@ impl<T: Forwarder> AnyActor for T {
 
     fn watch_needs_strong_ref(&self) -> bool {
         self.target().watch_needs_strong_ref()
+    }
+
+    fn peer_name(&self) -> Option<&str> {
+        self.target().peer_name()
     }
 
     fn add_wait_target(&self, target: Arc<dyn AnyActor>) {

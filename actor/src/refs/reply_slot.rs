@@ -361,7 +361,6 @@ impl<R: Send> Attachment for ReplySlot<R> {
         notification.deliver();
     }
 
-    #[cfg(feature = "remote")]
     fn is_ask(&self) -> bool {
         true
     }

@@ -106,7 +106,6 @@ pub fn messages(bytes: &[u8]) {
         peer_name: "shop-2".parse().expect("valid node name"),
         channel: Channel::Main,
         is_trusted: false,
-        trace_propagator: None,
     };
     let (commands, _receiver) = unbounded_channel();
     let association = Association::new(System::new("fuzz").environment(), config, commands);

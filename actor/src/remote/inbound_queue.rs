@@ -14,14 +14,14 @@ use super::association::Association;
 use super::association::codec_scope::{CodecScope, Message};
 use super::association::drop_barrier::DropBarrier;
 use super::association::exports::AnyInboundQueue;
-use super::association::trace_propagator::TraceAttachment;
 use super::flow_control::{Credit, CreditState, FlowControlError, RecvBuffer};
 use super::wire::{BatchEntry, ExportId, Header, Packet, StopMode, decode_batch};
 use crate::codec::{self, CodecError};
 use crate::dead_letters::{DeadLetterReason, Recipient};
-use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, with_cause};
 use crate::refs::{ActorRef, AnyActor, Undelivered, WatcherId};
 use crate::sync::Mutex;
+use crate::trace::Cause;
 
 /// The queue in which messages from a peer wait for capacity in one actor's mailbox.
 pub(in crate::remote) struct InboundQueue {
@@ -235,11 +235,7 @@ impl InboundQueue {
         let inner = metadata
             .map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
         let attachment = match scope.trace {
-            Some(trace) => Some(Arc::new(TraceAttachment {
-                trace,
-                propagator: self.association.config.trace_propagator.clone(),
-                inner,
-            }) as _),
+            Some(trace) => Some(with_cause(Cause::Detached(trace), inner)),
             None => inner,
         };
         match message {

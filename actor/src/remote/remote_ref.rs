@@ -17,6 +17,7 @@ use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
+use crate::trace::Cause;
 
 /// The sending side of a reference to a remote actor.
 pub(in crate::remote) struct RemoteRef {
@@ -52,10 +53,13 @@ impl RemoteRef {
     fn scope(&self, attachment: Option<&Arc<dyn Attachment>>) -> Box<CodecScope> {
         let mut scope = CodecScope::new(&self.association);
         scope.attachment = attachment.cloned();
-        // A relayed message keeps the trace context of its original sender.
-        let trace = attachment.and_then(|attachment| attachment.trace_parent());
-        let propagator = self.association.config.trace_propagator.as_ref();
-        let trace = trace.or_else(|| propagator?.current());
+        let tracer = &self.association.environment.tracer;
+        // A message that was relayed or buffered keeps the context of its original sender.
+        let trace = match attachment.and_then(|attachment| attachment.cause()) {
+            Some(Cause::Detached(trace)) => Some(*trace),
+            Some(Cause::Local(span)) => tracer.context_of(span),
+            None => tracer.current(),
+        };
         scope.descriptors.extend(trace.map(Descriptor::Trace));
         scope
     }
@@ -181,6 +185,10 @@ impl AnyActor for RemoteRef {
 
     fn path(&self) -> ActorPath {
         self.import.recipient.path.clone()
+    }
+
+    fn peer_name(&self) -> Option<&str> {
+        Some(self.association.config.peer_name.as_str())
     }
 
     fn environment(&self) -> &Arc<Environment> {

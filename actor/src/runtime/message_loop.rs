@@ -142,7 +142,7 @@ impl<A: Actor> ActorTask<A> {
             let envelope = if self.typed.ctx.has_due_timers()
                 && let Some(tick) = self.typed.ctx.next_tick()
             {
-                Envelope::new(tick)
+                tick
             } else if let Some(envelope) = self.typed.ctx.batch.pop() {
                 self.typed.ctx.cell.header.stats.dequeued.record_started();
                 envelope
@@ -181,7 +181,7 @@ impl<A: Actor> ActorTask<A> {
             return Poll::Ready(match decision {
                 StartDecision::InjectFault => LoopItem::Event(LoopEvent::InjectFault),
                 _ => {
-                    if self.core.current.traced {
+                    if self.core.current.traced && A::is_traced(&message) {
                         self.core.current.open_span(&self.typed.ctx.cell.header);
                     }
                     LoopItem::Message(message)
@@ -536,7 +536,7 @@ impl CurrentMessage {
     #[cold]
     fn open_span(&mut self, header: &CellHeader) {
         let variant = self.variant.unwrap_or_default();
-        let span = message_spans::message_span(&header.path(), variant, self.attachment.as_ref());
+        let span = message_spans::message_span(header, variant, self.attachment.as_ref());
         self.span = Some(Box::new(span));
     }
 

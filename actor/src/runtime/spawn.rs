@@ -164,11 +164,8 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
-    /// Creates a tracing span for each message. Default: disabled, because a span costs more than
-    /// most handlers.
-    ///
-    /// The span follows from the sender's span instead of being its child. Otherwise a chain of
-    /// messages would nest spans without limit.
+    /// Creates a [span](crate::trace) for each message of this actor. Default: only if the
+    /// [system](crate::SystemBuilder::trace_messages) does so for all actors.
     pub fn trace_messages(mut self) -> Self {
         self.options.spec.traced = true;
         self
@@ -193,8 +190,9 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         Ok(cell)
     }
 
-    /// Spawns the actor in the passivated state. Its first message creates an instance.
-    pub(crate) fn spawn_passivated(self) -> Result<ActorRef<A::Msg>, SpawnError> {
+    /// Spawns the actor as a passivated entity. Its first message creates an instance.
+    pub(crate) fn spawn_entity(mut self) -> Result<ActorRef<A::Msg>, SpawnError> {
+        self.options.spec.is_entity = true;
         let cell = self.launch(None)?;
         record_spawn(&cell.header);
         Ok(cell.into_ref())
@@ -223,7 +221,8 @@ impl SpawnOptions {
         let spec = ChildSpec {
             restart: RestartType::default(),
             stop_grace: parent.header().environment.stop_grace,
-            traced: false,
+            traced: parent.header().environment.tracer.is_enabled(),
+            is_entity: false,
         };
         Self {
             parent,
@@ -309,6 +308,7 @@ where
         restart: RestartType::Temporary,
         stop_grace: environment.stop_grace,
         traced: false,
+        is_entity: false,
     };
     let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
     *header.children.lock() = Some(Box::new(Children::new(strategy)));

@@ -7,6 +7,7 @@ use super::system::System;
 use crate::environment::{Environment, WallClock};
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
+use crate::trace::{Propagator, Tracer};
 
 /// A builder for a [`System`], created by [`System::builder`].
 ///
@@ -27,6 +28,7 @@ pub struct SystemBuilder {
     name: String,
     seed: Option<[u8; 32]>,
     wall_clock: WallClock,
+    tracer: Tracer,
     stop_grace: Duration,
     kill_grace: Duration,
     strategy: Strategy,
@@ -40,6 +42,7 @@ impl SystemBuilder {
             name,
             seed: None,
             wall_clock: WallClock::default(),
+            tracer: Tracer::default(),
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
             strategy: Strategy::one_for_one(),
@@ -95,6 +98,21 @@ impl SystemBuilder {
         self
     }
 
+    /// Creates a [span](crate::trace) for each message of all actors, entities and sagas. Default:
+    /// disabled, because a span costs more than most handlers.
+    pub fn trace_messages(mut self) -> Self {
+        self.tracer.enable();
+        self
+    }
+
+    /// Sets what connects spans across nodes and restarts. Default: with the `opentelemetry`
+    /// feature and [`trace_messages`](Self::trace_messages), `tracing-opentelemetry`; otherwise
+    /// nothing.
+    pub fn trace_propagator(mut self, propagator: impl Propagator) -> Self {
+        self.tracer.propagator = Some(Box::new(propagator));
+        self
+    }
+
     /// Sets the task spawner, which assigns the system's tasks to a simulated process.
     #[cfg(all(feature = "testkit", feature = "remote"))]
     pub(crate) fn spawner(mut self, spawner: TaskSpawner) -> Self {
@@ -122,6 +140,7 @@ impl SystemBuilder {
         let mut environment =
             Environment::new(self.name, seed, stop_grace, kill_grace, self.spawner);
         environment.wall_clock = self.wall_clock;
+        environment.tracer = self.tracer;
         environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
         System::from_environment(&Arc::new(environment), self.strategy)
     }

@@ -20,6 +20,7 @@ use crate::runtime::{
 };
 use crate::signal::StopReason;
 use crate::supervision::Strategy;
+use crate::trace::Tracer;
 use crate::tree::AnyCell;
 
 /// A handle to an actor system: a supervision tree with its own namespace, timers and random number
@@ -362,6 +363,12 @@ impl System {
     #[must_use]
     pub fn random(&self) -> u64 {
         self.environment().random()
+    }
+
+    /// Returns the system's [tracing](crate::trace) settings.
+    #[must_use]
+    pub fn tracer(&self) -> &Tracer {
+        &self.environment().tracer
     }
 
     /// Returns the time of the system's [wall clock](SystemBuilder::wall_clock), which can jump in

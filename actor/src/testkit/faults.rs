@@ -243,32 +243,3 @@ impl<M: Send + 'static> Deliver<M> for FaultyRef<M> {
         self.target.release(reservation);
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use tracing::Span;
-
-    use super::*;
-
-    #[derive(Default)]
-    struct LinkRecorder(AtomicBool);
-
-    impl Attachment for LinkRecorder {
-        fn on_start(&self, _instance: u32) -> StartDecision {
-            StartDecision::Proceed
-        }
-
-        fn link_span(&self, _: &Span) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
-
-    #[test]
-    fn failing_attachment_forwards_span_links() {
-        let recorder = Arc::new(LinkRecorder::default());
-        FailingAttachment(Some(Arc::clone(&recorder) as _)).link_span(&Span::none());
-        assert!(recorder.0.load(Ordering::Relaxed));
-    }
-}

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::cell_header::{CellHeader, Watchers, flag};
-use super::message_spans;
 use super::termination::{self, StopStage};
 use super::wait_graph;
 use crate::dead_letters::DeadLetterReason;
@@ -14,7 +13,7 @@ use crate::failure::suppress_panic;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{
     Envelope, Evicted, EvictionReason, Mailbox, MailboxPolicy, QueuedSignal, RefusalReason,
-    Refused, Reservation, SignalPayload,
+    Refused, Reservation, SignalPayload, attach_current_span,
 };
 use crate::refs::{ActorRef, AnyActor, Branch, Deliver, Undelivered, Watcher, WatcherId};
 use crate::signal::Terminated;
@@ -166,7 +165,7 @@ impl<M: Send + 'static> ActorCell<M> {
     #[inline]
     fn with_span(&self, mut envelope: Envelope<M>) -> Envelope<M> {
         if self.header.spec.traced {
-            message_spans::attach_sender_span(&mut envelope.attachment);
+            attach_current_span(&mut envelope.attachment);
         }
         envelope
     }

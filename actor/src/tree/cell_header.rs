@@ -57,6 +57,8 @@ pub(crate) struct ChildSpec {
     pub(crate) stop_grace: Duration,
     /// Whether each message gets a tracing span.
     pub(crate) traced: bool,
+    /// Whether the actor's name is the key of an entity, which is user data.
+    pub(crate) is_entity: bool,
 }
 
 pub(crate) struct CellHeader {

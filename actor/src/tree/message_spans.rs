@@ -1,47 +1,51 @@
-//! Per-message tracing spans, for actors that were spawned with `trace_messages`.
+//! The spans of messages and background tasks.
 
 use std::sync::Arc;
 
-use tracing::Span;
+use tracing::{Span, info_span};
 
-use crate::id::ActorPath;
+use super::cell_header::CellHeader;
 use crate::mailbox::Attachment;
+use crate::trace::Cause;
 
-/// Message metadata that records the tracing span in which the message was sent.
-struct SenderSpan {
-    span: Span,
-    inner: Option<Arc<dyn Attachment>>,
-}
-
-/// Adds the sender's current tracing span to a message's metadata (`attachment`).
-pub(super) fn attach_sender_span(attachment: &mut Option<Arc<dyn Attachment>>) {
-    let span = Span::current();
-    let inner = attachment.take();
-    *attachment = Some(Arc::new(SenderSpan { span, inner }));
-}
-
-/// Creates the span in which a message is handled, linked to the sender's span.
+/// Creates the span in which a message is handled. An ask is a child of its caller. Other messages
+/// are only linked, because actors can exchange them forever.
 pub(crate) fn message_span(
-    path: &ActorPath,
+    header: &CellHeader,
     variant: &'static str,
     attachment: Option<&Arc<dyn Attachment>>,
 ) -> Span {
-    let span = tracing::info_span!(parent: None, "message", actor = %path, variant);
-    if let Some(attachment) = attachment {
-        attachment.link_span(&span);
+    let (cause, tracer) = (
+        attachment.and_then(|it| it.cause()),
+        &header.environment.tracer,
+    );
+    let is_ask = attachment.is_some_and(|it| it.is_ask());
+    let parent = match cause {
+        Some(Cause::Local(caller)) if is_ask => caller.id(),
+        _ => None,
+    };
+    let actor = header.path();
+    let span = info_span!(parent: parent, "message", %actor, variant, otel.name = variant);
+    match (cause, is_ask) {
+        (Some(Cause::Local(sender)), false) => drop(span.follows_from(sender)),
+        (Some(Cause::Detached(sender)), false) => tracer.add_link(&span, Some(*sender)),
+        (Some(Cause::Detached(caller)), true) => tracer.set_parent(&span, Some(*caller)),
+        (Some(Cause::Local(_)), true) | (None, _) => {}
     }
     span
 }
 
-impl Attachment for SenderSpan {
-    fn inner(&self) -> Option<&dyn Attachment> {
-        self.inner.as_deref()
+/// Creates the span of a task that the current handler starts. It continues the trace, but is not a
+/// child for `tracing`: a task that asks its own actor could keep an endless chain of spans open.
+pub(crate) fn task_span(header: &CellHeader) -> Span {
+    let (handler, tracer) = (Span::current(), &header.environment.tracer);
+    if handler.is_none() {
+        return handler;
     }
-
-    fn link_span(&self, span: &Span) {
-        span.follows_from(self.span.id());
-        if let Some(inner) = self.inner() {
-            inner.link_span(span);
-        }
+    let span = info_span!(parent: None, "task", actor = %header.path());
+    match tracer.context_of(&handler) {
+        None => drop(span.follows_from(handler)),
+        parent => tracer.set_parent(&span, parent),
     }
+    span
 }

@@ -1,9 +1,11 @@
 //! The HTTP inspection routes of a system.
 
+use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use greenroom::System;
 use greenroom::prelude::*;
+use serde_json::{Value, json};
 use tower::ServiceExt;
 
 struct Echo;
@@ -24,15 +26,27 @@ impl Echo {
     }
 }
 
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+/// Asks its peer, which may ask it back.
+struct Player;
+
+#[actor]
+impl Player {
+    #[message]
+    async fn pass(&mut self, next: Vec<ActorRef<PlayerMsg>>) -> bool {
+        next[0].pass(next[1..].to_vec()).await.is_ok()
+    }
+}
+
 async fn get(system: &System, path: &str) -> (StatusCode, String) {
-    let request = Request::get(path)
-        .body(Body::empty())
-        .expect("valid request");
-    let response = system
-        .routes()
-        .oneshot(request)
-        .await
-        .expect("router responds");
+    send(system.routes(), path, "").await
+}
+
+async fn send(routes: Router, path: &str, token: &str) -> (StatusCode, String) {
+    let request = Request::get(path).header("authorization", format!("Bearer {token}"));
+    let request = request.body(Body::empty()).expect("valid request");
+    let response = routes.oneshot(request).await.expect("router responds");
     let status = response.status();
     let body = to_bytes(response.into_body(), usize::MAX)
         .await
@@ -78,4 +92,48 @@ async fn actor_tree_is_served_as_json() {
         get(&system, "/actors?max_depth=x").await.0,
         StatusCode::BAD_REQUEST
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn dashboard_shows_a_cycle_among_many_entities_and_keys_only_with_the_token() {
+    let system = System::new("shown");
+    let players = system.entities("players", |_: &String| Player).await;
+    let players = players.expect("entities start");
+    let player = |key: &str| players.get(&format!("secret-{key}")).expect("a valid key");
+    let idle = ["1", "2", "3", "4"].map(player);
+    let [before, a, b] = ["before", "a", "b"].map(player);
+    tokio::spawn(async move { before.pass(vec![a.clone(), b, a]).await });
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+
+    let routes = system.dashboard(Some(TOKEN.parse().expect("a valid token")));
+    let list = async |path: &str, token| {
+        let (_, body) = send(routes.clone(), &format!("{path}?max_children=3"), token).await;
+        let list: Value = serde_json::from_str(&body).expect("JSON");
+        assert_eq!(body.contains("secret"), token == TOKEN, "{body}");
+        list
+    };
+    let with_keys = list("/dashboard/v1/actors", TOKEN).await;
+    let cycle = ["a", "b"].map(|key| format!("/user/players/secret-{key}"));
+    assert_eq!(with_keys["cycles"], json!([cycle]));
+    let actors = with_keys["actors"].as_array().expect("an array");
+    // The root, the supervisor, all but one of the idle players, and the three that wait.
+    assert_eq!(actors.len(), 2 + (idle.len() - 1) + 3);
+    let cycle = [6, 7].map(|row| format!("/user/players/#{}", actors[row]["id"]));
+    assert_eq!(
+        list("/dashboard/actors", "").await["cycles"],
+        json!([cycle])
+    );
+    assert!(!get(&system, "/actors").await.1.contains("secret"));
+
+    for (routes, token, error) in [
+        (routes.clone(), "", "missing or wrong"),
+        (routes, &TOKEN[1..], "missing or wrong"),
+        (system.dashboard(None), TOKEN, "no admin token"),
+    ] {
+        let (status, body) = send(routes, "/dashboard/v1/actors", token).await;
+        assert!(
+            status == StatusCode::UNAUTHORIZED && body.contains(error),
+            "{body}"
+        );
+    }
 }

@@ -9,14 +9,14 @@ use greenroom::supervision::RestartType;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::set_default;
-use tracing::{Dispatch, Event, Metadata, Subscriber, info, info_span};
+use tracing::{Dispatch, Event, Instrument, Metadata, Subscriber, info, info_span};
 use tracing_core::span::Current;
 
 /// A recorded span.
 struct SpanRecord {
     metadata: &'static Metadata<'static>,
     fields: String,
-    is_root: bool,
+    parent: Option<u64>,
     follows: Vec<u64>,
 }
 
@@ -44,18 +44,19 @@ impl Recorder {
         access(&mut self.0.lock().expect("lock is not poisoned"))
     }
 
-    /// Returns the id and fields of each message span, and asserts that each is a root span.
+    /// Returns the id and fields of each message span.
     fn message_spans(&self) -> Vec<(u64, String)> {
         self.with(|recording| {
             let numbered = (1..).zip(&recording.spans);
             let messages = numbered.filter(|(_, span)| span.metadata.name() == "message");
             messages
-                .map(|(id, span)| {
-                    assert!(span.is_root, "a message span should be linked, not nested");
-                    (id, span.fields.clone())
-                })
+                .map(|(id, span)| (id, span.fields.clone()))
                 .collect()
         })
+    }
+
+    fn parent(&self, id: u64) -> Option<u64> {
+        self.with(|recording| recording.spans[id as usize - 1].parent)
     }
 
     fn follows(&self, id: u64) -> Vec<u64> {
@@ -95,7 +96,7 @@ impl Subscriber for Recorder {
             recording.spans.push(SpanRecord {
                 metadata: span.metadata(),
                 fields: fields.0,
-                is_root: span.is_root(),
+                parent: span.parent().map(Id::into_u64),
                 follows: Vec::new(),
             });
             Id::from_u64(recording.spans.len() as u64)
@@ -148,12 +149,15 @@ enum Msg {
     Forward(ActorRef<Self>),
     Get(Reply<u8>),
     Fail,
+    /// Sets a timer and starts a task, both of which send `Log`.
+    Defer,
+    Untraced,
 }
 
 impl Actor for Worker {
     type Msg = Msg;
 
-    async fn handle(&mut self, message: Msg, _ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: Msg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             Msg::Log(label) => {
                 info!("{label} started");
@@ -162,6 +166,11 @@ impl Actor for Worker {
             }
             Msg::Forward(other) => other.tell(Msg::Log("forwarded")).await?,
             Msg::Get(reply) => reply.send(1),
+            Msg::Defer => {
+                ctx.set_timer("timer", Duration::from_secs(1), Msg::Log("timer"))?;
+                ctx.pipe_to_self(async { info!("task runs") }, |_| Msg::Log("result"))?;
+            }
+            Msg::Untraced => info!("untraced"),
             Msg::Fail => return Err(Failure::message("injected failure")),
         }
         Ok(())
@@ -173,7 +182,13 @@ impl Actor for Worker {
             Msg::Forward(_) => "Forward",
             Msg::Get(_) => "Get",
             Msg::Fail => "Fail",
+            Msg::Defer => "Defer",
+            Msg::Untraced => "Untraced",
         }
+    }
+
+    fn is_traced(message: &Msg) -> bool {
+        !matches!(message, Msg::Untraced)
     }
 }
 
@@ -195,7 +210,7 @@ async fn message_span_follows_from_the_sender_span() {
 
     let messages = recorder.message_spans();
     let id_of = |variant: &str, actor: &str| {
-        let expected = format!(" actor={actor} variant=\"{variant}\"");
+        let expected = format!(" actor={actor} variant={variant:?} otel.name={variant:?}");
         let found = messages.iter().find(|(_, fields)| *fields == expected);
         found
             .unwrap_or_else(|| panic!("no {expected}: {messages:?}"))
@@ -206,7 +221,10 @@ async fn message_span_follows_from_the_sender_span() {
         .id()
         .map(|id| id.into_u64())
         .expect("span is enabled");
-    assert_eq!(recorder.follows(forward), [sender]);
+    assert_eq!(
+        (recorder.parent(forward), recorder.follows(forward)),
+        (None, vec![sender])
+    );
     let forwarded = id_of("Log", "/user/b");
     assert_eq!(recorder.follows(forwarded), [forward]);
     let unlinked = id_of("Log", "/user/a");
@@ -222,6 +240,50 @@ async fn message_span_follows_from_the_sender_span() {
     ] {
         assert_eq!(recorder.span_of_event(event), Some(span), "{event}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn switch_of_the_system_connects_asks_timers_and_tasks_of_entities() {
+    let recorder = Recorder::default();
+    let _recording = recorder.install();
+    let system = System::builder("traced").trace_messages().build();
+    let workers = system.entities("workers", |_: &u32| Worker).await;
+    let worker = workers
+        .expect("entities start")
+        .get(&7)
+        .expect("a valid key");
+    for message in [Msg::Defer, Msg::Untraced] {
+        worker.tell(message).await.expect("tell succeeds");
+    }
+    let caller = info_span!("caller");
+    let get = async { worker.ask(Msg::Get).await }.instrument(caller.clone());
+    get.await.expect("ask succeeds");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    let messages = recorder.message_spans();
+    let id_of = |variant| {
+        messages
+            .iter()
+            .find(|it| it.1.contains(variant))
+            .expect(variant)
+            .0
+    };
+    assert_eq!(
+        recorder.parent(id_of("Get")),
+        caller.id().map(|id| id.into_u64())
+    );
+    let span_of = |event| recorder.span_of_event(event).expect(event);
+    for (event, cause) in [
+        ("timer started", id_of("Defer")),
+        ("task runs", id_of("Defer")),
+        ("result started", span_of("task runs")),
+    ] {
+        assert_eq!(recorder.follows(span_of(event)), [cause], "{event}");
+    }
+    assert_eq!(
+        (recorder.span_of_event("untraced"), messages.len()),
+        (None, 4)
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! [`Rig`]: `counter_service` processes, and [`Cli`]: the `greenroom` command.
+//! [`Rig`]: `test_node` processes, and [`Cli`]: the `greenroom` command.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -187,7 +187,7 @@ impl Rig {
         let log_start = self.log(name).len();
         let node = self.nodes.get_mut(name).expect("a known node");
         node.log_start = log_start;
-        let mut command = Command::from(example("counter_service"));
+        let mut command = Command::from(example("test_node"));
         let own = [
             ("node.name", name.to_owned()),
             ("node.data_dir", name.to_owned()),

@@ -66,12 +66,26 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
         lists("cannot compensate hotel").await
     })
     .await;
+    let timeline = cli.ok("sagas show trips ann/1&2").await;
+    let parts = [
+        "hotel started",
+        "aborted: the saga was cancelled",
+        "stuck: cannot compensate hotel",
+    ];
+    assert_contains(&timeline, &parts);
+    cli.fails("sagas show trips eve", &["there is no saga \"eve\""])
+        .await;
     is_repaired.store(true, Ordering::Relaxed);
     cli.ok("sagas resume trips ann/1&2").await;
     eventually("the saga finishes", async || !lists("ann").await).await;
     assert_eq!(
         trips.outcome("ann/1&2").await.unwrap(),
         Some(SagaOutcome::Compensated)
+    );
+
+    assert_eq!(
+        cli.json("sagas show trips ann/1&2").await["state"],
+        "compensated"
     );
 
     cli.ok("sagas force-finish trips bob completed").await;

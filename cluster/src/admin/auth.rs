@@ -8,31 +8,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use greenroom::AdminToken;
 use greenroom_protocols::host::WarningLimiter;
 use parking_lot::Mutex;
-use subtle::ConstantTimeEq;
 use tokio::time::timeout;
 
 use super::error::ApiError;
 use crate::config::AdminConfig;
 use crate::error::ClusterError;
 
-/// The shortest token. 32 random hexadecimal digits have 128 bits.
-const MIN_TOKEN_LEN: usize = 32;
-
-/// The longest token, which leaves room for the other headers of a request.
-const MAX_TOKEN_LEN: usize = 1_024;
+/// The most bytes that are read from a token file.
+const MAX_FILE_SIZE: u64 = 2_048;
 
 /// How long a request may take until its response begins. Membership changes stop sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Decides which requests are served. It has no `Debug`, to keep the token out of logs.
+/// Decides which requests are served.
 pub(super) struct Access {
-    token: String,
+    token: AdminToken,
     allow_writes: bool,
     /// Anyone can cause a warning about an invalid token.
     warnings: Mutex<WarningLimiter>,
@@ -48,51 +45,42 @@ pub(super) fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     Ok(contents)
 }
 
-impl Access {
-    pub(super) fn new(config: &AdminConfig) -> Result<Self, ClusterError> {
-        const FILE: &str = "admin.token_file";
-        const REMEDY: &str = "create a token with `openssl rand -hex 32`";
-        let (key, token) = match (&config.token, &config.token_file) {
-            (Some(token), None) => ("admin.token", token.clone()),
-            (None, Some(path)) => {
-                let contents = read_file(path, 2 * MAX_TOKEN_LEN as u64).map_err(|error| {
-                    ClusterError::config(FILE, format!("cannot read {}: {error}", path.display()))
-                })?;
-                (FILE, String::from_utf8_lossy(&contents).into_owned())
-            }
-            (Some(_), Some(_)) => {
-                let reason = "`admin.token` is set too; remove one of them";
-                return Err(ClusterError::config(FILE, reason));
-            }
-            (None, None) => {
-                let reason =
-                    format!("not set, and `admin.listen` needs it or `admin.token`; {REMEDY}");
-                return Err(ClusterError::config(FILE, reason));
-            }
-        };
-        let token = token.trim();
-        if !(MIN_TOKEN_LEN..=MAX_TOKEN_LEN).contains(&token.len())
-            || !token.bytes().all(|byte| byte.is_ascii_graphic())
-        {
-            let reason = format!(
-                "a token has {MIN_TOKEN_LEN} to {MAX_TOKEN_LEN} ASCII characters and no spaces; \
-                 {REMEDY}"
-            );
-            return Err(ClusterError::config(key, reason));
+const TOKEN_FILE: &str = "admin.token_file";
+const REMEDY: &str = "create a token with `openssl rand -hex 32`";
+
+/// Returns the token that `config` has or names, if any.
+pub(crate) fn load_token(config: &AdminConfig) -> Result<Option<AdminToken>, ClusterError> {
+    let (key, token) = match (&config.token, &config.token_file) {
+        (Some(token), None) => ("admin.token", token.clone()),
+        (None, Some(path)) => {
+            let contents = read_file(path, MAX_FILE_SIZE).map_err(|error| {
+                let path = path.display();
+                ClusterError::config(TOKEN_FILE, format!("cannot read {path}: {error}; {REMEDY}"))
+            })?;
+            (TOKEN_FILE, String::from_utf8_lossy(&contents).into_owned())
         }
+        (Some(_), Some(_)) => {
+            let reason = "`admin.token` is set too; remove one of them";
+            return Err(ClusterError::config(TOKEN_FILE, reason));
+        }
+        (None, None) => return Ok(None),
+    };
+    let token = token.parse::<AdminToken>();
+    token
+        .map(Some)
+        .map_err(|error| ClusterError::config(key, error.to_string()))
+}
+
+impl Access {
+    pub(super) fn new(
+        config: &AdminConfig,
+        token: Option<AdminToken>,
+    ) -> Result<Self, ClusterError> {
+        let reason = || format!("not set, and `admin.listen` needs it or `admin.token`; {REMEDY}");
         Ok(Self {
-            token: token.to_owned(),
+            token: token.ok_or_else(|| ClusterError::config(TOKEN_FILE, reason()))?,
             allow_writes: config.allow_writes,
             warnings: Mutex::default(),
-        })
-    }
-
-    fn is_authenticated(&self, request: &Request) -> bool {
-        let header = request.headers().get(AUTHORIZATION);
-        let header = header.and_then(|value| value.to_str().ok()?.split_once(' '));
-        header.is_some_and(|(scheme, token)| {
-            scheme.eq_ignore_ascii_case("bearer")
-                && bool::from(token.as_bytes().ct_eq(self.token.as_bytes()))
         })
     }
 
@@ -108,14 +96,14 @@ impl Access {
 }
 
 /// The middleware of all routes. Every method but `GET` is privileged, so a route that changes
-/// something or returns user data must use another one.
+/// something or exports the data must use another one.
 pub(super) async fn guard(
     State(access): State<Arc<Access>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
     request: Request,
     next: Next,
 ) -> Response {
-    if !access.is_authenticated(&request) {
+    if !access.token.is_in(request.headers()) {
         return access.reject(client);
     }
     let (method, uri) = (request.method().clone(), request.uri().clone());

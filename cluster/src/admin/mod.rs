@@ -4,7 +4,10 @@
 
 mod auth;
 mod backup;
+mod cbor;
+mod dashboard;
 mod drain;
+mod entities;
 mod error;
 mod parked;
 mod peers;
@@ -18,9 +21,11 @@ mod status;
 mod tls;
 mod transactions;
 
+pub(crate) use auth::load_token;
 pub use backup::BACKUP_WARNING_HEADER;
+pub use cbor::record_to_json;
 pub use responses::{
-    Changed, ErrorBody, InDoubtTransaction, Listing, LogStatus, MemberStatus, NodeStatus, Role,
-    UnfinishedSaga,
+    Changed, EntityEvent, EntityHistory, ErrorBody, InDoubtTransaction, Listing, LogStatus,
+    MemberStatus, NodeStatus, Role, SagaTimeline, TimelineEvent, UnfinishedSaga,
 };
 pub(crate) use server::{Server, start};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::SystemTime;
 
 use greenroom_protocols::saga::{FailedStep, WaitingStep};
 use greenroom_protocols::two_phase::Decision;
@@ -116,6 +117,10 @@ pub struct UnfinishedSaga {
     pub name: String,
     /// The ID of the saga.
     pub id: String,
+    /// `running`, `retrying`, `waiting`, `stuck` or `suspended`.
+    pub state: String,
+    /// The reason for that state in one line, which summarizes the following fields.
+    pub details: String,
     /// The steps whose compensation has exhausted its retries. If there are any, the saga is stuck
     /// until it is resumed.
     pub failed_compensations: Vec<String>,
@@ -125,6 +130,55 @@ pub struct UnfinishedSaga {
     pub waiting: Vec<WaitingStep>,
     /// The steps whose last attempt has failed.
     pub failing: Vec<FailedStep>,
+}
+
+/// What a saga has done, and what it is doing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SagaTimeline {
+    /// `completed`, `compensated`, or the [state](UnfinishedSaga::state) of an unfinished saga.
+    pub state: String,
+    /// The reason for that state in one line.
+    pub details: String,
+    /// The events, oldest first. There are none once the history has expired.
+    pub events: Vec<TimelineEvent>,
+}
+
+/// An event in a [`SagaTimeline`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TimelineEvent {
+    /// In milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// What has happened, such as `reserve completed`.
+    pub text: String,
+}
+
+/// Up to 50 consecutive events of a durable entity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EntityHistory {
+    /// The number of the entity's last event, or 0 if it has none.
+    pub last: u64,
+    /// The events, oldest first.
+    pub events: Vec<EntityEvent>,
+}
+
+/// An event in an [`EntityHistory`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EntityEvent {
+    /// Counts from 1.
+    pub number: u64,
+    /// When its command started, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// The stored `version` and `value`, as from [`record_to_json`](super::record_to_json).
+    pub event: serde_json::Value,
+}
+
+pub(super) fn unix_millis(time: SystemTime) -> u64 {
+    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
+    since_epoch.map_or(0, |it| it.as_millis().try_into().unwrap_or(u64::MAX))
 }
 
 /// A transaction for which a participant has voted yes and awaits the decision.

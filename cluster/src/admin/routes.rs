@@ -1,12 +1,24 @@
-//! The routes of the admin API. A route that changes something or returns user data must not use
+//! The routes of the admin API. A route that changes something or exports the data must not use
 //! `GET`, which is the only method that a read-only API serves.
 
 use axum::Router;
 use axum::routing::{any, delete, get, post, put};
 
 use super::error::ApiError;
-use super::{backup, drain, parked, peers, projections, reconfigure, sagas, status, transactions};
+use super::{
+    backup, drain, entities, parked, peers, projections, reconfigure, sagas, status, transactions,
+};
 use crate::cluster::Cluster;
+
+/// Returns the routes below `/v1` that the dashboard also serves.
+pub(super) fn queries() -> Router<Cluster> {
+    Router::new()
+        .route("/history", get(entities::history))
+        .route("/parked", get(parked::list))
+        .route("/projections", get(projections::list))
+        .route("/sagas", get(sagas::list))
+        .route("/sagas/{name}", get(sagas::timeline))
+}
 
 /// Returns the routes that `admin.listen` serves.
 pub(super) fn for_clients(cluster: &Cluster) -> Router {
@@ -21,12 +33,9 @@ pub(super) fn for_clients(cluster: &Cluster) -> Router {
             put(reconfigure::add_voter).delete(reconfigure::remove_voter),
         )
         .route("/v1/leader/{node}", put(reconfigure::transfer_leader))
-        .route("/v1/parked", get(parked::list).post(parked::control))
-        .route(
-            "/v1/projections",
-            get(projections::list).post(projections::control),
-        )
-        .route("/v1/sagas", get(sagas::list))
+        .nest("/v1", queries())
+        .route("/v1/parked", post(parked::control))
+        .route("/v1/projections", post(projections::control))
         .route("/v1/sagas/{name}", post(sagas::control))
         .route("/v1/transactions", get(transactions::list))
         .route("/v1/transactions/resolve", post(transactions::resolve));
@@ -42,6 +51,7 @@ pub(super) fn for_peers(cluster: &Cluster) -> Router {
             "/peer/sagas/{name}",
             get(sagas::list_local).post(sagas::control_local),
         )
+        .route("/peer/sagas/{name}/timeline", get(sagas::timeline_local))
         .route(
             "/peer/transactions",
             get(transactions::list_local).post(transactions::resolve_local),
@@ -56,6 +66,6 @@ fn with_node_routes(routes: Router<Cluster>, cluster: &Cluster) -> Router {
         .route("/v1/status", get(status::status))
         .route("/v1/drain", put(drain::start).delete(drain::undo))
         .with_state(cluster.clone())
-        .nest("/v1", cluster.system().routes())
+        .nest("/v1", cluster.system().routes_with_keys())
         .fallback(async move || ApiError::not_found(unknown))
 }

@@ -1,17 +1,22 @@
-//! Lists and controls sagas, through any node that has started them.
+//! Lists, explains and controls sagas, through any node that has started them.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Method;
 use futures::future::join_all;
-use greenroom_protocols::saga::{AnySagas, SagaError, SagaOutcome};
+use greenroom_protocols::saga::{
+    ActiveSaga, AnySagas, HistoryEvent, HistoryEventKind, SagaError, SagaOutcome, SagaState,
+};
 use serde::{Deserialize, Serialize};
 
 use super::error::{ApiError, ApiResult};
 use super::peers::Peers;
-use super::responses::{Listing, MAX_LISTED, UnfinishedSaga};
+use super::responses::{
+    Listing, MAX_LISTED, SagaTimeline, TimelineEvent, UnfinishedSaga, unix_millis,
+};
 use crate::cluster::Cluster;
 
 #[derive(Serialize, Deserialize)]
@@ -31,6 +36,11 @@ pub(super) struct Command {
     action: Action,
 }
 
+#[derive(Deserialize)]
+pub(super) struct Selection {
+    id: String,
+}
+
 /// Maps each saga name to one node that has started it. Also returns the errors of other nodes.
 async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
     let (nodes, warnings) = peers.query_all::<Vec<String>>("/peer/sagas").await;
@@ -39,6 +49,12 @@ async fn hosts(peers: &Peers<'_>) -> (BTreeMap<String, String>, Vec<String>) {
         hosts.extend(names.into_iter().map(|name| (name, node.clone())));
     }
     (hosts, warnings)
+}
+
+async fn host_of(peers: &Peers<'_>, name: &str) -> Result<String, ApiError> {
+    let message = || format!("no running node has started sagas named {name:?}");
+    let node = hosts(peers).await.0.remove(name);
+    node.ok_or_else(|| ApiError::not_found(message()))
 }
 
 fn local(cluster: &Cluster, name: &str) -> Result<AnySagas, ApiError> {
@@ -71,22 +87,135 @@ pub(super) async fn list_local(
     let all = sagas.in_flight().await;
     let (mut all, mut warnings) = (all.map_err(ApiError::unavailable)?, Vec::new());
     // Those that need an operator come first, so that the limit does not hide them.
-    all.sort_by_key(|saga| saga.failed_compensations.is_empty() && saga.suspended.is_none());
+    all.sort_by_key(|it| {
+        (
+            it.failed_compensations.is_empty() && it.suspended.is_none(),
+            it.failing.is_empty(),
+        )
+    });
     let waiting = sagas.waiting("", (MAX_LISTED + 1).saturating_sub(all.len()));
     all.extend(waiting.await.map_err(ApiError::unavailable)?);
     if all.len() > MAX_LISTED {
         warnings.push(format!("listing only {MAX_LISTED} of the sagas {name:?}"));
     }
-    let items = all.into_iter().take(MAX_LISTED).map(|saga| UnfinishedSaga {
-        name: name.clone(),
-        id: saga.id,
-        failed_compensations: saga.failed_compensations,
-        suspended: saga.suspended,
-        waiting: saga.waiting,
-        failing: saga.failing,
+    let now = cluster.system().wall_time();
+    let items = all.into_iter().take(MAX_LISTED).map(|saga| {
+        let (state, details) = describe_state(&saga, now);
+        UnfinishedSaga {
+            name: name.clone(),
+            id: saga.id,
+            state: state.to_owned(),
+            details,
+            failed_compensations: saga.failed_compensations,
+            suspended: saga.suspended,
+            waiting: saga.waiting,
+            failing: saga.failing,
+        }
     });
     let items = items.collect();
     Ok(Json(Listing { items, warnings }))
+}
+
+fn seconds_between(from: SystemTime, until: SystemTime) -> u64 {
+    until.duration_since(from).unwrap_or_default().as_secs()
+}
+
+fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) {
+    if let Some(reason) = &saga.suspended {
+        return ("suspended", reason.clone());
+    }
+    let failing = saga.failing.iter();
+    let failing =
+        failing.map(|it| format!("{} failed {} times: {}", it.step, it.attempts, it.error));
+    let waiting = saga.waiting.iter();
+    let waiting =
+        waiting.map(|it| format!("{} for up to {} s", it.step, seconds_between(now, it.until)));
+    let mut details: Vec<_> = failing.chain(waiting).collect();
+    let state = if !saga.failed_compensations.is_empty() {
+        details.insert(
+            0,
+            format!("cannot compensate {}", saga.failed_compensations.join(", ")),
+        );
+        "stuck"
+    } else if !saga.failing.is_empty() {
+        "retrying"
+    } else if !saga.waiting.is_empty() {
+        "waiting"
+    } else {
+        "running"
+    };
+    (state, details.join("; "))
+}
+
+const fn describe_outcome(outcome: SagaOutcome) -> &'static str {
+    match outcome {
+        SagaOutcome::Completed => "completed",
+        SagaOutcome::Compensated => "compensated",
+    }
+}
+
+fn describe_event(HistoryEvent { timestamp, kind }: HistoryEvent) -> TimelineEvent {
+    use HistoryEventKind as Kind;
+    let text = match kind {
+        Kind::StepStarted(step) => format!("{step} started"),
+        Kind::StepCompleted(step) => format!("{step} completed"),
+        Kind::StepCompensated(step) => format!("{step} was refused or compensated"),
+        Kind::WaitStarted(it) => {
+            format!(
+                "{} waits for up to {} s",
+                it.step,
+                seconds_between(timestamp, it.until)
+            )
+        }
+        Kind::Signaled(step) => format!("{step} received its signal"),
+        Kind::WaitElapsed(step) => format!("{step} ran out of time"),
+        Kind::AbortRequested(reason) => format!("aborted: {reason}"),
+        Kind::CompensationStarted => "compensation started".to_owned(),
+        Kind::Finished(outcome) => format!("saga {}", describe_outcome(outcome)),
+        other => format!("{other:?}"),
+    };
+    let time_ms = unix_millis(timestamp);
+    TimelineEvent { time_ms, text }
+}
+
+pub(super) async fn timeline(
+    State(cluster): State<Cluster>,
+    Path(name): Path<String>,
+    Query(Selection { id }): Query<Selection>,
+) -> ApiResult<SagaTimeline> {
+    let peers = Peers::of(&cluster).await;
+    let (node, uri) = (
+        host_of(&peers, &name).await?,
+        format!("/peer/sagas/{name}/timeline"),
+    );
+    peers.call(&node, Method::GET, &uri, &id).await.map(Json)
+}
+
+pub(super) async fn timeline_local(
+    State(cluster): State<Cluster>,
+    Path(name): Path<String>,
+    Json(id): Json<String>,
+) -> ApiResult<SagaTimeline> {
+    let sagas = local(&cluster, &name)?;
+    let failed = |error| match error {
+        SagaError::Input(error) => ApiError::not_found(error),
+        error => ApiError::unavailable(error),
+    };
+    let (state, details) = match sagas.status(&id).await.map_err(failed)? {
+        Some(SagaState::Active(saga)) => describe_state(&saga, cluster.system().wall_time()),
+        Some(SagaState::Finished(outcome)) => (describe_outcome(outcome), String::new()),
+        None => return Err(ApiError::not_found(SagaError::NotFound(id))),
+    };
+    let events = sagas
+        .history(&id)
+        .await
+        .map_err(failed)?
+        .unwrap_or_default();
+    Ok(Json(SagaTimeline {
+        state: state.to_owned(),
+        details,
+        events: events.into_iter().map(describe_event).collect(),
+    }))
 }
 
 pub(super) async fn control(
@@ -95,10 +224,7 @@ pub(super) async fn control(
     Query(command): Query<Command>,
 ) -> ApiResult<()> {
     let peers = Peers::of(&cluster).await;
-    let Some(node) = hosts(&peers).await.0.remove(&name) else {
-        let message = format!("no running node has started sagas named {name:?}");
-        return Err(ApiError::not_found(message));
-    };
+    let node = host_of(&peers, &name).await?;
     let uri = format!("/peer/sagas/{name}");
     let result = peers.call(&node, Method::POST, &uri, &command).await;
     result.map(Json)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit};
 use axum::middleware::from_fn_with_state;
+use greenroom::AdminToken;
 use greenroom::remote::TlsIdentity;
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use hyper::server::conn::http1;
@@ -48,7 +49,14 @@ pub(crate) struct Server {
 }
 
 /// Lets the other nodes operate this one, and serves the API if there is a `server`.
-pub(crate) async fn start(cluster: &Cluster, server: Option<Server>) -> Result<(), ClusterError> {
+pub(crate) async fn start(
+    cluster: &Cluster,
+    server: Option<Server>,
+    token: Option<AdminToken>,
+) -> Result<(), ClusterError> {
+    if let Some(token) = token {
+        cluster.registry().admin.token.get_or_init(|| token);
+    }
     let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
     agent.map_err(|error| ClusterError::start("the admin agent", error))?;
     cluster.tasks().spawn("drain", drain::run(cluster.clone()));
@@ -76,11 +84,12 @@ impl Server {
     pub(crate) async fn bind(
         config: &Config,
         identity: Option<TlsIdentity>,
+        token: Option<AdminToken>,
     ) -> Result<Option<Self>, ClusterError> {
         let Some(listen) = &config.admin.listen else {
             return Ok(None);
         };
-        let access = Arc::new(Access::new(&config.admin)?);
+        let access = Arc::new(Access::new(&config.admin, token)?);
         let tls = ServerTls::new(&config.tls, identity)?;
         let unusable = |error| {
             let remedy = "choose the HOST:PORT of this host and a free port";

@@ -128,6 +128,10 @@ impl Actor for Responder {
         });
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 impl VoterTracker {

@@ -54,6 +54,10 @@ impl Actor for Poller {
     async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 impl Discovery {

@@ -24,7 +24,7 @@ type PeerResponse = Result<(u16, Bytes), String>;
 /// Serves the requests of other nodes.
 pub(crate) struct Agent(pub(crate) Router);
 
-#[actor(pub(crate), remote = "greenroom/admin@1")]
+#[actor(pub(crate), untraced, remote = "greenroom/admin@1")]
 impl Agent {
     #[message]
     fn request(

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use greenroom::{ActorRef, AskError};
+use greenroom::{ActorRef, AdminToken, AskError};
 use greenroom_protocols::replicated_log::{
     MemberKind, NodeName, ProposeError, ReplicaId, ReplicatedLog, StateMachine, Status,
 };
@@ -22,6 +22,7 @@ use super::admin_agent::AgentMsg;
 #[derive(Default)]
 pub(crate) struct AdminState {
     pub(crate) address: OnceLock<SocketAddr>,
+    pub(crate) token: OnceLock<AdminToken>,
     pub(crate) agent: OnceLock<ActorRef<AgentMsg>>,
     /// The logs that run on the embedded Raft.
     pub(crate) replicas: Mutex<BTreeMap<String, Arc<dyn AnyReplica>>>,

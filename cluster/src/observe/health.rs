@@ -79,19 +79,38 @@ impl Cluster {
         Ok((missing.len() > tolerated).then(reason))
     }
 
-    /// Returns a router with the routes below. They have no authentication, so expose them only to
-    /// trusted clients. They also cover components that start later.
+    /// Returns a router with the [health probes](Self::health_routes) and the routes below. They
+    /// have no authentication, and show the names of nodes, components and actors, but no keys of
+    /// entities or IDs of sagas. They also cover components that start later.
+    ///
+    /// | Route | Response |
+    /// | --- | --- |
+    /// | `GET /cluster` | The result of [`inspect`](Self::inspect), as JSON |
+    /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
+    #[cfg(feature = "axum")]
+    pub fn routes(&self) -> axum::Router {
+        let cluster = self.clone();
+        let inspect = async move || axum::Json(cluster.inspect().await.redacted());
+        let routes = self.health_routes().merge(self.system().routes());
+        routes.route("/cluster", axum::routing::get(inspect))
+    }
+
+    /// Returns a router with only the health probes.
     ///
     /// | Route | Response |
     /// | --- | --- |
     /// | `GET /healthz` | 200, or 503 after a fatal error or once the system has stopped |
     /// | `GET /readyz` | 200 if [ready](Self::readiness), or 503 with one reason per line |
-    /// | `GET /cluster` | The result of [`inspect`](Self::inspect), as JSON |
-    /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
     ///
     /// `/healthz` does not depend on other nodes, because a restart would not restore a quorum.
+    ///
+    /// ```
+    /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
+    /// api.merge(cluster.health_routes())
+    /// # }
+    /// ```
     #[cfg(feature = "axum")]
-    pub fn routes(&self) -> axum::Router {
+    pub fn health_routes(&self) -> axum::Router {
         use axum::http::StatusCode;
         use axum::routing::get;
 
@@ -111,13 +130,9 @@ impl Cluster {
                     .map(|error| error.reasons.join("\n")),
             )
         };
-        let cluster = self.clone();
-        let inspect = async move || axum::Json(cluster.inspect().await);
-        self.system()
-            .routes()
+        axum::Router::new()
             .route("/healthz", get(healthz))
             .route("/readyz", get(readyz))
-            .route("/cluster", get(inspect))
     }
 
     #[cfg(feature = "axum")]

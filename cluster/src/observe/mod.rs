@@ -1,7 +1,5 @@
-//! What a node reports about itself: its health, its metrics and the dashboard.
+//! What a node reports about itself: its health and its metrics.
 
-#[cfg(feature = "axum")]
-mod dashboard;
 mod health;
 #[cfg(feature = "metrics")]
 mod metrics;

@@ -40,6 +40,16 @@ async fn first_start_is_healthy_but_not_ready_until_all_voters_run() {
         &[r#""n3":"alive""#, r#""greenroom.events":{"node":"n"#],
     );
     assert_contains(&get(&nodes[0], "/actors").await.1, &["membership-n1"]);
+    for (path, status) in [
+        ("/healthz", 200),
+        ("/readyz", 200),
+        ("/cluster", 404),
+        ("/actors", 404),
+    ] {
+        let request = axum::http::Request::get(path).body(String::new()).unwrap();
+        let Ok(response) = tower::ServiceExt::oneshot(nodes[0].health_routes(), request).await;
+        assert_eq!(response.status(), status, "{path}");
+    }
 
     let node = nodes[0].clone();
     tokio::spawn(async move { node.log::<KeyValue>("kv").await });

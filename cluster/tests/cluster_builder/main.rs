@@ -19,7 +19,6 @@ mod deadlines;
 mod durable_commands;
 mod durable_delivery;
 mod durable_history;
-mod durable_tracing;
 mod failover;
 mod health;
 mod idle;

@@ -276,6 +276,10 @@ async fn older_release_suspends_the_sagas_that_it_cannot_resume() {
         Err(SagaError::Suspended { .. })
     ));
     assert_eq!(node.inspect().await.sagas["orders"].stuck, ["0"]);
+    assert_contains(
+        &crate::shop::get(&node, "/cluster").await.1,
+        &[r#""stuck":["*"]"#],
+    );
     // The other sagas of its partition run, and tell receivers that it is still open.
     start_all(&orders, 1..100).await;
     sleep(SECOND).await;

@@ -79,7 +79,7 @@ impl Dashboard {
         let style = (
             [(header::CONTENT_TYPE, "text/css")],
             concat!(
-                include_str!("../../../cluster/assets/dashboard.css"),
+                include_str!("../../../actor/assets/dashboard.css"),
                 include_str!("uplot.css")
             ),
         );

@@ -1,6 +1,6 @@
 //! [`Activation`]: an entity in memory. It turns records into a state, and changes into records.
 
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::mem::take;
 use std::sync::Arc;
 use std::task::Poll;
@@ -13,6 +13,8 @@ use greenroom::panic::catch_panic;
 use greenroom_resilience::deadline::Deadline;
 use siphasher::sip128::SipHasher13;
 use tokio::time::timeout;
+use tracing::field::Empty;
+use tracing::{Span, info_span};
 
 use super::dispatcher::Route;
 use super::entity::Output;
@@ -35,9 +37,32 @@ const PAGE_LENS: [usize; 2] = [16, 512];
 pub(super) enum Origin<'a> {
     Call,
     /// A message, and the timeout of its handler.
-    Message(Duration),
-    /// A timer, its command, and the timeout of its handler.
-    Timer(&'a Timer, &'a Bytes, Duration),
+    Message(&'a Body, Duration),
+    /// A timer, its body, and the timeout of its handler.
+    Timer(&'a Timer, &'a Body, Duration),
+}
+
+impl Origin<'_> {
+    /// Creates the span of a handler. A timer starts a new trace, because it can fire days later.
+    pub(super) fn span(self, host: &Host, key: &str) -> Span {
+        let (tracer, entity_type) = (host.tracer(), &*host.name);
+        if !tracer.is_enabled() {
+            return Span::none();
+        }
+        let span = info_span!(
+            "command",
+            entity_type,
+            key,
+            variant = Empty,
+            otel.name = Empty
+        );
+        match self {
+            Self::Call => {}
+            Self::Message(body, _) => tracer.set_parent(&span, body.2.as_deref().copied()),
+            Self::Timer(_, body, _) => tracer.add_link(&span, body.2.as_deref().copied()),
+        }
+        span
+    }
 }
 
 pub(super) struct Activation {
@@ -154,13 +179,13 @@ impl Activation {
         &mut self,
         host: (Arc<Host>, Ownership, u64),
         command: &[u8],
-        origin: Origin<'_>,
+        (origin, span): (Origin<'_>, &Span),
     ) -> Result<Output, Refusal> {
         let scope = self.instance.scope();
         (scope.now, scope.tick) = (host.0.wall_time(), None);
         scope.host = Some(host);
         // First, so that the handler can replace or cancel the next tick.
-        if let Origin::Timer(timer, command, _) = origin {
+        if let Origin::Timer(timer, body, _) = origin {
             let advanced = timer
                 .repeat
                 .as_ref()
@@ -173,21 +198,25 @@ impl Activation {
                 scheduled,
                 ..timer.clone()
             });
-            let next = next.map(|next| Body(command.clone(), Some(Box::new(next))));
+            let next = next.map(|next| Body(body.0.clone(), Some(Box::new(next)), body.2.clone()));
             scope.changes.get_mut().set_timer(&timer.name, next);
             let (name, due) = (timer.name.clone(), system_time(timer.scheduled));
             scope.tick = Some(Box::new(Tick { name, due, missed }));
         }
-        let mut handler = self.instance.handle(command);
-        let poll = |cx: &mut std::task::Context<'_>| match catch_panic(|| handler.as_mut().poll(cx))
-        {
-            Ok(poll) => poll,
-            Err(panic) => Poll::Ready(Err(panic)),
+        let instance = &mut *self.instance;
+        let mut handler = match catch_panic(move || instance.handle(command, span)) {
+            Ok(Ok(handler)) => handler,
+            Ok(Err(error)) => Box::pin(ready(Err(error.into()))),
+            Err(panic) => Box::pin(ready(Err(panic))),
+        };
+        let poll = |cx: &mut std::task::Context<'_>| {
+            let poll = catch_panic(|| span.in_scope(|| handler.as_mut().poll(cx)));
+            poll.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
         };
         let result = match origin {
             Origin::Call => Ok(poll_fn(poll).await),
             // No caller gives up on these, so a handler that hangs would block its entity forever.
-            Origin::Message(limit) | Origin::Timer(.., limit) => {
+            Origin::Message(_, limit) | Origin::Timer(.., limit) => {
                 let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
                 result
                     .map_err(|_| format!("the handler has exceeded `delivery_timeout` ({limit:?})"))

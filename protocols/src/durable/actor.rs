@@ -106,6 +106,11 @@ impl Actor for EntityActor {
             Request::Saga(..) => "Saga",
         }
     }
+
+    /// A delivery has messages from many traces, each of which gets a span of its own.
+    fn is_traced(request: &Request) -> bool {
+        matches!(request, Request::Command(..))
+    }
 }
 
 impl EntityActor {
@@ -180,7 +185,17 @@ impl EntityActor {
     ) -> Result<Vec<u8>, Refusal> {
         let mut activation = self.take_activation().await?;
         let link = (Arc::clone(&self.host), self.ownership, self.last_write);
-        let result = activation.run(link, command, origin).await;
+        let span = origin.span(&self.host, &self.key);
+        let result = activation.run(link, command, (origin, &span)).await;
+        let _entered = span.enter();
+        if let Some(cause) = self.host.tracer().current() {
+            activation
+                .instance
+                .scope()
+                .changes
+                .get_mut()
+                .set_cause(cause);
+        }
         let result =
             result.inspect_err(|it| self.log_failure("the handler of an entity failed", it));
         let result = match result {
@@ -213,7 +228,7 @@ impl EntityActor {
     ) -> Result<Vec<u8>, Refusal> {
         let (host, mut commit) = (&self.host, Commit::default());
         let mut prepared = activation.prepare(host, self.ownership, &self.key, &mut commit)?;
-        if commit.size > 0 || matches!(origin, Origin::Message(_)) {
+        if commit.size > 0 || matches!(origin, Origin::Message(..)) {
             finish(self, &mut commit, &reply);
             let limit = host.max_commit_size();
             if commit.size > limit {
@@ -224,7 +239,7 @@ impl EntityActor {
                 )));
             }
             let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
-            let is_message = matches!(origin, Origin::Message(_));
+            let is_message = matches!(origin, Origin::Message(..));
             (self.last_write, self.feed_end) = host.commit(self.ownership, commit, is_message)?;
             for part in snapshot {
                 self.last_write = host.push(&mut host.state.lock(), self.ownership, part)?;
@@ -373,7 +388,7 @@ impl EntityActor {
                 commit.put(inbox.to_vec(), encode(&position.id));
             };
             return self
-                .execute(&body.0, Origin::Message(limit), consume)
+                .execute(&body.0, Origin::Message(body, limit), consume)
                 .await
                 .map(drop);
         }
@@ -385,7 +400,7 @@ impl EntityActor {
             .filter(|it| timers.get(&it.name) == Some(&position))
         {
             Some(timer) => {
-                let origin = Origin::Timer(timer, &body.0, limit);
+                let origin = Origin::Timer(timer, body, limit);
                 self.execute(&body.0, origin, |_, _, _| ()).await.map(drop)
             }
             // The timer has fired already, or was cancelled or replaced.

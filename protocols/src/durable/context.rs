@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
+use greenroom::trace::TraceParent;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,6 +68,14 @@ impl Changes {
     pub(super) fn set_timer(&mut self, name: &str, body: Option<Body>) {
         self.timers.retain(|(other, _)| other != name);
         self.timers.push((name.to_owned(), body));
+    }
+
+    /// Makes `cause` that of the messages and timers that have none.
+    pub(super) fn set_cause(&mut self, cause: TraceParent) {
+        let messages = self.messages.iter_mut().map(|(_, body)| body);
+        for body in messages.chain(self.timers.iter_mut().flat_map(|(_, body)| body)) {
+            body.2.get_or_insert_with(|| Box::new(cause));
+        }
     }
 
     /// Notes a change of the state.
@@ -213,7 +222,7 @@ impl<E: DurableEntity> EntityContext<E> {
         match input {
             Ok(input) => {
                 let to = Address(Destination::Sagas(name.into()), id.into());
-                changes.messages.push((to, Body(input.into(), None)));
+                changes.messages.push((to, Body(input.into(), None, None)));
             }
             Err(error) => changes.fail(error.in_record("the input of a saga")),
         }
@@ -277,11 +286,13 @@ impl<E> Outgoing<'_, E> {
         let mut changes = self.changes.lock();
         match (self.target, command) {
             (Ok(Target::Entity(to)), Ok(command)) => {
-                changes.messages.push((to, Body(command.into(), None)));
+                changes
+                    .messages
+                    .push((to, Body(command.into(), None, None)));
             }
             (Ok(Target::Timer(timer)), Ok(command)) => {
                 let name = timer.name.clone();
-                changes.set_timer(&name, Some(Body(command.into(), Some(timer))));
+                changes.set_timer(&name, Some(Body(command.into(), Some(timer), None)));
             }
             (Err(error), _) => changes.fail(error),
             (_, Err(error)) => changes.fail(error.in_record("a message or a timer")),

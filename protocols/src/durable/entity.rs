@@ -86,6 +86,10 @@ pub trait DurableEntity: Sized + Send + 'static {
         command.unsupported()
     }
 
+    /// Returns the name of the variant of `command`.
+    #[doc(hidden)]
+    fn describe(command: &Self::Command) -> &'static str;
+
     /// Calls the handler of `command`.
     #[doc(hidden)]
     fn dispatch(

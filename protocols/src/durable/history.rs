@@ -52,22 +52,21 @@ impl<E: DurableEntity> DurableEntities<E> {
         limit: usize,
     ) -> Result<Vec<RecordedEvent<E::Event>>, CommandError> {
         let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
-        let records = self
-            .runtime
-            .event_records(E::NAME, &key, after, limit)
-            .await?;
-        let convert = |(number, value): (u64, Vec<u8>)| {
-            let StoredEvent { time, event } = decode(&value)?;
-            let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)
+        let records = self.runtime.encoded_history(E::NAME, &key, after, limit);
+        let convert = |RecordedEvent {
+                           number,
+                           time,
+                           event,
+                       }: RecordedEvent<Vec<u8>>| {
+            let event = codec::decode(&event, E::EVENT_VERSION, E::migrate_event)
                 .map_err(|it| it.in_record(format_args!("event {number} of {}/{key}", E::NAME)))?;
-            let time = system_time(time);
             Ok(RecordedEvent {
                 number,
                 time,
                 event,
             })
         };
-        let events: Result<_, CodecError> = records.into_iter().map(convert).collect();
+        let events: Result<_, CodecError> = records.await?.into_iter().map(convert).collect();
         events.map_err(CommandError::Response)
     }
 
@@ -105,6 +104,64 @@ impl<E: DurableEntity> DurableEntities<E> {
 }
 
 impl EntityRuntime {
+    /// Like [`DurableEntities::history`], for tools that do not know the entity's type. Each event
+    /// is a record of the [codec](greenroom::codec), in the version in which it was stored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn encoded_history(
+        &self,
+        entity_type: &str,
+        key: &str,
+        after: u64,
+        limit: usize,
+    ) -> Result<Vec<RecordedEvent<Vec<u8>>>, CommandError> {
+        let records = self.event_records(entity_type, key, after, limit).await?;
+        let convert = |(number, value): (u64, Vec<u8>)| {
+            let StoredEvent { time, event } = decode(&value).map_err(CommandError::Response)?;
+            let (time, event) = (system_time(time), event.to_vec());
+            Ok(RecordedEvent {
+                number,
+                time,
+                event,
+            })
+        };
+        records.into_iter().map(convert).collect()
+    }
+
+    /// Returns the number of the last event in the history of an entity, or 0 if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CommandError::Invalid`] if the cluster has no such type or the key is invalid, and
+    /// fails if the store or the shard coordinator is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn last_event(&self, entity_type: &str, key: &str) -> Result<u64, CommandError> {
+        let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
+        if !self.entity_types().await?.contains(entity_type) {
+            let text = format!("the cluster has no entity type {entity_type:?}");
+            return Err(CommandError::Invalid(CodecError::new(text)));
+        }
+        // The store scans only forward, so this is an exponential search.
+        let (mut last, mut step) = (0_u64, 1_u64);
+        while step > 0 {
+            let after = last.saturating_add(step - 1);
+            match self.event_records(entity_type, &key, after, 1).await?.pop() {
+                Some((number, _)) => (last, step) = (number, step.saturating_mul(2)),
+                None => step /= 2,
+            }
+        }
+        Ok(last)
+    }
+
     /// Reads from the store, including all acknowledged writes.
     pub(super) async fn read(&self, name: &str, scans: &[Scan]) -> Result<Vec<Page>, CommandError> {
         let mut calls = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use greenroom::trace::Tracer;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -165,6 +166,10 @@ impl Host {
             started_at: Instant::now(),
             next_message: AtomicU64::new(1),
         }
+    }
+
+    pub(super) fn tracer(&self) -> &Tracer {
+        self.runtime.0.system.tracer()
     }
 
     pub(super) fn partitions(&self) -> &Partitions {

@@ -5,12 +5,15 @@ use std::any::TypeId;
 use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
+use tracing::Span;
 
 use super::context::{EntityContext, Scope};
 use super::entity::{DurableEntity, NoEvents, Output};
 
 /// Creates the instance for the text of a key, with the default state.
 pub(super) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
+
+type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
 
 /// Except for `scope` and `has_events`, the methods run user code and can panic.
 pub(super) trait AnyInstance: Send {
@@ -26,7 +29,8 @@ pub(super) trait AnyInstance: Send {
     /// same after a restart.
     fn encode_state(&mut self) -> Result<Vec<u8>, CodecError>;
 
-    fn handle<'a>(&'a mut self, command: &'a [u8]) -> BoxFuture<'a, Result<Output, Failure>>;
+    /// Decodes `command`, records its name in `span`, and returns its handler.
+    fn handle(&mut self, command: &[u8], span: &Span) -> Result<Handler<'_>, CodecError>;
 }
 
 struct Instance<E: DurableEntity>(E, EntityContext<E>);
@@ -72,10 +76,17 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
         Ok(record)
     }
 
-    fn handle<'a>(&'a mut self, command: &'a [u8]) -> BoxFuture<'a, Result<Output, Failure>> {
-        Box::pin(async move {
-            let command = codec::decode(command, E::COMMAND_VERSION, E::migrate_command)?;
-            self.0.dispatch(command, &mut self.1).await
-        })
+    fn handle(&mut self, command: &[u8], span: &Span) -> Result<Handler<'_>, CodecError> {
+        let command = codec::decode(command, E::COMMAND_VERSION, E::migrate_command)?;
+        if !span.is_none() {
+            name_span(span, E::NAME, E::describe(&command));
+        }
+        Ok(Box::pin(self.0.dispatch(command, &mut self.1)))
     }
+}
+
+/// `tracing-opentelemetry` 0.34 ignores a name that is recorded after the span has been entered.
+fn name_span(span: &Span, entity_type: &str, variant: &str) {
+    span.record("variant", variant);
+    span.record("otel.name", format!("{entity_type} {variant}"));
 }

@@ -26,13 +26,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
+use greenroom::trace::TraceParent;
 use serde::{Deserialize, Serialize};
 
 use super::schedule::Repeat;
 pub(super) use crate::disk_map::encode;
 
 /// The version of this format.
-pub(super) const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 2;
 
 const HEAD: u8 = 0;
 const CALLS: u8 = 1;
@@ -173,9 +174,14 @@ pub(super) struct Marks {
     pub(super) trimmed: u64,
 }
 
-/// The encoded command of a message or a timer, or the input of a saga.
+/// The encoded command of a message or a timer, or the input of a saga. It is followed by the
+/// timer, and by the span that has sent the message or set the timer.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Body(pub(super) Bytes, pub(super) Option<Box<Timer>>);
+pub(super) struct Body(
+    pub(super) Bytes,
+    pub(super) Option<Box<Timer>>,
+    pub(super) Option<Box<TraceParent>>,
+);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Timer {

@@ -76,7 +76,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Removes and returns the messages for entities of type `T`, with their recipients.
     pub fn take_messages<T: DurableEntity>(&mut self) -> Vec<(T::Key, T::Command)> {
         let messages = self.take_sent(&Destination::Entities(T::NAME.into()));
-        let decode = |(Address(_, key), Body(command, _))| {
+        let decode = |(Address(_, key), Body(command, ..))| {
             let key = codec::decode_key(&key).expect("the key was checked");
             (key, decode(&command, T::COMMAND_VERSION))
         };
@@ -101,7 +101,7 @@ impl<E: DurableEntity> EntityContext<E> {
         let (changed, mut set) = (take(&mut self.valid_changes().timers), Vec::new());
         for (name, body) in changed {
             self.scope.timers.remove(&name);
-            if let Some(Body(command, Some(timer))) = body {
+            if let Some(Body(command, Some(timer), _)) = body {
                 let position = Position::first_at(timer.scheduled);
                 self.scope.timers.insert(name.clone(), position);
                 let command = decode(&command, E::COMMAND_VERSION);

@@ -298,4 +298,8 @@ impl<H: Host> Actor for Driver<H> {
     async fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) -> ActorResult {
         self.host.signal(signal, ctx).await
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }

@@ -366,7 +366,7 @@ impl Inspector {
 
     /// Returns a router that serves the [`snapshot`](Self::snapshot) as JSON at `GET /cluster`.
     /// Merge it into your service's router, next to [`System::routes`](greenroom::System::routes).
-    /// It has no authentication, so expose it only to trusted clients.
+    /// It has no authentication, so the snapshot is [redacted](ClusterInfo::redacted).
     ///
     /// ```
     /// # use greenroom::System;
@@ -378,8 +378,19 @@ impl Inspector {
     #[cfg(feature = "axum")]
     pub fn routes(&self) -> axum::Router {
         let inspector = self.clone();
-        let handler = async move || axum::Json(inspector.snapshot().await);
+        let handler = async move || axum::Json(inspector.snapshot().await.redacted());
         axum::Router::new().route("/cluster", axum::routing::get(handler))
+    }
+}
+
+impl ClusterInfo {
+    /// Replaces the IDs of stuck sagas, which are the only user data here, with `*`.
+    #[must_use]
+    pub fn redacted(mut self) -> Self {
+        for sagas in self.sagas.values_mut() {
+            sagas.stuck.fill("*".to_owned());
+        }
+        self
     }
 }
 

@@ -207,4 +207,8 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }

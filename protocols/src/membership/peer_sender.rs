@@ -93,7 +93,7 @@ impl PeerSender {
     }
 }
 
-#[actor(pub(super))]
+#[actor(pub(super), untraced)]
 impl PeerSender {
     #[message]
     async fn send(&mut self, ctx: &mut Context<Self>) -> ActorResult {

@@ -45,6 +45,10 @@ impl Actor for BootstrapResponder {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 async fn query_bootstrap_state(

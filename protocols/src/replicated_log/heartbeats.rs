@@ -262,6 +262,10 @@ impl Actor for HeartbeatActor {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 /// Logs can outlive this actor during a shutdown, and then send their own heartbeats.

@@ -116,6 +116,10 @@ impl Actor for Server {
         })?;
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 impl Payload {

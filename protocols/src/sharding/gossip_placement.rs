@@ -112,7 +112,7 @@ struct GossipPlacement {
     pending_grant: Option<(u64, Reply<LeaseGrant<MemberId>>)>,
 }
 
-#[actor]
+#[actor(untraced)]
 impl GossipPlacement {
     #[started]
     async fn on_start(&mut self, ctx: &mut Context<Self>) -> ActorResult {

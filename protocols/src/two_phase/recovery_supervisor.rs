@@ -130,4 +130,8 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }

@@ -118,7 +118,10 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         let info = get_cluster_info(&inspector).await;
         let json = serde_json::to_value(&info).expect("`ClusterInfo` serializes");
         // The descriptions of samples are not serialized.
-        assert_eq!(json, serde_json::json!(inspector.snapshot().await));
+        assert_eq!(
+            json,
+            serde_json::json!(inspector.snapshot().await.redacted())
+        );
         assert_eq!(
             json["members"],
             serde_json::json!({ "ann": "alive", "bob": "alive" })
@@ -127,7 +130,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         let owners = &info.shards["idle"];
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
         let trips = serde_json::json!({
-            "in_flight": 1, "stuck": ["ann's"], "completed": 0, "compensated": 0, "throttled": 0,
+            "in_flight": 1, "stuck": ["*"], "completed": 0, "compensated": 0, "throttled": 0,
             "waiting": 0, "admission": { "limit": 16, "queued": 0, "refused": 0 }
         });
         assert_eq!(json["sagas"]["trips"], trips);

@@ -36,3 +36,4 @@ mod settings;
 mod shop;
 #[cfg(unix)]
 mod takeover;
+mod traces;

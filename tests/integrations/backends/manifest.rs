@@ -45,8 +45,8 @@ fn write_secret(secret: &str, directory: &Path, pod: &str, ca: &(String, Issuer<
     let params = CertificateParams::new([pod.to_owned()]).expect("a valid name");
     let certificate = params.signed_by(&key, &ca.1).expect("sign");
     let files = match secret {
-        "counters-admin" => vec![("token".to_owned(), "0f".repeat(32))],
-        "counters-tls" => vec![
+        "shop-admin" => vec![("token".to_owned(), "0f".repeat(32))],
+        "shop-tls" => vec![
             ("ca.pem".to_owned(), ca.0.clone()),
             (format!("{pod}.pem"), certificate.pem()),
             (format!("{pod}.key"), key.serialize_pem()),
@@ -144,7 +144,7 @@ impl Kubelet {
         let kubeconfig = self.server.kubeconfig_of(NAMESPACE, account).await;
         // The first start would otherwise wait 15 s for the Lease.
         let overrides = format!("[kubernetes]\nkubeconfig = {kubeconfig:?}\nlease_duration = '2s'");
-        let builder = Cluster::builder().file(&env["COUNTER_CONFIG"]);
+        let builder = Cluster::builder().file(&env["SERVICE_CONFIG"]);
         start(builder.env(&env).toml(&overrides)).await
     }
 }

@@ -13,6 +13,13 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let (parameters, arguments, bounds) = actor.generics.split_for_impl();
     let handle = handle(actor);
     let describe = describe(actor);
+    let is_traced = actor.config.is_untraced.then(|| {
+        quote!(
+            fn is_traced(_: &Self::Msg) -> bool {
+                false
+            }
+        )
+    });
     let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
     quote_spanned! {actor.span()=>
         #[automatically_derived]
@@ -21,6 +28,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
             type Msg = #name #arguments;
             #handle
             #describe
+            #is_traced
             #(#hooks)*
         }
     }

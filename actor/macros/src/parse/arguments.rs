@@ -14,6 +14,7 @@ pub(crate) struct Arguments {
     pub(crate) remote: Option<LitStr>,
     pub(crate) upgrade_from: Vec<Path>,
     pub(crate) downgrade_to: Vec<Path>,
+    pub(crate) is_untraced: bool,
 }
 
 impl Default for Arguments {
@@ -26,6 +27,7 @@ impl Default for Arguments {
             remote: None,
             upgrade_from: Vec::new(),
             downgrade_to: Vec::new(),
+            is_untraced: false,
         }
     }
 }
@@ -61,12 +63,16 @@ impl Arguments {
             "derive" => parse_path_list(&mut self.derive, input),
             "upgrade_from" => parse_path_list(&mut self.upgrade_from, input),
             "downgrade_to" => parse_path_list(&mut self.downgrade_to, input),
+            "untraced" => {
+                self.is_untraced = true;
+                Ok(())
+            }
             other => {
                 let text = format!(
                     "unknown argument `{other}`: expected a visibility such as `pub`, \
-                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `remote = \"name@1\"`, \
-                     `upgrade_from(Messages, ..)` or `downgrade_to(Messages, ..)` (the last two \
-                     require `remote`)"
+                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `untraced`, \
+                     `remote = \"name@1\"`, `upgrade_from(Messages, ..)` or \
+                     `downgrade_to(Messages, ..)` (the last two require `remote`)"
                 );
                 Err(syn::Error::new_spanned(name, text))
             }

@@ -165,6 +165,7 @@ fn resolve_config(
             .filter(|name| check_remote(name, block, errors)),
         upgrade_from: arguments.upgrade_from,
         downgrade_to: arguments.downgrade_to,
+        is_untraced: arguments.is_untraced,
     })
 }
 

@@ -20,9 +20,10 @@ use super::Association;
 use super::ref_counting::WireRef;
 use crate::codec::{self, CodecError};
 use crate::failure::catch_panic;
-use crate::mailbox::{Attachment, TraceParent};
+use crate::mailbox::Attachment;
 use crate::refs::AskError;
 use crate::remote::wire::Descriptor;
+use crate::trace::TraceParent;
 
 thread_local! {
     static SCOPE: RefCell<Option<Box<CodecScope>>> = const { RefCell::new(None) };

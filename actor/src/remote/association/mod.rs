@@ -11,7 +11,6 @@ pub(super) mod imports;
 pub(super) mod inbound_asks;
 pub(super) mod outbound_asks;
 pub(super) mod ref_counting;
-pub(super) mod trace_propagator;
 pub(super) mod wire_reply;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -38,7 +37,6 @@ use exports::{AnyInboundQueue, Export, ExportTable};
 use imports::{Import, ImportTable};
 use inbound_asks::InboundAsks;
 use outbound_asks::OutboundAsks;
-use trace_propagator::TracePropagator;
 use wire_reply::{WireReply, WireStopReason};
 
 /// The peer and channel of an association, and the peer's permissions.
@@ -48,8 +46,6 @@ pub(super) struct AssociationConfig {
     pub(super) channel: Channel,
     /// Whether the peer may stop local actors and spawn actors of registered types.
     pub(super) is_trusted: bool,
-    /// The hooks that propagate trace context to and from the peer.
-    pub(super) trace_propagator: Option<Arc<TracePropagator>>,
 }
 
 impl AssociationConfig {

@@ -78,7 +78,6 @@ impl<M: RemoteMessage> Golden<M> {
             peer_name: "golden".parse().expect("valid node name"),
             channel: Channel::Main,
             is_trusted: false,
-            trace_propagator: None,
         };
         let (commands, _) = unbounded_channel();
         Self {

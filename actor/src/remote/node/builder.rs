@@ -11,14 +11,12 @@ use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::net::lookup_host;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
-use tracing::Span;
 
 use super::directory_actor::{Directory, DirectoryRegistry};
 use super::error::NodeError;
 use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
 use crate::discovery::Topic;
-use crate::remote::association::trace_propagator::TracePropagator;
 use crate::remote::connection::node_instance::Instance;
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
@@ -48,7 +46,6 @@ pub struct NodeBuilder {
     insecure: bool,
     map_address: AddressMapper,
     trust_policy: TrustFn,
-    trace_propagator: Option<Arc<TracePropagator>>,
     previous_generation: u64,
     pub(in crate::remote) config: SessionConfig,
     #[cfg(any(test, feature = "testkit"))]
@@ -65,7 +62,6 @@ impl NodeBuilder {
             insecure: false,
             map_address: Arc::new(str::to_owned),
             trust_policy: Box::new(|_| false),
-            trace_propagator: None,
             previous_generation: 0,
             config: SessionConfig::default(),
             #[cfg(any(test, feature = "testkit"))]
@@ -125,25 +121,6 @@ impl NodeBuilder {
         is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Self {
         self.trust_policy = Box::new(is_trusted);
-        self
-    }
-
-    /// Enables the propagation of trace context between nodes.
-    ///
-    /// `inject` receives the span in which a message is sent and returns its context as a [W3C
-    /// Trace Context](https://www.w3.org/TR/trace-context/) `traceparent` value. Values in any
-    /// other format are not sent. On the receiving node, `extract` is called with the message's
-    /// span and that value, if the actor [traces its messages](crate::Spawn::trace_messages). The
-    /// `opentelemetry` example implements both.
-    pub fn trace_propagation(
-        mut self,
-        inject: impl Fn(&Span) -> Option<String> + Send + Sync + 'static,
-        extract: impl Fn(&Span, &str) + Send + Sync + 'static,
-    ) -> Self {
-        self.trace_propagator = Some(Arc::new(TracePropagator {
-            inject: Box::new(inject),
-            extract: Box::new(extract),
-        }));
         self
     }
 
@@ -306,7 +283,6 @@ async fn start(
         directory,
         registry,
         trust_policy: builder.trust_policy,
-        trace_propagator: builder.trace_propagator,
         events,
         event_sender,
         peers: Mutex::new(PeerTable::default()),

@@ -62,6 +62,10 @@ impl Actor for Directory {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 impl Directory {

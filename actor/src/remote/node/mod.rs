@@ -26,7 +26,6 @@ use tokio::task::AbortHandle;
 
 use super::association::command::LinkCommand;
 use super::association::draining_queues::DrainingQueues;
-use super::association::trace_propagator::TracePropagator;
 use super::association::{Association, AssociationConfig};
 use super::connection::Channel;
 use super::connection::node_instance::Instance;
@@ -82,7 +81,6 @@ struct Shared {
     registry: Arc<Mutex<DirectoryRegistry>>,
     /// Decides which peers may stop local actors and spawn actors of registered types.
     trust_policy: TrustFn,
-    trace_propagator: Option<Arc<TracePropagator>>,
     events: Topic<PeerEvent>,
     event_sender: UnboundedSender<PeerEvent>,
     peers: Mutex<PeerTable>,
@@ -212,10 +210,6 @@ impl Node {
 
     pub(in crate::remote) fn peer(&self, name: &str) -> Option<Peer> {
         self.shared.peer(name)
-    }
-
-    pub(in crate::remote) fn propagates_traces(&self) -> bool {
-        self.shared.trace_propagator.is_some()
     }
 
     /// Declares the peer `node` lost immediately, as if [`down_after`](NodeBuilder::down_after) had
@@ -354,7 +348,6 @@ impl Shared {
             peer_name: name.clone(),
             channel,
             is_trusted,
-            trace_propagator: self.trace_propagator.clone(),
         };
         let events = (channel == Channel::Main).then(|| self.event_sender.clone());
         let (link_handle, commands, reporter) = LinkHandle::new(self, config, events);

@@ -8,7 +8,9 @@ use super::host::Admission;
 use super::router::Router;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
-use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation, must_yield};
+use crate::mailbox::{
+    Envelope, RefusalReason, Refused, Reservation, attach_current_span, must_yield,
+};
 use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
@@ -59,7 +61,11 @@ impl<M: RemoteMessage> RoutedRef<M> {
         }))
     }
 
-    fn send(&self, envelope: Envelope<M>, admission: Admission) -> Result<(), Undelivered<M>> {
+    fn send(&self, mut envelope: Envelope<M>, admission: Admission) -> Result<(), Undelivered<M>> {
+        // Another task forwards the message if it has to wait for its shard.
+        if self.router.environment().tracer.is_enabled() {
+            attach_current_span(&mut envelope.attachment);
+        }
         let mut shard = self.router.shards[self.shard as usize].lock();
         shard.send(&self.router, &self.key, envelope, admission)
     }

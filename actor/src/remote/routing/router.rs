@@ -151,10 +151,7 @@ where
     K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
     A: Actor<Msg: RemoteMessage>,
 {
-    let mut entities = match node.propagates_traces() {
-        true => entities.trace_messages().sharded().await?,
-        false => entities.sharded().await?,
-    };
+    let mut entities = entities.sharded().await?;
     let local = entities.clone();
     let get_local = move |text: &str| {
         if let Some(entity) = local.find(&escape(text)) {

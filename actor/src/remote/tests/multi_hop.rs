@@ -4,7 +4,10 @@ use futures::future::join_all;
 use greenroom_resilience::Criticality;
 use greenroom_resilience::shed::CodelConfig;
 
+use tracing::Span;
+
 use super::*;
+use crate::trace::{Propagator, TraceParent};
 
 /// Returns the remote node's reference to `target` on `third`, relayed through the local node.
 async fn relayed_ref(pair: &NodePair, target: &ActorRef<Msg>, third: &TestNode) -> ActorRef<Msg> {
@@ -75,20 +78,34 @@ async fn criticality_propagates_across_two_hops() {
     assert!(shed.count() > 5);
 }
 
+/// Gives all spans the same context, and reports each connection that it makes.
+struct Fixed(Option<TraceParent>, tokio::sync::mpsc::Sender<String>);
+
+impl Propagator for Fixed {
+    fn context_of(&self, _: &Span) -> Option<TraceParent> {
+        self.0
+    }
+
+    fn set_parent(&self, _: &Span, parent: TraceParent) {
+        drop(self.1.try_send(format!("child of {parent}")));
+    }
+
+    fn add_link(&self, _: &Span, cause: TraceParent) {
+        drop(self.1.try_send(format!("linked to {cause}")));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn trace_context_propagates_across_two_hops() {
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
     let network = MemoryNetwork::default();
     let (sender, mut linked) = tokio::sync::mpsc::channel(10);
     let traced = async |name: &str, traceparent: Option<&'static str>| {
-        let (system, sender) = (System::new(name), sender.clone());
+        let propagator = Fixed(traceparent.and_then(TraceParent::parse), sender.clone());
+        let system = System::builder(name).trace_propagator(propagator).build();
         let node = Node::builder(name, name)
             .cluster_name("shop")
             .with_network(&network);
-        let node = node.trace_propagation(
-            move |_| traceparent.map(str::to_owned),
-            move |_, parent| drop(sender.try_send(parent.to_owned())),
-        );
         let node = node.start(&system).await.expect("the node starts");
         TestNode { system, node }
     };
@@ -110,7 +127,7 @@ async fn trace_context_propagates_across_two_hops() {
     let relayed = relayed_ref(&pair, &target.await.expect("the actor starts"), &third).await;
     relayed.tell(Msg::Add(1)).await.expect("the send succeeds");
     relayed.ask(Msg::Get).await.expect("the ask succeeds");
-    assert_eq!(linked.try_recv().as_deref(), Ok(PARENT));
-    assert_eq!(linked.try_recv().as_deref(), Ok(PARENT));
+    assert_eq!(linked.try_recv(), Ok(format!("linked to {PARENT}")));
+    assert_eq!(linked.try_recv(), Ok(format!("child of {PARENT}")));
     linked.try_recv().expect_err("only two messages were sent");
 }

@@ -265,7 +265,6 @@ fn detached_association(system: &System) -> Arc<Association> {
         peer_name: "other".parse().expect("valid node name"),
         channel: Channel::Main,
         is_trusted: false,
-        trace_propagator: None,
     };
     Association::new(system.environment(), config, unbounded_channel().0)
 }

@@ -9,9 +9,9 @@ use greenroom_resilience::Criticality;
 use serde::{Deserialize, Serialize};
 
 use crate::dead_letters::Recipient;
-use crate::mailbox::TraceParent;
 use crate::remote::flow_control::{CreditGrant, CreditState};
 use crate::remote::session;
+use crate::trace::TraceParent;
 
 /// A header that identifies the operation, and a body that is opaque to the session. The other
 /// fields are local bookkeeping and are not transmitted.

@@ -40,7 +40,7 @@ struct SplitDetector {
     group: GroupId,
 }
 
-#[actor(remote = "greenroom/split-detector@1")]
+#[actor(untraced, remote = "greenroom/split-detector@1")]
 impl SplitDetector {
     #[started]
     fn start_checks(&mut self, ctx: &mut Context<Self>) -> ActorResult {

@@ -1,4 +1,4 @@
-//! Tests the dashboard of the `cluster` example in a headless browser.
+//! Tests the dashboards of the `cluster` example, a node and a system in a headless browser.
 //!
 //! To update the screenshot in the README:
 //!
@@ -9,6 +9,7 @@
 //! ```
 
 mod process;
+mod stuck_request;
 
 use std::env;
 use std::error::Error;
@@ -255,49 +256,5 @@ async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Bo
         .ok_or("expected five targets")?;
     browser.goto(format!("http://{node}/metrics")).await?;
     wait_for_text(&browser, "pre", "greenroom_mailbox_max_utilization_ratio").await?;
-    Ok(browser.quit().await?)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "requires Chromium and chromedriver"]
-async fn node_dashboard_shows_names_as_text_and_notices_outages() -> Result<(), Box<dyn Error>> {
-    let (_driver, browser) = start_browser().await?;
-    let data = tempfile::tempdir()?;
-    let start = |voters: &str, name: &str| {
-        let mut service = programs::example("counter_service");
-        service.args(["--http", "127.0.0.1:0", "--log", "error"]);
-        service.env("GREENROOM__NODE__DATA_DIR", data.path().join(name));
-        service.env("GREENROOM__NODE__NAME", name);
-        if !voters.is_empty() {
-            service.env("GREENROOM__CLUSTER__VOTERS", voters);
-        }
-        ProcessGuard::start(&mut service, "listening on ")
-    };
-
-    let free = greenroom_support::ports::reserve();
-    let (_waiting, address) = start(&format!("a={free},b=127.0.0.1:2,c=127.0.0.1:3"), "a")?;
-    browser.goto(format!("{address}/dashboard/")).await?;
-    wait_for_text(&browser, "#status", "✗ not ready").await?;
-    wait_for_text(&browser, "#problems", "b at 127.0.0.1:2").await?;
-    assert_high_contrast(&browser).await?;
-
-    let (service, address) = start("", "alone")?;
-    browser.goto(format!("{address}/dashboard")).await?;
-    wait_for_text(&browser, "#status", "✓ ready").await?;
-    let timer = "/counters/%3Cimg%20src=x%20onerror=alert(1)%3E/timer?seconds=1";
-    assert_eq!(http_request(&browser, "PUT", timer, "").await?.0, 200);
-    wait_for_text(&browser, "#actors", "<img src=x onerror=alert(1)>").await?;
-    wait_for_text(&browser, "#entities", "counters").await?;
-    assert_high_contrast(&browser).await?;
-    assert_no_errors(&browser).await?;
-    assert_eq!(
-        http_request(&browser, "POST", "/dashboard/state", "")
-            .await?
-            .0,
-        405
-    );
-
-    drop(service);
-    wait_for_text(&browser, "#status", "the node does not respond").await?;
     Ok(browser.quit().await?)
 }

@@ -12,12 +12,15 @@ use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::{FutureExt, TryFutureExt};
 use greenroom::codec;
 use greenroom::panic::catch_panic;
+use greenroom::trace::TraceParent;
 use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{
     AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepKind,
     StepOutcome, StepState,
 };
 use tokio::time::{Instant, timeout};
+use tracing::field::{Empty, display};
+use tracing::{Span, info_span};
 
 use super::host::SagaHost;
 use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
@@ -63,6 +66,12 @@ pub(super) struct Active {
     pub(super) now: Duration,
     /// The start, until it is part of a commit.
     pub(super) start: Option<Start>,
+    /// The span of the request that has changed the saga, until it is part of a commit.
+    pub(super) cause: Option<TraceParent>,
+    /// The span that has started the saga, which is the parent of its steps.
+    started_by: Option<TraceParent>,
+    /// The span of the last signal or intervention, to which later steps are linked.
+    continued_by: Option<TraceParent>,
     /// The place after the last commit. A new saga counts as running.
     pub(super) place: Place,
     pub(super) log_len: u32,
@@ -105,6 +114,9 @@ impl Active {
             started_at,
             now,
             start: None,
+            cause: None,
+            started_by: None,
+            continued_by: None,
             place: Place::Running(number),
             log_len: 0,
             unwritten: 0,
@@ -162,6 +174,10 @@ impl Active {
                 }
                 _ => {}
             }
+        }
+        match self.log_len {
+            0 => self.started_by = entry.cause,
+            _ => self.continued_by = entry.cause.or(self.continued_by),
         }
         if let Place::Waiting(_) = entry.place {
             self.earlier_outputs = Arc::clone(&self.outputs);
@@ -221,14 +237,36 @@ impl Active {
         attempts.for_each(|it| it.2.abort());
     }
 
+    /// Creates the span of one attempt of `handler`.
+    pub(super) fn span(&self, sagas: &SagaHost, step: usize, handler: Handler) -> Span {
+        let (tracer, sagas, saga) = (sagas.host.tracer(), &*sagas.name, &*self.id);
+        if !tracer.is_enabled() {
+            return Span::none();
+        }
+        let step = self.definition.graph.name_of(step);
+        let action = match handler {
+            Handler::Execute => "execute",
+            Handler::Resolve => "resolve",
+            Handler::Compensate => "compensate",
+        };
+        let name = format!("{sagas} {action} {step}");
+        let span = info_span!(
+            parent: None, "step",
+            sagas, saga, step, action, otel.name = name, otel.status_description = Empty
+        );
+        tracer.set_parent(&span, self.started_by);
+        tracer.add_link(&span, self.continued_by);
+        span
+    }
+
     /// Returns one attempt of `handler`, which does nothing until it is polled. It returns `None`
     /// if it is cancelled.
     pub(super) fn attempt(
         &mut self,
         executor: &Executor,
         run: u64,
-        step: usize,
-        handler: Handler,
+        (step, handler): (usize, Handler),
+        span: Span,
     ) -> impl Future<Output = Option<Attempted>> + use<> {
         if handler == Handler::Compensate {
             // The step must not take effect after its compensation.
@@ -255,7 +293,7 @@ impl Active {
                 .boxed(),
         };
         let limit = definition.plan.config(step).attempt_timeout;
-        let (call, handle) = abortable(guard(call, limit));
+        let (call, handle) = abortable(guard(call, limit, span));
         self.attempts.push((step, handler, handle));
         call.map(move |result| {
             Some(Attempted {
@@ -406,15 +444,22 @@ fn size_of_writes(writes: &StepWrites) -> usize {
 async fn guard(
     mut call: BoxFuture<'static, Result<Bytes, StepError>>,
     limit: Duration,
+    span: Span,
 ) -> Result<Bytes, StepError> {
-    let call = poll_fn(|cx| match catch_panic(|| call.as_mut().poll(cx)) {
-        Ok(poll) => poll,
-        Err(panic) => Poll::Ready(Err(panic.into())),
-    });
+    let call = poll_fn(
+        |cx| match catch_panic(|| span.in_scope(|| call.as_mut().poll(cx))) {
+            Ok(poll) => poll,
+            Err(panic) => Poll::Ready(Err(panic.into())),
+        },
+    );
     let late = |_| {
         StepError::Unknown(format!(
             "the attempt exceeded `attempt_timeout` ({limit:?})"
         ))
     };
-    timeout(limit, call).await.map_err(late)?
+    let result = timeout(limit, call).await.map_err(late).flatten();
+    if let Err(error) = &result {
+        span.record("otel.status_description", display(error));
+    }
+    result
 }

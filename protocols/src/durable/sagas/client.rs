@@ -76,6 +76,7 @@ impl SagaClient {
             id: id.to_owned(),
             action,
             timeout,
+            cause: self.system().tracer().current(),
         };
         let request = |reply| Request::Saga(Box::new(request), reply);
         let (name, key) = (&*self.entity_type, key_of(partition));

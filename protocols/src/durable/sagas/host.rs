@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
+use tracing::{Instrument, Span, info_span};
 
 use super::client::SagaClient;
 use super::partition::Partition;
@@ -24,7 +25,7 @@ use super::{PARTITIONS, key_of, partition_of};
 use crate::durable::config::DurableConfig;
 use crate::durable::context::SAGA_INPUT_VERSION;
 use crate::durable::host::{Host, not_owned};
-use crate::durable::records::Position;
+use crate::durable::records::{Body, Position};
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::shard::Ownership;
 use crate::durable::wire::{Messages, Receipt, Refusal, Request, Response};
@@ -39,10 +40,6 @@ const QUEUE_LEN: usize = 256;
 
 /// The time after which the timer of a saga is delivered again.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The most due timers in memory, which are retried while their partitions are full. Further ones
-/// stay in the store.
-const MAX_DUE_TIMERS: usize = 8_192;
 
 pub(super) type Order = (Box<SagaRequest>, Response<Answer>);
 
@@ -99,14 +96,18 @@ impl SagaHost {
         start: Box<StartFn>,
     ) -> BoxFuture<'a, Result<(), SpawnError>> {
         Box::pin(async move {
-            if definitions[0].config.max_running == 0 {
-                let text = format!("cannot start the sagas {name:?}: `max_running` must not be 0");
+            let config = &definitions[0].config;
+            if config.max_running == 0 || config.max_due_timers == 0 {
+                let text = format!(
+                    "cannot start the sagas {name:?}: `max_running` and `max_due_timers` must not \
+                     be 0"
+                );
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
             let client = SagaClient::new(runtime, name);
             let no_entities = Box::new(|_: &str| Err(CodecError::new("sagas have no entities")));
             let config = DurableConfig {
-                max_backlog: MAX_DUE_TIMERS,
+                max_backlog: config.max_due_timers,
                 ..DurableConfig::default()
             };
             let host = Arc::new(Host::new(
@@ -210,7 +211,7 @@ impl SagaHost {
             for (position, body) in messages {
                 let result = match position.is_timer() {
                     true => self.wake(id, position).await,
-                    false => (self.start)(id.to_owned(), &body.0).await,
+                    false => self.start_for_entity(id, &body).await,
                 };
                 match result {
                     Ok(()) => receipt.0 += 1,
@@ -229,6 +230,21 @@ impl SagaHost {
             receipts.push(receipt);
         }
         Ok(receipts)
+    }
+
+    async fn start_for_entity(&self, id: &str, body: &Body) -> Result<(), SagaError> {
+        let (tracer, sagas) = (self.host.tracer(), &*self.name);
+        let span = match tracer.is_enabled() {
+            true => info_span!(
+                "start",
+                sagas,
+                saga = id,
+                otel.name = format!("{sagas} start")
+            ),
+            false => Span::none(),
+        };
+        tracer.set_parent(&span, body.2.as_deref().copied());
+        (self.start)(id.to_owned(), &body.0).instrument(span).await
     }
 
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
@@ -308,5 +324,9 @@ impl Actor for PartitionActor {
 
     fn describe(_: &Request) -> &'static str {
         "Saga"
+    }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
     }
 }

@@ -364,7 +364,8 @@ impl Partition {
         let Place::Running(run) = saga.place else {
             return;
         };
-        let attempt = saga.attempt(&self.executor, run, step, handler);
+        let span = saga.span(&self.sagas, step, handler);
+        let attempt = saga.attempt(&self.executor, run, (step, handler), span);
         let (host, ownership) = (Arc::clone(&self.sagas.host), self.ownership);
         let (id, number) = (Arc::clone(&saga.id), saga.number);
         self.attempts.0 += 1;
@@ -485,6 +486,7 @@ impl Partition {
         let entry = Entry {
             time: saga.started_at.saturating_add(millis(saga.now)),
             start: saga.start.take(),
+            cause: saga.cause.take(),
             error: saga.abort_error(&records),
             records,
             place,

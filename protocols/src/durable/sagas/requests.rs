@@ -37,9 +37,14 @@ impl Partition {
             id,
             action,
             timeout,
+            cause,
         } = request;
         let deadline = Instant::now() + timeout.min(MAX_SLEEP);
-        let reply = Caller { reply, deadline };
+        let reply = Caller {
+            reply,
+            deadline,
+            cause,
+        };
         self.sweep_at = Some(self.sweep_at.map_or(deadline, |at| at.min(deadline)));
         let has_room = self.has_room(2);
         match action {
@@ -171,7 +176,9 @@ impl Partition {
             match self.decode_input(id, &record) {
                 Ok(_) if !self.has_room(1) => reply.send(Ok(self.overloaded())),
                 Ok(input) => {
-                    on_started(saga.insert(self.create(id, input, record)), &action, reply)
+                    let saga = saga.insert(self.create(id, input, record));
+                    saga.cause = reply.cause;
+                    on_started(saga, &action, reply);
                 }
                 Err(answer) => reply.send(Ok(answer)),
             }
@@ -222,6 +229,7 @@ impl Partition {
                 start: None,
                 records: Vec::new(),
                 error: None,
+                cause: None,
                 place,
             };
             commit.put(self.keys.entry(&id, log.len() as u32), encode(&entry));
@@ -269,17 +277,17 @@ impl Partition {
                 Some(outcome) => SagaState::Finished(outcome),
                 None => SagaState::Active(saga.status()),
             }),
-            Action::Signal(name, value) => serve_signal(saga, &name, value),
+            Action::Signal(name, value) => serve_signal(saga, &name, value, &reply),
             // The timer is delivered again until its effect is durable.
             Action::Wake(_) => Answer::Done,
             _ if outcome.is_some() => return saga.settled.push(reply),
             Action::Cancel if saga.machine.is_irreversible() => Answer::Nothing,
-            Action::Cancel => control(saga, Input::Cancel),
+            Action::Cancel => control(saga, Input::Cancel, &reply),
             Action::Resume => {
                 self.gauges().stuck.lock().remove(&saga.id);
-                control(saga, Input::Resume)
+                control(saga, Input::Resume, &reply)
             }
-            Action::ForceFinish(outcome) => control(saga, Input::ForceFinish(outcome)),
+            Action::ForceFinish(outcome) => control(saga, Input::ForceFinish(outcome), &reply),
             _ => Answer::Nothing,
         };
         saga.answers.push((reply, answer));
@@ -460,14 +468,18 @@ fn on_started(saga: &mut Active, action: &Action, reply: Caller) {
     }
 }
 
-fn control(saga: &mut Active, input: Input<Bytes>) -> Answer {
+fn control(saga: &mut Active, input: Input<Bytes>, caller: &Caller) -> Answer {
     saga.handle(input);
+    // A repeat changes nothing, so it is not the cause of the next write.
+    if !saga.machine.is_durable() {
+        saga.cause = saga.cause.or(caller.cause);
+    }
     Answer::Done
 }
 
-fn serve_signal(saga: &mut Active, name: &str, value: Bytes) -> Answer {
+fn serve_signal(saga: &mut Active, name: &str, value: Bytes, caller: &Caller) -> Answer {
     match check_signal(&saga.definition, name, &value, |step| saga.signal(step)) {
-        Ok(step) => control(saga, Input::Signal(step, value)),
+        Ok(step) => control(saga, Input::Signal(step, value), caller),
         Err(denial) => denial.into(),
     }
 }

@@ -15,6 +15,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use greenroom::trace::TraceParent;
 use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, StepGraph};
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +61,8 @@ pub(super) struct Entry {
     /// The error of the step that has caused an abort in `records`.
     pub(super) error: Option<String>,
     pub(super) place: Place,
+    /// The span that has started, signaled or controlled the saga with this write.
+    pub(super) cause: Option<TraceParent>,
 }
 
 #[derive(Serialize, Deserialize)]

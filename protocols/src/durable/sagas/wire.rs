@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
+use greenroom::trace::TraceParent;
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -21,6 +22,9 @@ pub(in crate::durable) struct SagaRequest {
     pub(super) action: Action,
     /// How long the caller waits for the answer.
     pub(super) timeout: Duration,
+    /// The caller's span.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cause: Option<TraceParent>,
 }
 
 /// The way back to a caller. A reply to another node cannot tell that its caller has given up, and
@@ -28,6 +32,7 @@ pub(in crate::durable) struct SagaRequest {
 pub(super) struct Caller {
     pub(super) reply: Response<Answer>,
     pub(super) deadline: Instant,
+    pub(super) cause: Option<TraceParent>,
 }
 
 impl Caller {

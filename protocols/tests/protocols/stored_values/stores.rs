@@ -86,6 +86,10 @@ impl<T: Payload> DurableEntity for Keeper<T> {
         T::load(command)
     }
 
+    fn describe(_: &Self::Command) -> &'static str {
+        "Command"
+    }
+
     async fn dispatch(
         &mut self,
         command: Option<T>,

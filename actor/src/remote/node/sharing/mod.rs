@@ -91,6 +91,10 @@ impl<C: SharedResource> Actor for UpdateReceiver<C> {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 /// The actor that sends local changes to peers. It is separate from the receiver because sending
@@ -110,6 +114,10 @@ impl<C: SharedResource> Actor for UpdatePublisher<C> {
             self.0.updates.publish(update).await;
         }
         Ok(())
+    }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
     }
 }
 

@@ -101,6 +101,10 @@ impl<C: SharedResource> Actor for PeerWatcher<C> {
         }
         Ok(())
     }
+
+    fn is_traced(_: &Self::Msg) -> bool {
+        false
+    }
 }
 
 impl<C: SharedResource> PeerWatcher<C> {

@@ -21,7 +21,15 @@ const MIN_STRING_LEN: usize = 3;
 
 /// Converts a record of the codec to `{"version", "value"}`. Any other record becomes `{"hex"}`,
 /// with the records of the codec that it contains in `"values"`, and its ASCII text in `"strings"`.
-pub(crate) fn record(bytes: &[u8]) -> Value {
+///
+/// ```
+/// let record = greenroom::codec::encode(2, &[7, 8])?;
+/// let json = greenroom::cluster::admin::record_to_json(&record);
+/// assert_eq!(json["value"].to_string(), "[7,8]");
+/// # Ok::<(), greenroom::codec::CodecError>(())
+/// ```
+#[must_use]
+pub fn record_to_json(bytes: &[u8]) -> Value {
     whole_record(bytes, MAX_LEVELS).unwrap_or_else(|| other_record(bytes, MAX_LEVELS))
 }
 

@@ -1,13 +1,5 @@
-//! An HTTP service with durable counters, a key-value store and locks. The same program runs as one
-//! node or as many: see the guide of `greenroom::cluster` for the configuration keys.
-//!
-//! ```sh
-//! cargo run -p greenroom-service-example --example counter_service
-//! curl -X POST -H 'idempotency-key: 1' localhost:8080/counters/visits
-//! ```
-//!
-//! `api.rs` lists the routes. The node also serves `/healthz`, `/readyz`, `/metrics` and
-//! `/dashboard`. Add `--features dns`, `kubernetes` or `etcd` to use those configuration sections.
+//! A node with durable counters, a key-value store and locks, for the tests of the `greenroom`
+//! command. `api.rs` lists its routes, and `GREENROOM__` variables configure it.
 
 #![allow(
     unreachable_pub,
@@ -17,9 +9,9 @@
 
 mod api;
 mod counter;
+#[path = "../../cli/template/src/prometheus.rs"]
 mod prometheus;
 
-use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, io};
 
@@ -30,7 +22,6 @@ use greenroom::cluster::{Cluster, ClusterError};
 use greenroom::{ShutdownPhase, System};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-use tracing_subscriber::filter::LevelFilter;
 
 use crate::api::{Api, Components};
 use crate::counter::Counter;
@@ -41,22 +32,15 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Serves sharded counters, a key-value store and locks over HTTP.
 #[derive(Parser)]
 struct Args {
-    /// The cluster's TOML file. GREENROOM__ environment variables override it.
-    #[arg(long, env = "COUNTER_CONFIG")]
-    config: Option<PathBuf>,
     /// The HOST:PORT of the HTTP server. Port 0 selects a free port.
-    #[arg(long, env = "COUNTER_HTTP", default_value = "127.0.0.1:8080")]
+    #[arg(long)]
     http: String,
-    /// The most verbose level that is logged to stderr.
-    #[arg(long, env = "COUNTER_LOG", default_value = "info")]
-    log: LevelFilter,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let args = Args::parse();
-    let logs = tracing_subscriber::fmt().with_max_level(args.log);
-    logs.with_writer(io::stderr).init();
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
 
     // The first start waits for the other voters, and a signal must interrupt that too.
     let system = System::new("counters");
@@ -71,17 +55,10 @@ async fn main() -> Result<()> {
 }
 
 async fn start(system: &System, args: Args) -> Result<()> {
-    let builder = args
-        .config
-        .iter()
-        .fold(Cluster::builder(), |builder, path| builder.file(path));
-    let cluster = builder.env(env::vars_os()).start(system).await?;
+    let cluster = Cluster::builder().env(env::vars_os()).start(system).await?;
     // The server starts first, so that probes are answered while the components wait.
     let api = Api::default();
-    let routes = api
-        .routes()
-        .merge(cluster.routes())
-        .merge(cluster.dashboard());
+    let routes = api.routes().merge(cluster.routes());
     serve(
         system,
         &args.http,

@@ -1,12 +1,21 @@
-//! [`TraceParent`]: the sender's span, in a form that can be propagated between nodes.
+//! [`TraceParent`]: a span, in a form that can be stored and sent to other nodes.
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
-
-/// A span identifier in the format of [W3C Trace Context](https://www.w3.org/TR/trace-context/).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct TraceParent {
+/// The IDs of a span, as in [W3C Trace Context](https://www.w3.org/TR/trace-context/). It is
+/// displayed as the value of a `traceparent` header.
+///
+/// ```
+/// use greenroom::trace::TraceParent;
+///
+/// let header = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+/// let parent = TraceParent::parse(header).expect("a valid header");
+/// assert_eq!(parent.span_id(), 0x00f0_67aa_0ba9_02b7);
+/// assert_eq!(parent.to_string(), header);
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "remote", derive(serde::Serialize, serde::Deserialize))]
+pub struct TraceParent {
     /// The 128-bit trace ID, most significant half first.
     trace_id: [u64; 2],
     span_id: u64,
@@ -14,8 +23,37 @@ pub(crate) struct TraceParent {
 }
 
 impl TraceParent {
-    /// Parses the value of a `traceparent` header.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// Creates a context from its parts. The lowest bit of `flags` says that the trace is sampled.
+    #[must_use]
+    pub const fn new(trace_id: u128, span_id: u64, flags: u8) -> Self {
+        Self {
+            trace_id: [(trace_id >> 64) as u64, trace_id as u64],
+            span_id,
+            flags,
+        }
+    }
+
+    /// Returns the ID of the trace.
+    #[must_use]
+    pub const fn trace_id(self) -> u128 {
+        (self.trace_id[0] as u128) << 64 | self.trace_id[1] as u128
+    }
+
+    /// Returns the ID of the span.
+    #[must_use]
+    pub const fn span_id(self) -> u64 {
+        self.span_id
+    }
+
+    /// Returns the trace flags.
+    #[must_use]
+    pub const fn flags(self) -> u8 {
+        self.flags
+    }
+
+    /// Parses the value of a `traceparent` header. Returns `None` unless it is valid for version 0.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
         let parts: Vec<_> = text.split('-').collect();
         let ["00", trace_id, span_id, flags] = parts[..] else {
             return None;

@@ -1,0 +1,232 @@
+// Polls the node and renders its state. All names are inserted as text, never as HTML.
+'use strict';
+
+const POLL_INTERVAL_MS = 1000, TIMEOUT_MS = 10000;
+// The lists of the whole cluster read all shards.
+const DETAILS_INTERVAL_MS = 5000;
+const HISTORY_PAGE = 50;
+const $ = id => document.getElementById(id);
+
+// The token is only in memory, so that no other page of the same origin can read it.
+let token = null, isCluster = false;
+/** The saga and the entity that are shown. */
+let selectedSaga = null, selectedEntity = null;
+/** The time of the previous list of actors, and how many messages each had handled. */
+let previous = { time: 0, handled: new Map() };
+
+function element(tag, properties, ...children) {
+  const node = Object.assign(document.createElement(tag), properties);
+  node.append(...children);
+  return node;
+}
+
+const good = text => element('span', { className: 'good' }, `✓ ${text}`);
+const bad = text => element('span', { className: 'bad' }, `✗ ${text}`);
+
+/** Sets the children of the element `id`. Unchanged ones stay, which preserves a text selection. */
+function show(id, ...children) {
+  const next = $(id).cloneNode();
+  next.append(...children);
+  if (!next.isEqualNode($(id))) $(id).replaceChildren(...next.childNodes);
+}
+
+/** Fills the table `id`. The style sheet hides the section of a table without rows. */
+function table(id, headings, rows) {
+  const row = (tag, cells) => element('tr', {}, ...cells.map(cell => element(tag, {}, cell ?? '')));
+  show(id, ...rows.length ? [row('th', headings), ...rows.map(cells => row('td', cells))] : []);
+}
+
+/** Returns a row for each entry of `object`: its name, followed by the result of `cells`. */
+const rows = (object, cells) => Object.entries(object ?? {}).map(([name, value]) => [name, ...cells(value, name)]);
+
+function renderCluster({ name, node, not_ready, cluster }) {
+  show('title', document.title = `${node} in cluster ${name}`);
+  show('status', not_ready.length ? bad('not ready') : good('ready'));
+  const problems = [...not_ready, ...cluster.unresponsive.map(component => `${component} does not respond`)];
+  show('problems', ...problems.map(problem => element('li', {}, problem)));
+
+  table('members', ['Node', 'State'], rows(cluster.members, state => [state === 'alive' ? good(state) : bad(state)]));
+  // Only logs on the built-in Raft have replicas.
+  table('logs', ['Log', 'Leader', 'Term', 'Applied'], rows(cluster.logs, (leader, log) =>
+    [leader?.node ?? bad('none'), leader?.term, cluster.replicas[log]?.applied_index]));
+  const owners = Object.values(cluster.shards).flat();
+  table('shards', ['Owner', 'Shards', 'Share'], [...new Set(owners)].sort().map(owner => {
+    const count = owners.filter(other => other === owner).length;
+    return [owner ?? bad('unassigned'), count, element('progress', { max: owners.length, value: count })];
+  }));
+  table('singletons', ['Singleton', 'Node'], rows(cluster.singletons, node => [node ?? bad('none')]));
+  table('sagas', ['Name', 'In flight', 'Waiting', 'Completed', 'Compensated', 'Stuck'], rows(cluster.sagas, sagas =>
+    [sagas.in_flight, sagas.waiting, sagas.completed, sagas.compensated, sagas.stuck.length && bad(sagas.stuck.length)]));
+  table('transactions', ['Coordinator', 'Committed', 'Aborted', 'Unknown'], rows(cluster.transactions, counts =>
+    [counts.committed, counts.aborted, counts.unknown]));
+  table('participants', ['Participant', 'In doubt', 'Oldest (s)'], rows(cluster.in_doubt, (count, participant) =>
+    [count, (cluster.in_doubt_max_age_millis[participant] / 1000).toFixed(1)]));
+  const entities = rows(cluster.statistics?.entities, samples => {
+    const value = metric => samples.find(sample => sample.name === `greenroom_entity_${metric}`)?.value;
+    return [value('backlog'), value('backlog_age_seconds'), value('parked') && bad(value('parked'))];
+  });
+  // Only the durable types that this node hosts have a backlog.
+  table('entities', ['Type', 'Backlog', 'Oldest (s)', 'Parked'], entities.filter(([, backlog]) => backlog !== undefined));
+  table('projections', ['Name', 'Remaining', 'Lag (s)', 'Paused shards', 'Failing shards'], rows(cluster.statistics?.projections, samples => {
+    const value = metric => samples.find(sample => sample.name === `greenroom_projection_${metric}`)?.value;
+    return [value('lag'), value('lag_seconds'), value('paused_shards'), value('failing_shards') && bad(value('failing_shards'))];
+  }));
+  table('breakers', ['Pipeline', 'State'], rows(cluster.breakers, state => [state === 'closed' ? good(state) : bad(state)]));
+}
+
+function renderActors({ system, actors, count, cycles, dead_letters }) {
+  if (!isCluster) {
+    show('title', document.title = `System ${system}`);
+    show('status', good('running'));
+  }
+  table('dead-letters', ['Reason', 'Messages'], dead_letters);
+  show('cycles', ...cycles.map(cycle => element('li', {}, `Cycle of asks: ${[...cycle, cycle[0]].join(' → ')}`)));
+  show('actor-count', actors.length < count ? `(${actors.length} of ${count})` : `(${count})`);
+  const time = performance.now(), inCycle = new Set(cycles.flat());
+  const rate = ({ id, handled }) => previous.handled.has(id)
+    ? Math.round((handled - previous.handled.get(id)) * 1000 / (time - previous.time)) : '';
+  table('actors', ['Actor', 'State', 'Queued', 'Per second', 'Handled', 'Restarts', 'Waits for'], actors.map(actor => [
+    '   '.repeat(actor.tree_depth) + (actor.path.split('/').pop() || '/'),
+    actor.state, actor.queued === actor.capacity ? bad(`${actor.queued} (full)`) : actor.queued,
+    rate(actor), actor.handled, actor.restarts,
+    inCycle.has(actor.path) ? bad(`${actor.waits_for} (cycle)`) : actor.waits_for,
+  ]));
+  previous = { time, handled: new Map(actors.map(actor => [actor.id, actor.handled])) };
+}
+
+const clock = ms => new Date(ms).toISOString().replace('T', ' ');
+const sagaState = state => ['stuck', 'suspended', 'retrying', 'compensated'].includes(state) ? bad(state) : state;
+
+/** Returns a button that fills the inputs of `form` and submits it. `show` compares the attribute. */
+function link(text, form, values) {
+  const button = element('button', { type: 'button', className: 'link' }, text);
+  button.dataset.select = JSON.stringify([form, values]);
+  return button;
+}
+
+/** Links an address of the form `type/key` or `saga name/id`. */
+function addressLink(address) {
+  const [, saga, name, key] = address.match(/^(saga )?([^/]*)\/(.*)$/s);
+  return link(address, saga ? 'find-saga' : 'find-entity', [name, key]);
+}
+
+const LISTS = {
+  parked: items => table('parked', ['From', 'To', 'Parked at', 'Error'], items.map(it => [
+    addressLink(it.from), it.timer === null ? addressLink(it.to) : `timer ${it.timer}`, clock(it.parked_at_ms),
+    bad(`after ${it.attempts} attempts: ${it.error}`),
+  ])),
+  projections: items => table('progress', ['Type', 'Name', 'Handled', 'Remaining', 'Lag (s)', 'State'], items.map(it => [
+    it.entity_type, it.name, it.handled, it.remaining, (it.lag_ms / 1000).toFixed(1),
+    it.failing_shards ? bad(it.error) : it.paused_shards ? 'paused' : good('active'),
+  ])),
+  sagas: items => table('unfinished', ['Name', 'ID', 'State', 'Details'], items.map(it =>
+    [it.name, link(it.id, 'find-saga', [it.name, it.id]), sagaState(it.state), it.details])),
+};
+
+async function refreshLists() {
+  const refresh = async ([name, render]) => {
+    try {
+      const { items, warnings } = await load(`v1/${name}`);
+      render(items);
+      return warnings;
+    } catch (error) {
+      return [`the list of ${name} is out of date: ${error.message}`];
+    }
+  };
+  const warnings = await Promise.all(Object.entries(LISTS).map(refresh));
+  show('warnings', ...warnings.flat().map(warning => element('li', {}, warning)));
+}
+
+async function refreshSaga() {
+  const selected = selectedSaga, { name, id } = selected;
+  const timeline = await load(`v1/sagas/${encodeURIComponent(name)}?${new URLSearchParams({ id })}`).catch(error => ({ error }));
+  if (selected !== selectedSaga) return;
+  const { error, state, details, events = [] } = timeline;
+  const remark = events.length ? details : details || 'its history has expired';
+  show('saga-state', ...error ? [bad(error.message)] : [sagaState(state), remark && `: ${remark}`]);
+  table('timeline', ['Time', 'After (s)', 'Event'], events.map(it =>
+    [clock(it.time_ms), ((it.time_ms - events[0].time_ms) / 1000).toFixed(3), it.text]));
+}
+
+async function refreshEntity() {
+  const selected = selectedEntity;
+  const history = await load(`v1/history?${new URLSearchParams(selected)}`).catch(error => ({ error }));
+  if (selected !== selectedEntity) return;
+  const { error, last, events = [] } = history, first = events[0]?.number, end = events.at(-1)?.number;
+  const page = (text, after) => link(text, 'find-entity', [selected.type, selected.key, after]);
+  show('entity-state', ...error ? [bad(error.message)] : !events.length ? ['it has no stored events'] : [
+    `events ${first} to ${end} of ${last} `,
+    first > 1 ? page('earlier', Math.max(0, first - 1 - HISTORY_PAGE)) : '', ' ', end < last ? page('later', end) : '',
+  ]);
+  table('history', ['Time', 'Number', 'Event'], events.map(it => [clock(it.time_ms), it.number, JSON.stringify(it.event.value)]));
+}
+
+/** Keeps the digits of an integer that a number of JavaScript would round. */
+const exactly = (_, value, context) =>
+  Number.isInteger(value) && !Number.isSafeInteger(value) && JSON.rawJSON ? JSON.rawJSON(context.source) : value;
+
+async function load(path, secret = token) {
+  // The page's own URL may hold credentials, which `fetch` rejects.
+  const url = `${location.origin}${location.pathname}/${path}`, isPrivate = path.startsWith('v1/');
+  const headers = isPrivate ? { Authorization: `Bearer ${secret}` } : {};
+  const response = await fetch(url, { headers, cache: 'no-store', signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (response.ok) return JSON.parse(await response.text(), exactly);
+  const body = await response.json().catch(() => ({}));
+  throw new Error(body.error ?? `status ${response.status}`);
+}
+
+const loadActors = () => load(`${token ? 'v1/' : ''}actors?max_children=60`);
+
+async function refresh() {
+  try {
+    const [state, actors] = await Promise.all([load('state'), loadActors()]);
+    isCluster = state !== null;
+    $('details').hidden = !(isCluster && token);
+    if (isCluster) renderCluster(state);
+    renderActors(actors);
+  } catch (error) {
+    show('status', bad(`the node does not respond, so this page is out of date (${error.message})`));
+  }
+}
+
+async function refreshDetails() {
+  if (isCluster && token) await Promise.all([refreshLists(), selectedSaga && refreshSaga(), selectedEntity && refreshEntity()]);
+}
+
+async function repeat(action, interval) {
+  if (!document.hidden) await action();
+  setTimeout(repeat, interval, action, interval);
+}
+
+const SELECT = {
+  'find-saga': ([name, id]) => { selectedSaga = { name, id }; refreshSaga(); },
+  'find-entity': ([type, key, after]) => { selectedEntity = { type, key, ...after === undefined ? {} : { after } }; refreshEntity(); },
+};
+
+addEventListener('click', event => {
+  if (!event.target.dataset?.select) return;
+  const [form, values] = JSON.parse(event.target.dataset.select);
+  $(form).querySelectorAll('input').forEach((input, index) => { input.value = values[index]; });
+  $(form).scrollIntoView({ block: 'nearest' });
+  SELECT[form](values);
+});
+
+addEventListener('submit', async event => {
+  event.preventDefault();
+  const values = [...event.target.querySelectorAll('input')].map(input => input.value);
+  if (event.target.id in SELECT) return SELECT[event.target.id](values);
+  const entered = values[0].trim();
+  try {
+    await load('v1/actors?max_depth=0', entered);
+    token = entered;
+    $('unlock').hidden = true;
+    $('lock').hidden = false;
+    refreshDetails();
+  } catch (error) {
+    show('token-error', `✗ ${error.message}`);
+  }
+});
+
+$('lock').addEventListener('click', () => location.reload());
+repeat(refresh, POLL_INTERVAL_MS);
+repeat(refreshDetails, DETAILS_INTERVAL_MS);

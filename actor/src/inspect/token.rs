@@ -1,0 +1,67 @@
+//! [`AdminToken`]: the secret that reveals keys and payloads (feature `axum`).
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use subtle::ConstantTimeEq;
+use thiserror::Error;
+
+/// 32 random hexadecimal digits have 128 bits. The limit leaves room for a request's other headers.
+const LENGTHS: RangeInclusive<usize> = 32..=1_024;
+
+/// The secret with which an operator sees the keys of entities in the
+/// [dashboard](crate::System::dashboard). It has 32 to 1,024 ASCII characters and no spaces.
+/// Parsing ignores surrounding whitespace, and `Debug` does not print it.
+///
+/// ```
+/// assert!("secret".parse::<greenroom::AdminToken>().is_err());
+/// ```
+#[derive(Clone)]
+pub struct AdminToken(Arc<str>);
+
+/// The error for a text that is not an [`AdminToken`].
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "a token has {} to {} ASCII characters and no spaces; \
+     create a token with `openssl rand -hex 32`",
+    LENGTHS.start(),
+    LENGTHS.end()
+)]
+#[non_exhaustive]
+pub struct InvalidAdminToken;
+
+impl AdminToken {
+    /// Returns whether `headers` have `Authorization: Bearer` with this token. The time that this
+    /// takes does not reveal its characters.
+    #[must_use]
+    pub fn is_in(&self, headers: &HeaderMap) -> bool {
+        let header = headers.get(AUTHORIZATION);
+        let header = header.and_then(|value| value.to_str().ok()?.split_once(' '));
+        header.is_some_and(|(scheme, token)| {
+            scheme.eq_ignore_ascii_case("bearer")
+                && bool::from(token.as_bytes().ct_eq(self.0.as_bytes()))
+        })
+    }
+}
+
+impl FromStr for AdminToken {
+    type Err = InvalidAdminToken;
+
+    fn from_str(text: &str) -> Result<Self, InvalidAdminToken> {
+        let text = text.trim();
+        match LENGTHS.contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            true => Ok(Self(text.into())),
+            false => Err(InvalidAdminToken),
+        }
+    }
+}
+
+impl fmt::Debug for AdminToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AdminToken").finish_non_exhaustive()
+    }
+}

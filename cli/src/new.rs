@@ -1,0 +1,136 @@
+//! `greenroom new`.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use clap::Args;
+use serde_json::json;
+
+use crate::output::Output;
+
+/// The manifest has another name in the template, or Cargo would not package that directory.
+const FILES: [(&str, &str); 13] = [
+    ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
+    ("README.md", include_str!("../template/README.md.in")),
+    (".gitignore", include_str!("../template/gitignore")),
+    ("cluster.toml", include_str!("../template/cluster.toml")),
+    (
+        "three-nodes.toml",
+        include_str!("../template/three-nodes.toml"),
+    ),
+    ("src/api.rs", include_str!("../template/src/api.rs")),
+    ("src/cart.rs", include_str!("../template/src/cart.rs")),
+    ("src/main.rs", include_str!("../template/src/main.rs")),
+    ("src/order.rs", include_str!("../template/src/order.rs")),
+    (
+        "src/popularity.rs",
+        include_str!("../template/src/popularity.rs"),
+    ),
+    (
+        "src/prometheus.rs",
+        include_str!("../template/src/prometheus.rs"),
+    ),
+    ("src/shop.rs", include_str!("../template/src/shop.rs")),
+    ("src/tests.rs", include_str!("../template/src/tests.rs")),
+];
+
+/// The name is also that of the cluster, which is part of the name of a PostgreSQL schema.
+const MAX_NAME_LEN: usize = 32;
+
+/// The directories of Cargo's output, which a program cannot be named after.
+const RESERVED_NAMES: [&str; 4] = ["build", "deps", "examples", "incremental"];
+
+#[derive(Args)]
+pub(crate) struct New {
+    /// The directory to create, whose last component is the name of the service
+    #[arg(value_name = "NAME")]
+    directory: PathBuf,
+    /// The checkout of Greenroom to depend on [default: the one from which this command was built,
+    /// or else the release of the same version]
+    #[arg(long, value_name = "DIRECTORY")]
+    greenroom: Option<PathBuf>,
+}
+
+impl New {
+    pub(crate) fn run(self, output: &Output) -> Result<()> {
+        let (name, dependency) = (self.name()?, self.dependency()?);
+        let directory = self.directory.display();
+        fs::create_dir(&self.directory).with_context(|| {
+            format!("cannot create {directory}; give a new directory in an existing one")
+        })?;
+        if let Err(error) = self.write(name, &dependency) {
+            // A part of the files would keep a repeat from working.
+            let _ = fs::remove_dir_all(&self.directory);
+            return Err(error.context(format!("cannot write to {directory}")));
+        }
+        output.print(
+            &json!({ "name": name, "directory": directory.to_string() }),
+            || {
+                format!(
+                    "created {directory}; run `cargo test` and `cargo run` there, and see README.md"
+                )
+            },
+        )
+    }
+
+    fn name(&self) -> Result<&str> {
+        let name = self.directory.file_name().and_then(|name| name.to_str());
+        let name = name.unwrap_or_default();
+        let is_allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
+        ensure!(
+            name.len() <= MAX_NAME_LEN
+                && name.starts_with(|c: char| c.is_ascii_lowercase())
+                && name.chars().all(is_allowed),
+            "invalid name {name:?}; use up to {MAX_NAME_LEN} lowercase letters, digits, `-` and \
+             `_`, starting with a letter"
+        );
+        ensure!(
+            !RESERVED_NAMES.contains(&name) && !name.starts_with("greenroom"),
+            "the name {name:?} is reserved; choose another one"
+        );
+        Ok(name)
+    }
+
+    /// Returns the key of the manifest that locates Greenroom.
+    fn dependency(&self) -> Result<String> {
+        let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let checkout = self.greenroom.as_ref().unwrap_or(&own);
+        let manifest = fs::read_to_string(checkout.join("Cargo.toml")).unwrap_or_default();
+        if !manifest.lines().any(|line| line == r#"name = "greenroom""#) {
+            let path = checkout.display();
+            ensure!(
+                self.greenroom.is_none(),
+                "{path} is not the root of a checkout of Greenroom"
+            );
+            return Ok(format!("version = {:?}", env!("CARGO_PKG_VERSION")));
+        }
+        // A JSON string is also a TOML string.
+        Ok(format!(
+            "path = {}",
+            serde_json::to_string(&checkout.canonicalize()?)?
+        ))
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "a token must be unpredictable")]
+    fn write(&self, name: &str, dependency: &str) -> Result<()> {
+        fs::create_dir(self.directory.join("src"))?;
+        for (path, text) in FILES {
+            let text = text
+                .replace("@NAME@", name)
+                .replace("@GREENROOM@", dependency);
+            fs::write(self.directory.join(path), text)?;
+        }
+        let mut token = [0; 16];
+        getrandom::fill(&mut token).map_err(|error| anyhow!("cannot create a token: {error}"))?;
+        let mut options = OpenOptions::new();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .open(self.directory.join("admin.token"))?;
+        Ok(writeln!(file, "{:032x}", u128::from_be_bytes(token))?)
+    }
+}

@@ -1,0 +1,86 @@
+//! The shopping cart: one durable entity for each cart ID.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use greenroom::durable::Schedule;
+use greenroom::prelude::*;
+use serde::{Deserialize, Serialize};
+
+const ABANDON_AFTER: Duration = Duration::from_secs(60 * 60);
+
+/// The quantity of each item.
+pub type Items = BTreeMap<String, u32>;
+
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+pub struct Summary {
+    pub items: Items,
+    pub checked_out: bool,
+    pub abandoned: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Event {
+    Added { item: String, quantity: u32 },
+    CheckedOut,
+    Abandoned,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub enum Rejected {
+    CheckedOut,
+    Empty,
+}
+
+pub type Answer = Result<Summary, Rejected>;
+
+pub struct Cart;
+
+#[entity(pub, name = "carts", state = Summary, event = Event)]
+impl Cart {
+    fn apply(cart: &mut Summary, event: &Event) {
+        match event {
+            Event::Added { item, quantity } => {
+                let total = cart.items.entry(item.clone()).or_default();
+                *total = total.saturating_add(*quantity);
+                cart.abandoned = false;
+            }
+            Event::CheckedOut => cart.checked_out = true,
+            Event::Abandoned => cart.abandoned = true,
+        }
+    }
+
+    #[message]
+    fn add(&self, item: String, quantity: u32, ctx: &mut EntityContext<Self>) -> Answer {
+        if ctx.state().checked_out {
+            return Err(Rejected::CheckedOut);
+        }
+        let later = Schedule::after(ABANDON_AFTER);
+        ctx.set_timer("abandon", later).abandon();
+        Ok(ctx.persist(Event::Added { item, quantity }).clone())
+    }
+
+    /// Stores the event, cancels the timer and starts the order, in one atomic commit.
+    #[message]
+    fn checkout(&self, ctx: &mut EntityContext<Self>) -> Answer {
+        if ctx.state().items.is_empty() {
+            return Err(Rejected::Empty);
+        }
+        if !ctx.state().checked_out {
+            ctx.persist(Event::CheckedOut);
+            ctx.cancel_timer("abandon");
+            ctx.start_saga("orders", ctx.key(), &ctx.state().items);
+        }
+        Ok(ctx.state().clone())
+    }
+
+    #[message]
+    fn summary(&self, ctx: &mut EntityContext<Self>) -> Summary {
+        ctx.state().clone()
+    }
+
+    #[message]
+    fn abandon(&self, ctx: &mut EntityContext<Self>) {
+        ctx.persist(Event::Abandoned);
+    }
+}

@@ -1,0 +1,101 @@
+//! A shop with carts and orders. The same program runs as one node or as many.
+
+mod api;
+mod cart;
+mod order;
+mod popularity;
+mod prometheus;
+mod shop;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use clap::Parser;
+use greenroom::ShutdownPhase;
+use greenroom::prelude::*;
+use greenroom::saga::StepError;
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+
+/// How long running requests may take to finish during a shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Serves carts and orders over HTTP.
+#[derive(Parser)]
+struct Args {
+    /// The TOML file, which GREENROOM__ variables override [default: cluster.toml, if any]
+    #[arg(long, env = "SERVICE_CONFIG")]
+    config: Option<PathBuf>,
+    /// The address of the API
+    #[arg(long, env = "SERVICE_HTTP", default_value = "127.0.0.1:8080")]
+    http: String,
+    /// The address of the dashboard, the metrics and the health probes
+    #[arg(long, env = "SERVICE_MONITOR", default_value = "127.0.0.1:9080")]
+    monitor: String,
+}
+
+/// Replace this with a client of your warehouse.
+#[derive(Clone)]
+struct LoggingWarehouse;
+
+impl order::Warehouse for LoggingWarehouse {
+    async fn call(self, action: &str, order: order::Step) -> Result<(), StepError> {
+        tracing::info!(action, order = order.id(), items = ?order.input(), "warehouse");
+        Ok(())
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .init();
+    let system = System::new(env!("CARGO_CRATE_NAME"));
+    // The first start waits for the other voters, and a signal must interrupt that too.
+    tokio::select! {
+        biased;
+        stopped = system.shutdown_on_signal() => Ok(stopped?),
+        Err(error) = start(&system, args) => {
+            system.shutdown().await?;
+            Err(error)
+        }
+    }
+}
+
+async fn start(system: &System, args: Args) -> Result<()> {
+    let (http, monitor) = (bind(&args.http).await?, bind(&args.monitor).await?);
+    let mut builder = Cluster::builder();
+    let default = Some(Path::new("cluster.toml")).filter(|path| path.exists());
+    if let Some(path) = args.config.as_deref().or(default) {
+        builder = builder.file(path);
+    }
+    let cluster = builder.env(std::env::vars_os()).start(system).await?;
+
+    // These routes come first, so that they explain a start that waits.
+    let routes = cluster.health_routes().merge(cluster.dashboard());
+    let routes = routes.merge(prometheus::install(&cluster)?);
+    println!("dashboard: http://{}/dashboard", monitor.local_addr()?);
+    tokio::spawn(axum::serve(monitor, routes).into_future());
+
+    let shop = shop::start(cluster, LoggingWarehouse).await?;
+    println!("API: http://{}", http.local_addr()?);
+    let (close, closing) = oneshot::channel::<()>();
+    let server = axum::serve(http, api::routes(shop));
+    let server = server.with_graceful_shutdown(async { _ = closing.await });
+    let server = tokio::spawn(server.into_future());
+    // Running requests finish before the actors stop.
+    system.on_shutdown(ShutdownPhase::Drain, "http", DRAIN_TIMEOUT, || async {
+        drop(close);
+        _ = server.await;
+    });
+    Ok(())
+}
+
+async fn bind(address: &str) -> Result<TcpListener> {
+    let listener = TcpListener::bind(address).await;
+    listener.with_context(|| format!("cannot bind {address}; change --http or --monitor"))
+}

@@ -1,0 +1,31 @@
+//! The order: a saga that reserves the items, waits for the payment and ships them.
+
+use std::time::Duration;
+
+use greenroom::saga::{SagaDefinition, SagaSignal, StepContext, StepError, StepGraphError};
+
+use crate::cart::Items;
+
+/// The webhook of the payment provider, with the ID of the payment.
+pub const PAID: SagaSignal<String> = SagaSignal::new("paid");
+
+const PAY_WITHIN: Duration = Duration::from_secs(15 * 60);
+
+pub type Step = StepContext<Items>;
+
+/// Another service. A call can be repeated, so it must take effect once for each action and order.
+pub trait Warehouse: Clone + Send + Sync + 'static {
+    fn call(self, action: &str, order: Step) -> impl Future<Output = Result<(), StepError>> + Send;
+}
+
+pub fn definition(warehouse: impl Warehouse) -> Result<SagaDefinition<Items>, StepGraphError> {
+    let call = |action: &'static str| {
+        let warehouse = warehouse.clone();
+        move |order| warehouse.clone().call(action, order)
+    };
+    SagaDefinition::builder("order")
+        .compensatable("reserve", [], call("reserve"), call("release"))
+        .wait_for(PAID, ["reserve"], PAY_WITHIN)
+        .retriable("ship", ["paid"], call("ship"))
+        .build()
+}

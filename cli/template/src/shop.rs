@@ -1,0 +1,27 @@
+//! The components of one node. Both `main` and the simulation start them.
+
+use greenroom::prelude::*;
+use greenroom::saga::Sagas;
+
+use crate::cart::{Cart, Items};
+use crate::order::{self, Warehouse};
+use crate::popularity::{self, Popularity};
+
+#[derive(Clone)]
+pub struct Shop {
+    pub carts: DurableEntities<Cart>,
+    pub orders: Sagas<Items>,
+    pub items: DurableEntities<Popularity>,
+}
+
+pub async fn start(cluster: Cluster, warehouse: impl Warehouse) -> anyhow::Result<Shop> {
+    let order = order::definition(warehouse)?;
+    let shop = Shop {
+        orders: cluster.sagas("orders", order).await?,
+        carts: cluster.durable(|_| Cart).await?,
+        items: cluster.durable(|_| Popularity).await?,
+    };
+    let projection = popularity::projection(shop.items.clone());
+    cluster.project(projection).await?;
+    Ok(shop)
+}

@@ -1,0 +1,75 @@
+//! A test of the cart alone, and a simulation of three nodes under random faults.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom::saga::{Aborted, StepError};
+use greenroom::testkit::{ExternalService, Simulation};
+
+use crate::cart::{Cart, CartCalls, Items, Rejected};
+use crate::order::{PAID, Step, Warehouse};
+use crate::popularity::PopularityCalls;
+use crate::shop;
+
+#[test]
+fn checkout_starts_one_order_and_closes_the_cart() {
+    let ctx = &mut EntityContext::<Cart>::for_test("ann");
+    assert_eq!(Cart.checkout(ctx).unwrap_err(), Rejected::Empty);
+    Cart.add("tea".into(), 2, ctx).unwrap();
+    Cart.checkout(ctx).unwrap();
+    Cart.checkout(ctx).unwrap();
+    let order = ("ann".to_owned(), Items::from([("tea".to_owned(), 2)]));
+    assert_eq!(ctx.take_sagas("orders"), [order]);
+    assert!(!ctx.has_timer("abandon"));
+    let late = Cart.add("tea".into(), 1, ctx);
+    assert_eq!(late.unwrap_err(), Rejected::CheckedOut);
+}
+
+/// A warehouse that records its calls. The simulation delays them, and loses some.
+type FakeWarehouse = ExternalService<BTreeSet<String>>;
+
+impl Warehouse for FakeWarehouse {
+    async fn call(self, action: &str, order: Step) -> Result<(), StepError> {
+        let call = format!("{action} {}", order.id());
+        let recorded = Self::call(&self, |calls| _ = calls.insert(call)).await;
+        recorded.map_err(StepError::unknown)
+    }
+}
+
+#[test]
+fn paid_order_ships_and_unpaid_one_is_released_under_random_faults() {
+    let warehouse = FakeWarehouse::new("warehouse");
+    let client = warehouse.clone();
+    let simulation = Simulation::new(3, move |cluster| shop::start(cluster, client.clone()));
+    // For more seeds: GREENROOM_SEEDS=100 cargo test
+    simulation.service(&warehouse).run(0..2, async |sim| {
+        let customers = async {
+            for cart in ["ann", "bob"] {
+                for request in ["1", "2", "3"] {
+                    let add = async |shop: &shop::Shop| {
+                        let add = shop.carts.get(cart).add("tea".into(), 1);
+                        add.request_id(request).await
+                    };
+                    sim.retry(add).await.unwrap();
+                    tokio::time::sleep(Duration::from_millis(500)).await;
+                }
+                let checkout = sim.retry(async |shop| shop.carts.get(cart).checkout().await);
+                assert_eq!(checkout.await.unwrap().items["tea"], 3);
+            }
+            let pay = async |shop: &shop::Shop| shop.orders.signal("ann", PAID, "1".into()).await;
+            sim.retry(pay).await;
+        };
+        tokio::join!(biased; sim.inject_random_faults(Duration::from_secs(5)), customers);
+        sim.settle().await;
+
+        let shop = sim.node(0).await;
+        assert_eq!(shop.orders.result("ann").await.unwrap(), Ok(()));
+        sim.fast_forward(Duration::from_secs(16 * 60)).await;
+        let unpaid = shop.orders.result("bob").await.unwrap();
+        assert_eq!(unpaid, Err(Aborted::TimedOut("paid".into())));
+        let calls = ["release bob", "reserve ann", "reserve bob", "ship ann"];
+        assert_eq!(warehouse.inspect(|it| Vec::from_iter(it.clone())), calls);
+        assert_eq!(shop.items.get("tea").total().await.unwrap(), 6);
+    });
+}

@@ -1,0 +1,72 @@
+//! The errors of entities and sagas as HTTP responses (feature `axum`).
+
+use std::error::Error;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+
+use crate::durable::CommandError;
+use crate::saga::SagaError;
+
+/// The cause of a server error is only logged, because it can name hosts and other users' keys.
+fn respond(status: StatusCode, error: &dyn Error) -> Response {
+    if status.is_client_error() {
+        return (status, error.to_string()).into_response();
+    }
+    tracing::debug!(%status, %error, "an HTTP request failed");
+    (status, status.canonical_reason().unwrap_or_default()).into_response()
+}
+
+/// Converts a failed command to a response (feature `axum`), so that a handler can use `?`.
+///
+/// | Error | Status |
+/// | --- | --- |
+/// | `Invalid` | 400 |
+/// | `Conflict` | 422 |
+/// | `Overloaded`, `Unavailable` | 503; the command had no effect |
+/// | `Unknown` | 504; repeating it is safe only with a request ID |
+/// | Any other | 500 |
+///
+/// Only a 4xx response has the text of the error. The others are logged at level `DEBUG`.
+impl IntoResponse for CommandError {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::Invalid(_) => StatusCode::BAD_REQUEST,
+            Self::Conflict => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Overloaded(_) | Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
+            Self::Failed(_) | Self::Response(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        respond(status, &self)
+    }
+}
+
+/// Converts a failed request for a saga to a response (feature `axum`), so that a handler can use
+/// `?`.
+///
+/// | Error | Status |
+/// | --- | --- |
+/// | `Input` | 400 |
+/// | `NotFound` | 404 |
+/// | `DuplicateId`, `SignalConflict` | 409 |
+/// | `SignalTimedOut`, `Finished` | 410 |
+/// | `Overloaded`, `Unavailable`, `Stopped`, `Suspended` | 503; repeating the request is safe |
+/// | Any other | 500 |
+///
+/// Only a 4xx response has the text of the error. The others are logged at level `DEBUG`.
+impl IntoResponse for SagaError {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::Input(_) => StatusCode::BAD_REQUEST,
+            Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::DuplicateId | Self::SignalConflict => StatusCode::CONFLICT,
+            Self::SignalTimedOut | Self::Finished => StatusCode::GONE,
+            Self::Overloaded { .. }
+            | Self::Unavailable(_)
+            | Self::Stopped
+            | Self::Suspended { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        respond(status, &self)
+    }
+}
