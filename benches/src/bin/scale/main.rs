@@ -11,6 +11,7 @@ mod node;
 mod process;
 mod projection;
 mod report;
+mod restate;
 mod sagas;
 mod scale_out;
 mod storage;
@@ -46,6 +47,8 @@ enum Command {
     CatchUp(catch_up::Options),
     /// CPU time per saga, and the memory of a node with many waiting ones.
     Sagas(sagas::Options),
+    /// The throughput of a counter and of a saga over HTTP, against Restate.
+    Restate(restate::Options),
     /// Draws the saved results of `storage` and `nodes`.
     Charts {
         /// The directory with the results.
@@ -67,6 +70,7 @@ fn main() -> Result<(), BoxError> {
         Command::Projection(options) => ("projection", projection::run(&options)?),
         Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
         Command::Sagas(options) => ("sagas", sagas::run(&options)?),
+        Command::Restate(options) => ("restate", restate::run(&options)?),
         Command::Charts { results, output } => return chart::write(&results, &output),
         Command::Serve { config } => return node::serve(config),
     };

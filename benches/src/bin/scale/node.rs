@@ -14,6 +14,7 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::ledger::Ledger;
 use crate::load::{self, Load, Running};
 use crate::projection::Observer;
+use crate::restate;
 use crate::sagas::{Work, Workload};
 use crate::usage::{self, Usage};
 
@@ -43,6 +44,8 @@ pub enum Request {
     },
     /// Works on the sagas with these numbers with this many callers. Returns how many then wait.
     Sagas(Work, Range<u64>, usize),
+    /// Serves the ledgers and the sagas of four steps over HTTP, and returns the port.
+    ServeHttp,
 }
 
 struct Node {
@@ -114,6 +117,10 @@ impl Node {
                     empty => empty.insert(Workload::start(cluster).await?),
                 };
                 json!(sagas.run(cluster, (work, numbers, callers)).await?)
+            }
+            Request::ServeHttp => {
+                let [four_steps, _] = Workload::start(cluster).await?.0;
+                json!(restate::serve(ledgers, four_steps).await?)
             }
             Request::Lag { numbers, rate } => {
                 json!(self.observer.lag(ledgers, numbers, rate).await?)

@@ -81,7 +81,7 @@ fn measure_cost(options: &Options) -> Result<Row, BoxError> {
 }
 
 /// The sagas of a node: four steps that complete at once, and one step and a wait for a signal.
-pub struct Workload([Sagas<String>; 2]);
+pub struct Workload(pub [Sagas<String>; 2]);
 
 impl Workload {
     pub async fn start(cluster: &Cluster) -> Result<Self, BoxError> {

@@ -1,0 +1,22 @@
+// Restate's side of `scale restate`. Its argument is the port on which the server calls it.
+const { object, serve, workflow } = require('@restatedev/restate-sdk');
+
+const entries = async ctx => (await ctx.get('entries')) ?? 0;
+
+async function append(ctx) {
+  const count = (await entries(ctx)) + 1;
+  ctx.set('entries', count);
+  return count;
+}
+
+async function run(ctx) {
+  for (const step of 'abcd') await ctx.run(step, () => {});
+}
+
+serve({
+  port: Number(process.argv[2]),
+  services: [
+    object({ name: 'counter', handlers: { append, entries } }),
+    workflow({ name: 'saga', handlers: { run } }),
+  ],
+});
