@@ -84,3 +84,17 @@ impl Cart {
         ctx.persist(Event::Abandoned);
     }
 }
+
+#[test]
+fn checkout_starts_one_order_and_closes_the_cart() {
+    let ctx = &mut EntityContext::<Cart>::for_test("ann");
+    assert_eq!(Cart.checkout(ctx).unwrap_err(), Rejected::Empty);
+    Cart.add("tea".into(), 2, ctx).unwrap();
+    Cart.checkout(ctx).unwrap();
+    Cart.checkout(ctx).unwrap();
+    let order = ("ann".to_owned(), Items::from([("tea".to_owned(), 2)]));
+    assert_eq!(ctx.take_sagas("orders"), [order]);
+    assert!(!ctx.has_timer("abandon"));
+    let late = Cart.add("tea".into(), 1, ctx);
+    assert_eq!(late.unwrap_err(), Rejected::CheckedOut);
+}

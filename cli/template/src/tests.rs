@@ -1,30 +1,15 @@
-//! A test of the cart alone, and a simulation of three nodes under random faults.
+//! A simulation of the shop on three nodes, under random faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use greenroom::prelude::*;
 use greenroom::saga::{Aborted, StepError};
 use greenroom::testkit::{ExternalService, Simulation};
 
-use crate::cart::{Cart, CartCalls, Items, Rejected};
+use crate::cart::CartCalls;
 use crate::order::{PAID, Step, Warehouse};
 use crate::popularity::PopularityCalls;
 use crate::shop;
-
-#[test]
-fn checkout_starts_one_order_and_closes_the_cart() {
-    let ctx = &mut EntityContext::<Cart>::for_test("ann");
-    assert_eq!(Cart.checkout(ctx).unwrap_err(), Rejected::Empty);
-    Cart.add("tea".into(), 2, ctx).unwrap();
-    Cart.checkout(ctx).unwrap();
-    Cart.checkout(ctx).unwrap();
-    let order = ("ann".to_owned(), Items::from([("tea".to_owned(), 2)]));
-    assert_eq!(ctx.take_sagas("orders"), [order]);
-    assert!(!ctx.has_timer("abandon"));
-    let late = Cart.add("tea".into(), 1, ctx);
-    assert_eq!(late.unwrap_err(), Rejected::CheckedOut);
-}
 
 /// A warehouse that records its calls. The simulation delays them, and loses some.
 type FakeWarehouse = ExternalService<BTreeSet<String>>;
