@@ -81,13 +81,14 @@ function renderActors({ system, actors, count, cycles, dead_letters }) {
   }
   table('dead-letters', ['Reason', 'Messages'], dead_letters);
   show('cycles', ...cycles.map(cycle => element('li', {}, `Cycle of asks: ${[...cycle, cycle[0]].join(' → ')}`)));
-  show('actor-count', actors.length < count ? `(${actors.length} of ${count})` : `(${count})`);
+  show('actor-count', actors.length < count ? `(${actors.length} of ${count}; of many children, those that are stuck, restart or handle the most)` : `(${count})`);
   const time = performance.now(), inCycle = new Set(cycles.flat());
   const rate = ({ id, handled }) => previous.handled.has(id)
     ? Math.round((handled - previous.handled.get(id)) * 1000 / (time - previous.time)) : '';
   table('actors', ['Actor', 'State', 'Queued', 'Per second', 'Handled', 'Restarts', 'Waits for'], actors.map(actor => [
     '   '.repeat(actor.tree_depth) + (actor.path.split('/').pop() || '/'),
-    actor.state, actor.queued === actor.capacity ? bad(`${actor.queued} (full)`) : actor.queued,
+    actor.is_handling && actor.state === 'running' ? 'handling' : actor.state,
+    actor.queued === actor.capacity ? bad(`${actor.queued} (full)`) : actor.queued,
     rate(actor), actor.handled, actor.restarts,
     inCycle.has(actor.path) ? bad(`${actor.waits_for} (cycle)`) : actor.waits_for,
   ]));
@@ -95,7 +96,7 @@ function renderActors({ system, actors, count, cycles, dead_letters }) {
 }
 
 const clock = ms => new Date(ms).toISOString().replace('T', ' ');
-const sagaState = state => ['stuck', 'suspended', 'retrying', 'compensated'].includes(state) ? bad(state) : state;
+const sagaState = state => ['stuck', 'suspended', 'retrying', 'compensating', 'compensated'].includes(state) ? bad(state) : state;
 
 /** Returns a button that fills the inputs of `form` and submits it. `show` compares the attribute. */
 function link(text, form, values) {
@@ -142,7 +143,7 @@ async function refreshSaga() {
   const timeline = await load(`v1/sagas/${encodeURIComponent(name)}?${new URLSearchParams({ id })}`).catch(error => ({ error }));
   if (selected !== selectedSaga) return;
   const { error, state, details, events = [] } = timeline;
-  const remark = events.length ? details : details || 'its history has expired';
+  const remark = events.length ? details : details || 'its history is not available';
   show('saga-state', ...error ? [bad(error.message)] : [sagaState(state), remark && `: ${remark}`]);
   table('timeline', ['Time', 'After (s)', 'Event'], events.map(it =>
     [clock(it.time_ms), ((it.time_ms - events[0].time_ms) / 1000).toFixed(3), it.text]));

@@ -23,9 +23,9 @@ pub(crate) struct Actors {
     /// Omit actors that are more than this many levels below the root
     #[arg(long, value_name = "LEVELS")]
     max_depth: Option<u32>,
-    /// List only this many idle children of each actor, and as many busy ones
-    #[arg(long, value_name = "COUNT")]
-    max_children: Option<u32>,
+    /// List only this many children of each actor: those that are stuck, restart or handle the most
+    #[arg(long, value_name = "COUNT", default_value_t = 100)]
+    max_children: u32,
 }
 
 #[derive(Deserialize)]
@@ -41,6 +41,7 @@ struct ActorRow {
     id: u64,
     path: String,
     state: String,
+    is_handling: bool,
     queued: usize,
     per_second: Option<u64>,
     handled: u64,
@@ -51,7 +52,7 @@ struct ActorRow {
 impl Actors {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
         let [depth, children] =
-            [self.max_depth, self.max_children].map(|limit| limit.unwrap_or(u32::MAX).to_string());
+            [self.max_depth.unwrap_or(u32::MAX), self.max_children].map(|it| it.to_string());
         let query = [("max_depth", &*depth), ("max_children", &*children)];
         let (client, path) = (
             connection.client()?,
@@ -97,7 +98,10 @@ fn show(list: ActorList) -> String {
     let rows = list.actors.into_iter().map(|actor| {
         [
             actor.path,
-            actor.state,
+            match actor.is_handling && actor.state == "running" {
+                true => "handling".to_owned(),
+                false => actor.state,
+            },
             actor.queued.to_string(),
             or_dash(actor.per_second),
             actor.handled.to_string(),

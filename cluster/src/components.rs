@@ -543,6 +543,7 @@ impl Cluster {
         Ok(runtime)
     }
 
+    #[cfg(feature = "testkit")]
     pub(crate) fn started_entity_runtime(&self) -> Option<EntityRuntime> {
         self.0.entity_runtime.get().cloned()
     }

@@ -179,10 +179,7 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
         .messages
         .iter()
         .map(|it| call_method(actor, it, &command));
-    let names = actor.messages.iter().map(|Message { cfgs, variant, .. }| {
-        let text = variant.to_string();
-        quote!(#(#cfgs)* #command::#variant { .. } => #text,)
-    });
+    let names = actor.messages.iter().map(|it| name_arm(it, &command));
     let command_doc = format!("The commands of `{type_name}`.");
     let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
     quote_spanned! {actor.span()=>
@@ -222,6 +219,11 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
         #[automatically_derived]
         impl<T: ::greenroom::durable::CommandTarget<#self_type>> #calls for T {}
     }
+}
+
+fn name_arm(Message { cfgs, variant, .. }: &Message, command: &Ident) -> TokenStream {
+    let text = variant.to_string();
+    quote!(#(#cfgs)* #command::#variant { .. } => #text,)
 }
 
 fn variant(message: &Message) -> TokenStream {

@@ -1,5 +1,6 @@
 //! An HTTP endpoint for inspecting a system (feature `axum`).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ struct ActorRow {
     shed: u64,
     busy_ms: f64,
     queue_wait_ms: Option<f64>,
+    is_handling: bool,
     waits_for: Option<String>,
 }
 
@@ -63,6 +65,7 @@ impl ActorRow {
             shed: actor.shed,
             busy_ms: ms(actor.busy_time),
             queue_wait_ms: actor.queue_wait.map(ms),
+            is_handling: actor.is_handling,
             waits_for: actor.waits_for.as_ref().map(|path| paths.show(path)),
         }
     }
@@ -113,8 +116,9 @@ impl System {
     /// query parameters filter the list:
     ///
     /// - `?max_depth=2` omits actors more than 2 levels below the root.
-    /// - `?max_children=30` lists only the first 30 children of each actor, and as many others that
-    ///   have queued messages or wait for a reply. This is useful when there are many entities.
+    /// - `?max_children=30` lists only 30 children of each actor, which is useful when there are
+    ///   many entities. It prefers those that wait for a reply, have queued messages, are handling
+    ///   one, have restarted, or have handled the most, in that order.
     ///
     /// An entity is shown as `#ID` instead of by its key. Each request visits every actor, so poll
     /// at most every few seconds.
@@ -149,30 +153,40 @@ impl ActorsQuery {
     fn select<'a>(&self, snapshot: &'a Snapshot) -> Vec<&'a ActorInfo> {
         let max_depth = self.max_depth.unwrap_or(usize::MAX);
         let max_children = self.max_children.unwrap_or(usize::MAX);
-        // For each listed ancestor of the current actor, its numbers of idle and of busy children.
-        let mut children = Vec::<[usize; 2]>::new();
-        let is_listed = |actor: &&ActorInfo| {
-            if actor.tree_depth > children.len().min(max_depth) {
-                return false;
+        let (mut ancestors, mut children) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (index, actor) in snapshot.actors.iter().enumerate() {
+            ancestors.truncate(actor.tree_depth);
+            if let Some(parent) = ancestors.last().filter(|_| actor.tree_depth <= max_depth) {
+                children.entry(*parent).or_default().push(index);
             }
-            children.truncate(actor.tree_depth);
-            if let Some(siblings) = children.last_mut() {
-                let is_busy = actor.mailbox_len > 0 || actor.waits_for.is_some();
-                siblings[usize::from(is_busy)] += 1;
-                if siblings[usize::from(is_busy)] > max_children {
-                    return false;
-                }
+            ancestors.push(index);
+        }
+        let (mut listed, mut stack) = (Vec::new(), vec![0]);
+        while let Some(parent) = stack.pop().filter(|_| listed.len() < MAX_ACTORS) {
+            listed.push(&snapshot.actors[parent]);
+            let mut children = children.remove(&parent).unwrap_or_default();
+            if children.len() > max_children {
+                let order = |it: &usize| (Reverse(interest(&snapshot.actors[*it])), *it);
+                children.select_nth_unstable_by_key(max_children, order);
+                children.truncate(max_children);
+                children.sort_unstable();
             }
-            children.push([0; 2]);
-            true
-        };
-        snapshot
-            .actors
-            .iter()
-            .filter(is_listed)
-            .take(MAX_ACTORS)
-            .collect()
+            stack.extend(children.into_iter().rev());
+        }
+        listed
     }
+}
+
+/// Ranks an actor by how likely it is to explain a stuck request.
+fn interest(actor: &ActorInfo) -> impl Ord + use<> {
+    let waits = actor.waits_for.is_some();
+    (
+        waits,
+        actor.mailbox_len,
+        actor.is_handling,
+        actor.restarts,
+        actor.handled,
+    )
 }
 
 fn list_actors(system: &System, query: &ActorsQuery, shows_keys: bool) -> ActorsResponse {

@@ -25,6 +25,8 @@ pub struct ActorInfo {
     pub is_entity: bool,
     /// The actor's current state.
     pub state: ActorState,
+    /// Whether the actor is handling a message, even if its handler is suspended.
+    pub is_handling: bool,
     /// The number of queued messages. The actor may hold up to 256 more in a dequeued batch.
     pub mailbox_len: usize,
     /// The mailbox capacity in messages, or `usize::MAX` if the mailbox is unbounded.
@@ -180,6 +182,7 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
         } else {
             stats.state()
         },
+        is_handling: stats.is_active(),
         mailbox_len,
         mailbox_capacity,
         shed: cell.shed_count(),

@@ -584,7 +584,11 @@ impl<'a> Lifecycle<'a> {
             | Exit::Killed
             | Exit::Halted { .. } => (HandlerStatus::Killed, DeadLetterReason::Killed),
         };
-        self.core.current.span = None;
+        if let (Some(span), HandlerStatus::Failed(failure)) =
+            (self.core.current.span.take(), &status)
+        {
+            span.record("otel.status_description", tracing::field::display(failure));
+        }
         let Some(variant) = self.core.current.variant.take() else {
             return;
         };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tracing::field::Empty;
 use tracing::{Span, info_span};
 
 use super::cell_header::CellHeader;
@@ -25,7 +26,7 @@ pub(crate) fn message_span(
         _ => None,
     };
     let actor = header.path();
-    let span = info_span!(parent: parent, "message", %actor, variant, otel.name = variant);
+    let span = info_span!(parent: parent, "message", %actor, variant, otel.name = variant, otel.status_description = Empty);
     match (cause, is_ask) {
         (Some(Cause::Local(sender)), false) => drop(span.follows_from(sender)),
         (Some(Cause::Detached(sender)), false) => tracer.add_link(&span, Some(*sender)),

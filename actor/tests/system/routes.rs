@@ -37,6 +37,12 @@ impl Player {
     async fn pass(&mut self, next: Vec<ActorRef<PlayerMsg>>) -> bool {
         next[0].pass(next[1..].to_vec()).await.is_ok()
     }
+
+    #[message]
+    async fn rest(&mut self, seconds: u64) {
+        assert!(seconds < 100, "it is too long");
+        tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
+    }
 }
 
 async fn get(system: &System, path: &str) -> (StatusCode, String) {
@@ -100,14 +106,17 @@ async fn dashboard_shows_a_cycle_among_many_entities_and_keys_only_with_the_toke
     let players = system.entities("players", |_: &String| Player).await;
     let players = players.expect("entities start");
     let player = |key: &str| players.get(&format!("secret-{key}")).expect("a valid key");
-    let idle = ["1", "2", "3", "4"].map(player);
+    drop(["1", "2", "3", "4"].map(player));
+    for (key, seconds) in [("busy", 0), ("hung", 60), ("restarted", 100)] {
+        player(key).rest(seconds).await.expect("tell succeeds");
+    }
     let [before, a, b] = ["before", "a", "b"].map(player);
     tokio::spawn(async move { before.pass(vec![a.clone(), b, a]).await });
     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
 
     let routes = system.dashboard(Some(TOKEN.parse().expect("a valid token")));
     let list = async |path: &str, token| {
-        let (_, body) = send(routes.clone(), &format!("{path}?max_children=3"), token).await;
+        let (_, body) = send(routes.clone(), &format!("{path}?max_children=6"), token).await;
         let list: Value = serde_json::from_str(&body).expect("JSON");
         assert_eq!(body.contains("secret"), token == TOKEN, "{body}");
         list
@@ -116,8 +125,14 @@ async fn dashboard_shows_a_cycle_among_many_entities_and_keys_only_with_the_toke
     let cycle = ["a", "b"].map(|key| format!("/user/players/secret-{key}"));
     assert_eq!(with_keys["cycles"], json!([cycle]));
     let actors = with_keys["actors"].as_array().expect("an array");
-    // The root, the supervisor, all but one of the idle players, and the three that wait.
-    assert_eq!(actors.len(), 2 + (idle.len() - 1) + 3);
+    let key = |row: &Value| {
+        row["path"]
+            .as_str()
+            .and_then(|it| Some(it.split_once('-')?.1.to_owned()))
+    };
+    let keys: Vec<_> = actors.iter().filter_map(key).collect();
+    assert_eq!(keys, ["busy", "hung", "restarted", "before", "a", "b"]);
+    assert_eq!([2, 3].map(|row| &actors[row]["is_handling"]), [false, true]);
     let cycle = [6, 7].map(|row| format!("/user/players/#{}", actors[row]["id"]));
     assert_eq!(
         list("/dashboard/actors", "").await["cycles"],

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Result;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use greenroom::saga::SagaState;
+use greenroom::saga::{SagaError, SagaState};
 use serde::Deserialize;
 
 use crate::cart::{Answer, CartCalls, Summary};
@@ -66,13 +66,31 @@ async fn summary(State(shop): State<Shop>, Path(cart): Path<String>) -> Result<J
 }
 
 async fn status(State(shop): State<Shop>, Path(order): Path<String>) -> Result<Json<SagaState>> {
-    let state = shop.orders.status(order).await?;
-    Ok(Json(state.ok_or(StatusCode::NOT_FOUND)?))
+    match shop.orders.status(&order).await? {
+        Some(state) => Ok(Json(state)),
+        None => missing(&shop, &order).await,
+    }
 }
 
 /// The payment provider's webhook. Verify its signature here before you take real payments.
 async fn paid(State(shop): State<Shop>, Path(order): Path<String>, payment: String) -> Result<()> {
-    Ok(shop.orders.signal(order, PAID, payment).await?)
+    match shop.orders.signal(&order, PAID, payment).await {
+        Err(SagaError::NotFound(_)) => missing(&shop, &order).await,
+        result => Ok(result?),
+    }
+}
+
+/// An order starts a moment after its checkout, or seconds later if a node fails. A client must
+/// repeat its request meanwhile, so it gets 503.
+async fn missing<T>(shop: &Shop, order: &str) -> Result<T> {
+    Err(match shop.carts.get(order).summary().await?.checked_out {
+        true => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the order is starting, or has expired",
+        )
+            .into(),
+        false => (StatusCode::NOT_FOUND, "there is no such order").into(),
+    })
 }
 
 async fn popularity(State(shop): State<Shop>, Path(item): Path<String>) -> Result<Json<u64>> {

@@ -86,6 +86,7 @@ impl Node {
             let request = client.request(method.parse().expect("a method"), url);
             let request = request.header("content-type", "application/json");
             let response = send(request.header("idempotency-key", "1").body(body.to_owned())).await;
+            assert!(response.0 != 404 || status == 404, "{path} is not found");
             response.0 == status && response.1.contains(text)
         };
         eventually(
@@ -111,14 +112,14 @@ async fn order_across_a_crash(project: &Path, mut first: Node, next: impl FnOnce
 
     let node = next();
     for (request, status, text) in [
+        ("GET /orders/ann", 200, r#""step":"paid""#),
         (&*add(2), 200, r#""tea":2"#),
         (&add(3), 422, "request ID"),
         (&add(0), 400, "quantity"),
-        ("GET /orders/ann", 200, r#""step":"paid""#),
         ("POST /orders/ann/paid payment-1", 200, ""),
         ("GET /orders/ann", 200, "Completed"),
         ("POST /orders/ann/paid payment-2", 409, "another value"),
-        ("POST /orders/bob/paid payment-3", 404, "no saga"),
+        ("POST /orders/bob/paid payment-3", 404, "no such order"),
         ("GET /items/tea", 200, "2"),
     ] {
         node.expect(request, status, text).await;

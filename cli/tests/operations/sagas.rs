@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, StepConfig, StepError};
+use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, SagaState, StepConfig, StepError};
 
 use crate::in_process;
 use crate::rig::{assert_contains, eventually};
@@ -66,6 +66,8 @@ async fn sagas_are_controlled_through_a_node_that_does_not_run_them() {
         lists("cannot compensate hotel").await
     })
     .await;
+    let status = trips.status("ann/1&2").await.unwrap();
+    assert!(matches!(status, Some(SagaState::Active(it)) if it.is_compensating));
     let timeline = cli.ok("sagas show trips ann/1&2").await;
     let parts = [
         "hotel started",

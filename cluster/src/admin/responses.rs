@@ -117,7 +117,7 @@ pub struct UnfinishedSaga {
     pub name: String,
     /// The ID of the saga.
     pub id: String,
-    /// `running`, `retrying`, `waiting`, `stuck` or `suspended`.
+    /// `running`, `retrying`, `waiting`, `compensating`, `stuck` or `suspended`.
     pub state: String,
     /// The reason for that state in one line, which summarizes the following fields.
     pub details: String,

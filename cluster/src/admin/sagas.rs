@@ -137,6 +137,8 @@ fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) 
             format!("cannot compensate {}", saga.failed_compensations.join(", ")),
         );
         "stuck"
+    } else if saga.is_compensating {
+        "compensating"
     } else if !saga.failing.is_empty() {
         "retrying"
     } else if !saga.waiting.is_empty() {

@@ -134,7 +134,7 @@ impl Backend {
         };
         let journal = database
             .journals
-            .journal(&format!("greenroom/sagas/{name}/0"));
+            .journal(format!("greenroom/sagas/{name}/0"));
         let refusal = ClusterError::config(database.key, super::storage::OLD_SAGAS);
         let mut check = Box::pin(async move {
             let read = || journal.read(super::storage::OWNER_KEYSPACE, 1..=1);

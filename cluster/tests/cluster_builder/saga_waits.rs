@@ -317,14 +317,22 @@ fn saga_that_wakes_without_its_definition_is_suspended_until_that_returns() {
         cluster.sagas("orders", order).await.unwrap()
     };
     simulation(1, setup).run(0..1, async |sim| {
-        sim.node(0).await.start("a", 0).await.unwrap();
-        sleep(SECOND).await;
+        for id in ["a", "b"] {
+            sim.node(0).await.start(id, 0).await.unwrap();
+            sleep(SECOND).await;
+        }
         for is_old in [true, false] {
             *is_rolled_back.lock() = is_old;
             sim.inject_for(Crash(0), SECOND).await;
+            if is_old {
+                let paid = sim.node(0).await.signal("b", PAID, 1).await;
+                assert!(matches!(paid, Err(SagaError::Suspended { .. })));
+                let info = sim.cluster(0).await.inspect().await;
+                assert_eq!(info.sagas["orders"].stuck, ["b"]);
+            }
             sleep(timeout).await;
             let info = sim.cluster(0).await.inspect().await;
-            assert_eq!(info.sagas["orders"].stuck.len(), usize::from(is_old));
+            assert_eq!(info.sagas["orders"].stuck.len(), 2 * usize::from(is_old));
             for number in (0..100).filter(|_| is_old) {
                 let result = sim.node(0).await.run(number.to_string(), 0).await;
                 assert_eq!(result.unwrap(), Ok(0));
@@ -423,5 +431,7 @@ fn operator_is_told_of_the_effect_of_a_request_that_had_to_be_repeated() {
         assert!(started.elapsed() < 3 * SECOND);
         sim.settle().await;
         assert!(!force().await.unwrap());
+        let error = orders.result("forced").await.unwrap_err();
+        assert_contains(&error.to_string(), &["`force_finish` skipped"]);
     });
 }

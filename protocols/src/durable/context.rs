@@ -17,6 +17,7 @@ use super::client::{CommandError, EntityRef, key_text};
 use super::entity::{CommandTarget, DurableEntity, NoEvents};
 use super::host::Host;
 use super::records::{Address, Body, Destination, Position, Timer};
+use super::sagas::{check_id, check_size, max_value_size};
 use super::schedule::{Schedule, Tick, system_time, unix_millis};
 use super::shard::Ownership;
 
@@ -62,6 +63,25 @@ pub(super) struct Changes {
     /// The timers that are set or cancelled, in order and each once.
     pub(super) timers: Vec<(String, Option<Body>)>,
     pub(super) error: Option<Failure>,
+}
+
+impl Scope {
+    fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
+        const INPUT: &str = "the input of a saga";
+        let store = self.host.as_ref().map(|it| &it.0.runtime.0.store);
+        let limit = store.map_or(usize::MAX, |it| max_value_size(it.max_write_size()));
+        let body = || {
+            let input = input.map_err(|error| error.in_record(INPUT))?;
+            check_id(id)?;
+            check_size(INPUT, input.len(), limit)?;
+            Ok::<_, CodecError>(Body(input.into(), None, None))
+        };
+        let (to, mut changes) = (Destination::Sagas(name.into()), self.changes.lock());
+        match body() {
+            Ok(body) => changes.messages.push((Address(to, id.into()), body)),
+            Err(error) => changes.fail(error),
+        }
+    }
 }
 
 impl Changes {
@@ -216,16 +236,10 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
     /// [sagas](crate::saga::Sagas) `name` that this node has started. `input` must have their type.
+    /// The command fails if `id` or `input` exceeds the [limits](crate::saga#limitations).
     pub fn start_saga<I: Serialize + DeserializeOwned>(&self, name: &str, id: &str, input: &I) {
         let input = codec::encode(SAGA_INPUT_VERSION, input);
-        let mut changes = self.scope.changes.lock();
-        match input {
-            Ok(input) => {
-                let to = Address(Destination::Sagas(name.into()), id.into());
-                changes.messages.push((to, Body(input.into(), None, None)));
-            }
-            Err(error) => changes.fail(error.in_record("the input of a saga")),
-        }
+        self.scope.start_saga(name, id, input);
     }
 
     /// Returns a reference to the entity `key` of type `T`, to read from it.

@@ -110,6 +110,8 @@ pub struct SagasInfo {
     /// The number of requests and timers that were refused because of
     /// [`max_running`](crate::saga::SagaConfig::max_running).
     pub throttled: u64,
+    /// The number of attempts of steps and compensations that have failed or were refused.
+    pub failed_attempts: u64,
     /// The admission control on this node.
     pub admission: AdmissionInfo,
 }

@@ -260,6 +260,8 @@ fn report_sagas(labels: &Labels, info: &ClusterInfo) {
         labels.report(samples! {
             /// Requests and timers that were refused because too many sagas were in flight.
             "greenroom_sagas_throttled_total" => sagas.throttled,
+            /// Attempts of steps and compensations that have failed or were refused.
+            "greenroom_sagas_failed_attempts_total" => sagas.failed_attempts,
             /// The number of sagas that this node submits at a time.
             "greenroom_sagas_concurrency_limit" => admission.limit,
             /// Calls that wait to submit a saga.

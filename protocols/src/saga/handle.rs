@@ -23,12 +23,11 @@ use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
 use super::status::{ActiveSaga, HistoryEvent, SagaState};
 use crate::durable::EntityRuntime;
-use crate::durable::sagas::{Action, Answer, PARTITIONS, SagaClient, SagaResult, partition_of};
+use crate::durable::sagas::{
+    Action, Answer, PARTITIONS, SagaClient, SagaResult, check_id, check_size, partition_of,
+};
 use crate::host::Retry;
 use crate::inspect::{SagasInfo, Sample, Statistics};
-
-/// The most bytes in the ID of a saga, which is part of keys in the store.
-const MAX_ID_SIZE: usize = 1_024;
 
 /// The time after which a request is repeated, because it may have been lost.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -189,6 +188,10 @@ fn decode_result<O: Serialize + DeserializeOwned>(
         Ok(record) if record.is_empty() => Err(CodecError::new(
             "the result of the last step could not be stored; its node has logged why",
         )),
+        Ok(record) if codec::encode(1, &()).is_ok_and(|unit| unit == record) => {
+            let absent = "there is none, for example because `force_finish` skipped the last step";
+            decode(&record).map_err(|_| CodecError::new(absent))
+        }
         Ok(record) => decode(&record),
     };
     value.map(Ok).map_err(SagaError::Result)
@@ -314,8 +317,8 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Requests compensation of the saga `id`, and waits until the request is durable. Returns
-    /// `false` if the saga does not exist, has finished or has passed its pivot. A pivot that is in
-    /// flight can still complete.
+    /// `false` if the saga does not exist, has finished, has passed its pivot or has started a
+    /// retriable step. A pivot that is in flight can still complete.
     ///
     /// # Errors
     ///
@@ -448,16 +451,6 @@ impl<I, O> Sagas<I, O> {
     }
 }
 
-fn check_size(what: &str, size: usize, limit: usize) -> Result<(), CodecError> {
-    if (1..=limit).contains(&size) {
-        return Ok(());
-    }
-    Err(CodecError::new(format!(
-        "{what} must have 1 to {limit} bytes, but has {size}; store large data elsewhere and pass \
-         a reference"
-    )))
-}
-
 fn is_transient(error: &SagaError) -> bool {
     matches!(error, SagaError::Unavailable(_))
         && !Deadline::current().is_some_and(Deadline::is_expired)
@@ -469,7 +462,7 @@ impl Shared {
     }
 
     async fn run(self: &Arc<Self>, id: &str, input: Bytes) -> Result<SagaResult, SagaError> {
-        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        check_id(id)?;
         let mut running = Running {
             slot: Some(self.admission(id).admit().await?),
             id,
@@ -505,7 +498,7 @@ impl Shared {
 
     /// Sends an `action` that is answered only when the saga has come far enough.
     async fn wait(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
-        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        check_id(id)?;
         let (mut timeouts, mut retry) = (Retry::new(WAIT_TIMEOUTS), Retry::fixed(RETRY_DELAY));
         loop {
             let (partition, timeout) = (partition_of(id), timeouts.next_delay());
@@ -523,7 +516,7 @@ impl Shared {
     }
 
     async fn control(&self, id: &str, action: Action) -> Result<bool, SagaError> {
-        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        check_id(id)?;
         let mut attempts = 0;
         let answer = self
             .repeat(partition_of(id), id, action.clone(), &mut attempts)
@@ -540,7 +533,7 @@ impl Shared {
     }
 
     async fn call(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
-        check_size("the ID of a saga", id.len(), MAX_ID_SIZE)?;
+        check_id(id)?;
         self.repeat(partition_of(id), id, action, &mut 0).await
     }
 

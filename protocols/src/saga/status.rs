@@ -21,6 +21,8 @@ pub enum SagaState {
 pub struct ActiveSaga {
     /// The ID of the saga.
     pub id: String,
+    /// Whether the saga is being compensated. Its [history](super::Sagas::history) says why.
+    pub is_compensating: bool,
     /// The steps that sleep or wait for a signal.
     pub waiting: Vec<WaitingStep>,
     /// The steps whose last attempt, or that of their compensation, has failed.

@@ -182,12 +182,15 @@ impl RoutingTable {
         Some(self.region.lock().last_owner(entity_type, shard)?.epoch)
     }
 
-    /// Waits until `shard` has lost the owner that it has when this is first polled.
+    /// Waits until `shard` has lost the owner that it has when this is first polled, or else
+    /// its first one, to which the messages that have waited for it are sent.
     pub(super) async fn reassigned(&self, entity_type: &str, shard: u32) {
-        let epoch = self.last_epoch(entity_type, shard);
+        let mut first = None;
         loop {
             let changed = self.changed.notified();
-            if self.last_epoch(entity_type, shard) != epoch {
+            let epoch = self.last_epoch(entity_type, shard);
+            first = first.or(epoch);
+            if epoch != first {
                 return;
             }
             changed.await;

@@ -131,6 +131,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         assert!(owners.iter().all(|owner| owner.as_deref() == Some("ann")) && !owners.is_empty());
         let trips = serde_json::json!({
             "in_flight": 1, "stuck": ["*"], "completed": 0, "compensated": 0, "throttled": 0,
+            "failed_attempts": 2,
             "waiting": 0, "admission": { "limit": 16, "queued": 0, "refused": 0 }
         });
         assert_eq!(json["sagas"]["trips"], trips);

@@ -1,5 +1,10 @@
 //! The trace of one request through three nodes and a restart, as an OTLP collector receives it.
 
+#![allow(
+    clippy::unwrap_used,
+    reason = "all functions are parts of the one test"
+)]
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +37,11 @@ impl Gateway {
     #[message]
     async fn buy(&mut self) -> bool {
         self.0.get("ann").checkout().await.is_ok()
+    }
+
+    #[message]
+    fn deliver(&mut self) -> ActorResult {
+        Err(Failure::message("no van"))
     }
 }
 
@@ -90,6 +100,7 @@ async fn run_request() {
     // The message waits on its node until the shard has an owner.
     let buy = async { gateways.get(&1).unwrap().buy().timeout(MINUTE).await };
     assert!(buy.instrument(info_span!("request")).await.unwrap());
+    gateways.get(&1).unwrap().deliver().await.unwrap();
     sleep(Duration::from_secs(1)).await;
     join_all(nodes.iter().map(stop)).await;
 
@@ -172,6 +183,7 @@ fn request_is_one_trace_across_nodes_and_a_restart() {
     let expected = [
         "Buy, child of request",
         "Command, child of Buy",
+        "Deliver, failed",
         "carts Checkout, child of Command",
         "carts Remind, linked to carts Checkout",
         "counters Add, child of carts Checkout",

@@ -655,6 +655,13 @@ fn entity_starts_a_saga_whose_step_calls_that_entity() {
     let simulation = Simulation::new(1, setup).repeat_every(0);
     simulation.run(0..1, async |sim| {
         let node = begin(sim).await;
+        for id in [String::new(), "x".repeat(1_025)] {
+            let error = node.peer(1).place_order(id).await.unwrap_err().to_string();
+            assert!(
+                error.contains("the ID of a saga must have 1 to 1024"),
+                "{error}"
+            );
+        }
         for id in ["first", "second"] {
             node.peer(1).place_order(id.to_owned()).await.unwrap();
         }

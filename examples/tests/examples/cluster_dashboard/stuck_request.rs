@@ -53,6 +53,18 @@ async fn serve(routes: axum::Router) -> Result<String, Box<dyn Error>> {
     Ok(url)
 }
 
+async fn find_unpaid_order(browser: &WebDriver) -> TestResult {
+    submit(browser, "unlock", &[TOKEN]).await?;
+    wait_for_text(browser, "#actors", "bob").await?;
+    wait_for_text(browser, "#progress", "popularity").await?;
+    submit(browser, "find-saga", &["orders", "bob"]).await?;
+    wait_for_text(browser, "#unfinished", "paid for up to").await?;
+    wait_for_text(browser, "#timeline", "paid waits for up to 900 s").await?;
+    submit(browser, "find-entity", &["carts", "bob"]).await?;
+    wait_for_text(browser, "#history", r#""item":"tea""#).await?;
+    Ok(())
+}
+
 async fn check_shop(browser: &WebDriver) -> TestResult {
     let data = tempfile::tempdir()?;
     let start = |name: &str, voters: Option<String>| {
@@ -107,14 +119,7 @@ async fn check_shop(browser: &WebDriver) -> TestResult {
         !browser.source().await?.contains("bob"),
         "a key is shown without the token"
     );
-    submit(browser, "unlock", &[TOKEN]).await?;
-    wait_for_text(browser, "#actors", "bob").await?;
-    wait_for_text(browser, "#progress", "popularity").await?;
-    submit(browser, "find-saga", &["orders", "bob"]).await?;
-    wait_for_text(browser, "#unfinished", "paid for up to").await?;
-    wait_for_text(browser, "#timeline", "paid waits for up to 900 s").await?;
-    submit(browser, "find-entity", &["carts", "bob"]).await?;
-    wait_for_text(browser, "#history", r#""item":"tea""#).await?;
+    find_unpaid_order(browser).await?;
     screenshot(browser, "shop.png").await?;
     assert_high_contrast(browser).await?;
     assert_no_errors(browser).await?;

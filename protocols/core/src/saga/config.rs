@@ -53,8 +53,8 @@ pub struct SagaConfig {
     /// The settings of each step that has none of its own.
     pub steps: StepConfig,
     /// The time, measured from the start of the saga, at which it is compensated unless it has
-    /// passed its pivot. It does not limit the compensation. A change applies only to new sagas,
-    /// except in a choreography. Default: `None`.
+    /// passed its pivot or started a retriable step. It does not limit the compensation. A change
+    /// applies only to new sagas, except in a choreography. Default: `None`.
     pub deadline: Option<Duration>,
     /// How long the ID and the result of a finished saga are kept. Until then, repeating the ID
     /// returns the result; afterwards, it starts a new saga. It must exceed the time for which any

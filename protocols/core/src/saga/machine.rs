@@ -214,6 +214,12 @@ impl<R: Clone> Saga<R> {
         self.outputs.is_durable()
     }
 
+    /// Returns whether compensation has started.
+    #[must_use]
+    pub const fn is_compensating(&self) -> bool {
+        self.is_compensating
+    }
+
     /// Returns whether the saga can no longer be compensated: its pivot has completed, or a
     /// retriable step has started.
     #[must_use]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem::take;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -32,6 +33,9 @@ use crate::saga::{
 
 /// The most bytes of an error that are kept.
 const MAX_ERROR_LEN: usize = 500;
+
+/// The number of failed attempts from which a step is logged as a warning.
+const QUIET_ATTEMPTS: u32 = 5;
 
 /// The bytes that the record of a step takes in a commit, besides its value.
 const RECORD_OVERHEAD: usize = 32;
@@ -307,7 +311,7 @@ impl Active {
 
     /// Passes the result of an attempt to the machine. A commit has room for `max_size` bytes of
     /// it.
-    pub(super) fn on_attempted(&mut self, attempted: Attempted, max_size: usize) {
+    pub(super) fn on_attempted(&mut self, attempted: Attempted, max_size: usize, sagas: &SagaHost) {
         let (step, is_compensation) = (attempted.step, attempted.handler == Handler::Compensate);
         let mut attempts = self.attempts.iter();
         if let Some(index) = attempts.position(|it| (it.0, it.1) == (step, attempted.handler)) {
@@ -339,6 +343,7 @@ impl Active {
             Err(StepError::Refused(reason)) => self.note_error(step, reason, StepOutcome::Refused),
             Err(StepError::Unknown(error)) => self.note_error(step, error, StepOutcome::Unknown),
         };
+        self.report_failures(step, sagas);
         self.handle(match is_compensation {
             true => Input::CompensationFinished(step, matches!(outcome, StepOutcome::Completed(_))),
             false => Input::StepFinished(step, outcome),
@@ -359,6 +364,28 @@ impl Active {
             "the result of a saga step is too large to store"
         );
         Bytes::new()
+    }
+
+    /// Counts the last attempt of `step` if it has failed, and logs a step that keeps failing.
+    fn report_failures(&self, step: usize, sagas: &SagaHost) {
+        let Some((attempts, error)) = self.errors.get(&step) else {
+            return;
+        };
+        sagas.failed_attempts.fetch_add(1, Ordering::Relaxed);
+        if *attempts >= QUIET_ATTEMPTS
+            && let Some(suppressed) = sagas.host.admit_warning("step")
+        {
+            let (saga, step) = (&*self.id, self.definition.graph.name_of(step));
+            tracing::warn!(
+                sagas = &*sagas.name,
+                saga,
+                step,
+                attempts,
+                error,
+                suppressed,
+                "a saga step keeps failing; see `greenroom sagas list`"
+            );
+        }
     }
 
     fn note_error<T>(&mut self, step: usize, mut error: String, outcome: T) -> T {
@@ -395,6 +422,7 @@ impl Active {
             waiting: self.waiting_steps(),
             failing: failing.collect(),
             failed_compensations: stuck.map(|(name, _)| name.to_owned()).collect(),
+            is_compensating: self.machine.is_compensating(),
             suspended: None,
         }
     }

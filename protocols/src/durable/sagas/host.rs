@@ -55,6 +55,7 @@ pub(in crate::durable) struct SagaHost {
     pub(super) completed: AtomicU64,
     pub(super) compensated: AtomicU64,
     pub(super) throttled: AtomicU64,
+    pub(super) failed_attempts: AtomicU64,
     client: SagaClient,
     /// Starts a saga for an entity.
     start: Box<StartFn>,
@@ -126,6 +127,7 @@ impl SagaHost {
                 completed: AtomicU64::new(0),
                 compensated: AtomicU64::new(0),
                 throttled: AtomicU64::new(0),
+                failed_attempts: AtomicU64::new(0),
                 client,
                 start,
                 queues,
@@ -258,6 +260,7 @@ impl SagaHost {
             completed: self.completed.load(Ordering::Relaxed),
             compensated: self.compensated.load(Ordering::Relaxed),
             throttled: self.throttled.load(Ordering::Relaxed),
+            failed_attempts: self.failed_attempts.load(Ordering::Relaxed),
             ..SagasInfo::default()
         };
         for gauges in &self.gauges {

@@ -19,6 +19,7 @@ mod stored;
 mod wire;
 
 pub(crate) use client::SagaClient;
+use greenroom::codec::CodecError;
 use greenroom_protocols_core::sharding::shard_of;
 pub(super) use host::SagaHost;
 pub(super) use wire::SagaRequest;
@@ -44,7 +45,22 @@ pub(super) fn shard_of_saga(id: &str, shard_count: u32) -> u32 {
     shard_of(key_of(partition_of(id)), shard_count)
 }
 
+/// Checks the `id` of a saga, which is part of keys in the store.
+pub(crate) fn check_id(id: &str) -> Result<(), CodecError> {
+    check_size("the ID of a saga", id.len(), 1_024)
+}
+
+pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<(), CodecError> {
+    if (1..=limit).contains(&size) {
+        return Ok(());
+    }
+    Err(CodecError::new(format!(
+        "{what} must have 1 to {limit} bytes, but has {size}; store large data elsewhere and pass \
+         a reference"
+    )))
+}
+
 /// Returns the most bytes of an input, a signal or a result. A commit can hold two of them.
-const fn max_value_size(max_write_size: usize) -> usize {
+pub(super) const fn max_value_size(max_write_size: usize) -> usize {
     max_write_size / 16 * 7
 }

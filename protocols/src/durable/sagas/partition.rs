@@ -227,11 +227,12 @@ impl Partition {
             Event::Attempted(id, number, attempted) => {
                 self.attempts.0 -= 1;
                 let (max_size, now) = (self.max_value_size(), self.sagas.host.wall_time());
+                let sagas = Arc::clone(&self.sagas);
                 self.update(&id, |saga| {
                     // The ID can belong to a new saga by now, if an operator has finished this one.
                     if saga.number == number {
                         saga.advance(now);
-                        saga.on_attempted(attempted, max_size);
+                        saga.on_attempted(attempted, max_size, &sagas);
                     }
                 })
             }

@@ -215,12 +215,16 @@ impl Partition {
         waiting: Vec<(Action, Caller)>,
         mut is_running: bool,
     ) -> Result<(), Refusal> {
-        let is_due = |timer| {
+        let should_run = |timer| {
             let mut actions = waiting.iter().map(|(action, _)| action);
-            actions.any(|it| matches!(it, Action::Wake(due) if *due == <[u64; 3]>::from(timer)))
+            actions.any(|action| match action {
+                Action::Wake(due) => *due == <[u64; 3]>::from(timer),
+                Action::Signal(..) | Action::Cancel | Action::ForceFinish(_) => true,
+                _ => false,
+            })
         };
         if let Some(last) = log.last()
-            && matches!(last.place, Place::Waiting(timer) if is_due(timer))
+            && matches!(last.place, Place::Waiting(timer) if should_run(timer))
             && self.suspended < self.limit(2)
         {
             let (mut commit, place) = (Commit::default(), self.running_place(last.place));
