@@ -1,6 +1,9 @@
 // Restate's side of `scale restate`. Its argument is the port on which the server calls it.
 const { object, serve, workflow } = require('@restatedev/restate-sdk');
 
+// Otherwise, the SDK starts, fails each call, and the server retries that forever.
+if (parseInt(process.versions.node) < 22) throw new Error('Restate needs Node.js 22 or later');
+
 const entries = async ctx => (await ctx.get('entries')) ?? 0;
 
 async function append(ctx) {

@@ -9,7 +9,7 @@
 //! The limit applies on the caller's node, so a refusal costs no message and certainly has no
 //! effect. A fixed limit would not suit both fast and slow steps. Gradient2 alone would settle too
 //! low, because with group commit, throughput keeps rising after latency has begun to. The lower
-//! bound prevents that.
+//! bound prevents that, and it is higher while sagas are too fast to be queued at any receiver.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -40,6 +40,12 @@ const MAX_HOLD: Duration = Duration::from_secs(10);
 /// The shortest retry hint, so that a caller that follows it does not spin.
 const MIN_RETRY_AFTER: Duration = Duration::from_millis(10);
 
+/// Calls are fast if they take less than `target_wait` divided by this.
+const FAST_DIVISOR: u32 = 10;
+
+/// The factor by which the lower bound rises while calls are fast.
+const FAST_FACTOR: usize = 4;
+
 /// The number of calls over which the mean duration is averaged.
 const MEAN_SAMPLES: u32 = 32;
 
@@ -47,7 +53,9 @@ const MEAN_SAMPLES: u32 = 32;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdmissionConfig {
     /// The bounds of the number of concurrent calls. The limit starts at the lower bound, and rises
-    /// as long as latency does not. Default: 16 to 1,000; fewer calls would share too few writes.
+    /// as long as latency does not. While calls take less than a tenth of `target_wait`, it is at
+    /// least four times the lower bound. Default: 16 to 1,000; fewer calls would share too few
+    /// writes.
     pub concurrency: RangeInclusive<usize>,
     /// The expected wait above which a call is refused instead of queued. Under sustained overload,
     /// this is about what the queue adds to the latency. Default: 500 ms.
@@ -100,7 +108,7 @@ pub(super) struct Admission {
     /// Computes the limit, which `queue` enforces.
     limiter: AdaptiveLimiter,
     queue: Bulkhead,
-    target_wait: Mutex<Duration>,
+    config: Mutex<AdmissionConfig>,
     /// The moving average of the time for which a slot is held.
     mean_hold: Mutex<Option<Duration>>,
     refused: AtomicU64,
@@ -112,7 +120,7 @@ impl Admission {
         Arc::new(Self {
             limiter: AdaptiveLimiter::new(config.limiter()).expect("the defaults are valid"),
             queue: Bulkhead::new(&config.queue()).expect("the defaults are valid"),
-            target_wait: Mutex::new(config.target_wait),
+            config: Mutex::new(config),
             mean_hold: Mutex::new(None),
             refused: AtomicU64::new(0),
         })
@@ -126,7 +134,7 @@ impl Admission {
         let limiter = config.limiter();
         self.limiter.reconfigure(limiter).map_err(invalid)?;
         self.queue.reconfigure(&config.queue()).map_err(invalid)?;
-        *self.target_wait.lock() = config.target_wait;
+        self.config.lock().clone_from(config);
         self.apply_limit();
         Ok(())
     }
@@ -142,7 +150,7 @@ impl Admission {
 
     /// Waits for a slot, or returns [`SagaError::Overloaded`].
     pub(super) async fn admit(self: &Arc<Self>) -> Result<Slot, SagaError> {
-        let (expected_wait, target_wait) = (self.expected_wait(), *self.target_wait.lock());
+        let (expected_wait, target_wait) = (self.expected_wait(), self.config.lock().target_wait);
         let permit = match Deadline::current() {
             _ if expected_wait > target_wait => None,
             Some(deadline) if expected_wait > deadline.remaining() => None,
@@ -174,7 +182,15 @@ impl Admission {
     }
 
     fn apply_limit(&self) {
-        let limit = self.limiter.limit();
+        let (config, mut limit) = (self.config.lock().clone(), self.limiter.limit());
+        if self
+            .mean_hold
+            .lock()
+            .is_some_and(|mean| mean < config.target_wait / FAST_DIVISOR)
+        {
+            let (lower, upper) = config.concurrency.into_inner();
+            limit = limit.max(lower.saturating_mul(FAST_FACTOR).min(upper));
+        }
         if limit != self.queue.occupancy().max_concurrent {
             self.queue.resize(limit).expect("the limit is not zero");
         }
@@ -185,7 +201,7 @@ impl Admission {
 pub(super) struct Slot {
     admission: Arc<Admission>,
     admitted_at: Instant,
-    /// `None` if the limit has fallen since the queue granted the permit.
+    /// `None` if the queue has granted more permits than the limiter would.
     sample: Option<Permit>,
     _permit: BulkheadPermit,
 }
@@ -239,6 +255,24 @@ impl Drop for Slot {
     fn drop(&mut self) {
         if let Some(sample) = self.sample.take() {
             self.admission.limiter.cancel(sample);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn lower_bound_is_higher_while_calls_are_fast() {
+        let admission = Admission::new();
+        for (millis, limit) in [(10, 64), (200, 16), (10, 64)] {
+            for _ in 0..100 {
+                let slot = admission.admit().await.unwrap();
+                tokio::time::sleep(Duration::from_millis(millis)).await;
+                slot.record();
+            }
+            assert_eq!(admission.info().limit, limit, "{millis} ms");
         }
     }
 }

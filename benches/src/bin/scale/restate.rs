@@ -217,7 +217,7 @@ impl Restate {
             ("RESTATE_ADVERTISED_HOST", "127.0.0.1"),
             ("RESTATE_DISABLE_TELEMETRY", "true"),
             ("RESTATE_LISTEN_MODE", "tcp"),
-            ("RESTATE_LOG_FILTER", "error"),
+            ("RESTATE_LOG_FILTER", "error,octocrab=off"),
         ]);
         let mut node = Command::new("node");
         node.args([format!("{FILES}/service.cjs"), service.to_string()]);

@@ -105,10 +105,12 @@ impl Workload {
         (work, numbers, callers): (Work, Range<u64>, usize),
     ) -> Result<u64, BoxError> {
         let sagas = &self.0[usize::from(!matches!(work, Work::Run))];
-        sagas.set_admission(&AdmissionConfig {
-            concurrency: callers..=callers,
-            ..AdmissionConfig::default()
-        })?;
+        if matches!(work, Work::StartWaiting) {
+            sagas.set_admission(&AdmissionConfig {
+                concurrency: callers..=callers,
+                ..AdmissionConfig::default()
+            })?;
+        }
         let caller = |index| {
             let (sagas, numbers) = (sagas.clone(), numbers.clone());
             tokio::spawn(async move {

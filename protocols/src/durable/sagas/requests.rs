@@ -75,12 +75,18 @@ impl Partition {
 
     /// Starts to load the saga `id`. No request would repeat that for one that `is_running`.
     pub(super) fn load(&mut self, id: Arc<str>, waiting: Vec<(Action, Caller)>, is_running: bool) {
+        let is_likely_new = matches!(waiting[..], [(Action::Start(_) | Action::Run(_), _)]);
         let slot = Slot::Loading(waiting, is_running);
         self.slots.insert(Arc::clone(&id), slot);
         let (host, keys, ownership) = (Arc::clone(&self.sagas.host), self.keys, self.ownership);
         self.events.push(Box::pin(async move {
             let is_transient = |it: &Refusal| is_running && matches!(it, Refusal::Unavailable(_));
-            let load = || keys.load(&host, ownership, &id);
+            let load = || async {
+                match !is_likely_new || keys.exists(&host, ownership, &id).await? {
+                    true => keys.load(&host, ownership, &id).await,
+                    false => Ok(StoredSaga::default()),
+                }
+            };
             let stored = Retry::new(RETRY_DELAYS).run(load, is_transient).await;
             Event::Loaded(id, stored)
         }));

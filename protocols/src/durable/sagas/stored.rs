@@ -156,6 +156,19 @@ impl Keys {
         self.record(keyspace, index)..successor(&self.record(keyspace, u64::MAX))
     }
 
+    /// Returns whether the saga `id` is stored. Unlike a scan, this needs only the filters of an
+    /// LSM tree if it is not.
+    pub(super) async fn exists(
+        self,
+        host: &Host,
+        ownership: Ownership,
+        id: &str,
+    ) -> Result<bool, Refusal> {
+        let [outcome, start] =
+            [self.outcome(id), self.entry(id, 0)].map(|key| host.get(ownership, key));
+        Ok(outcome.await?.is_some() || start.await?.is_some())
+    }
+
     /// Reads the saga `id`, without the writes that are not acknowledged yet.
     pub(super) async fn load(
         self,
