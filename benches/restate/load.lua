@@ -1,21 +1,22 @@
 -- The script of wrk for `scale restate`. Its arguments are a path with %d for the key, the first key,
 -- and the number of keys.
-local number, bodies = 0, {}
+local number, endings = 0, {}
 
 function init(args)
-  path, first, keys = args[1], tonumber(args[2]), tonumber(args[3])
-  -- JSON strings of 100 bytes. They are prepared, because wrk shares the cores with the server.
+  first, keys = tonumber(args[2]), tonumber(args[3])
+  wrk.headers["content-type"] = "application/json"
+  -- The requests are prepared around their keys, because wrk shares the cores with the server.
   for index = 0, 9999 do
     local text = ""
     for _ = 1, 98 do text = text .. string.char(math.random(97, 122)) end
-    bodies[index] = '"' .. text .. '"'
+    local whole = wrk.format("POST", args[1], nil, '"' .. text .. '"')
+    beginning, endings[index] = whole:match("^(.-)%%d(.*)$")
   end
-  wrk.headers["content-type"] = "application/json"
 end
 
 function request()
   number = number + 1
-  return wrk.format("POST", path:format(first + number % keys), nil, bodies[number % 10000])
+  return beginning .. (first + number % keys) .. endings[number % 10000]
 end
 
 -- Prints the successes, the failures, the duration and the 99th percentile, in microseconds.
