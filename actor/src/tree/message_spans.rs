@@ -26,7 +26,10 @@ pub(crate) fn message_span(
         _ => None,
     };
     let actor = header.path();
-    let span = info_span!(parent: parent, "message", %actor, variant, otel.name = variant, otel.status_description = Empty);
+    let span = info_span!(
+        parent: parent, "message",
+        %actor, variant, otel.name = variant, otel.status_description = Empty
+    );
     match (cause, is_ask) {
         (Some(Cause::Local(sender)), false) => drop(span.follows_from(sender)),
         (Some(Cause::Detached(sender)), false) => tracer.add_link(&span, Some(*sender)),

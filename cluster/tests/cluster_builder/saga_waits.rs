@@ -423,7 +423,12 @@ fn operator_is_told_of_the_effect_of_a_request_that_had_to_be_repeated() {
         // The write outlasts an attempt, so the next one finds a saga that has finished.
         sim.inject(SlowDisk(0, 3 * SECOND));
         let force = || orders.force_finish("forced", SagaOutcome::Completed);
-        assert!(force().await.unwrap());
+        let list = async {
+            sleep(SECOND).await;
+            orders.in_flight().await.unwrap()
+        };
+        let (forced, listed) = join(force(), list).await;
+        assert!(forced.unwrap() && listed.len() == 1, "{listed:?}");
         orders.set_timeout(SECOND);
         let started = Instant::now();
         let late = orders.signal("late", PAID, 1).await;

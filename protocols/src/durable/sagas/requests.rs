@@ -395,7 +395,8 @@ impl Partition {
             .range::<str, _>(later)
             .filter_map(|(id, slot)| match slot {
                 Slot::Active(saga) => {
-                    let is_listed = matches!(saga.place, Place::Running(_));
+                    // It has finished, or only waits, once that is durable.
+                    let is_listed = matches!(saga.place, Place::Running(_)) || saga.unwritten > 0;
                     is_listed.then(|| saga.status())
                 }
                 Slot::Loading(_, is_running) => is_running.then(|| bare_status(id, None)),
