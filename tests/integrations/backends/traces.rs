@@ -6,7 +6,7 @@
 )]
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::routing::post;
 use axum::{Json, Router};
@@ -21,7 +21,7 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{Instrument as _, info_span};
 use tracing_subscriber::layer::SubscriberExt as _;
 
@@ -65,8 +65,11 @@ impl Cart {
 /// third one the carts and orders.
 async fn start_nodes(
     deployment: &mut Deployment,
+    epoch: Instant,
 ) -> (Vec<Cluster>, Entities<u8, GatewayMsg>, Sagas<()>) {
-    let system = || System::builder("shop").trace_messages().build();
+    // Durable timers follow the wall clock.
+    let builder = || System::builder("shop").wall_clock(move || UNIX_EPOCH + epoch.elapsed());
+    let system = || builder().trace_messages().build();
     let nodes = join_all(VOTERS.map(|name| start_in(system(), deployment.builder(name)))).await;
     let carts = nodes[1].durable_client().await.unwrap();
     let gateway = move |_: &u8, _| Gateway(carts.clone());
@@ -95,8 +98,8 @@ async fn start_nodes(
 }
 
 async fn run_request() {
-    let mut deployment = Deployment::default();
-    let (nodes, gateways, _) = start_nodes(&mut deployment).await;
+    let (mut deployment, epoch) = (Deployment::default(), Instant::now());
+    let (nodes, gateways, _) = start_nodes(&mut deployment, epoch).await;
     // The message waits on its node until the shard has an owner.
     let buy = async { gateways.get(&1).unwrap().buy().timeout(MINUTE).await };
     assert!(buy.instrument(info_span!("request")).await.unwrap());
@@ -104,7 +107,7 @@ async fn run_request() {
     sleep(Duration::from_secs(1)).await;
     join_all(nodes.iter().map(stop)).await;
 
-    let (nodes, _, orders) = start_nodes(&mut deployment).await;
+    let (nodes, _, orders) = start_nodes(&mut deployment, epoch).await;
     // Only now does the cart's message have a recipient.
     counters(&nodes[1]).await;
     let pay = orders.signal("ann", PAID, ());
