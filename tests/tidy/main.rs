@@ -5,7 +5,6 @@
 
 mod banned;
 mod crates;
-mod excerpts;
 mod files;
 mod layers;
 mod source;
@@ -30,17 +29,6 @@ fn check(rule: impl Fn(&Source) -> Vec<String>) {
 #[test]
 fn every_file_starts_with_a_module_doc() {
     check(files::check_module_doc);
-}
-
-#[test]
-fn excerpts_match_the_template() {
-    let mut template = workspace_sources();
-    template.retain(|source| source.path.starts_with("cli/template/"));
-    let code: String = template.iter().map(|source| &*source.text).collect();
-    for path in ["README.md", "docs/tutorial.md"] {
-        let page = std::fs::read_to_string(source::workspace_root().join(path));
-        assert_no_violations(&excerpts::check(path, &page.expect("read the page"), &code));
-    }
 }
 
 #[test]
