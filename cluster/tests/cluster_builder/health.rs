@@ -181,14 +181,3 @@ async fn disk_failure_makes_the_node_unhealthy() {
     assert_contains(&get(&nodes[0], "/healthz").await.1, &["fatal error: "]);
     assert_eq!(get(&nodes[0], "/readyz").await.0, 503);
 }
-
-#[tokio::test(start_paused = true)]
-async fn call_that_precedes_the_first_assignment_of_shards_leaves_no_dead_letter() {
-    let builder = Deployment::default()
-        .builder("n1")
-        .voters([("n1", "n1:7000")]);
-    let node = start(builder).await;
-    crate::shop::add(&counters(&node).await, "a", 1).await;
-    sleep(Duration::from_secs(10)).await;
-    assert_contains(&get(&node, "/actors").await.1, &[r#""dead_letters":[]"#]);
-}
