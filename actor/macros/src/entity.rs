@@ -160,15 +160,7 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
         .key
         .as_ref()
         .map_or_else(|| quote!(::std::string::String), |it| quote!(#it));
-    let event = arguments.event.as_ref().map_or_else(
-        || {
-            quote! {
-                type Event = ::greenroom::durable::NoEvents;
-                fn apply(_: &mut Self::State, event: &Self::Event) { match *event {} }
-            }
-        },
-        |event| quote!(type Event = #event;),
-    );
+    let event = event_items(arguments);
     let context = Ident::new("_context", actor.span());
     let variants = actor.messages.iter().map(variant);
     let arms = actor
@@ -219,6 +211,19 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
         #[automatically_derived]
         impl<T: ::greenroom::durable::CommandTarget<#self_type>> #calls for T {}
     }
+}
+
+/// Generates the event type, and `apply` for an entity that has no events.
+fn event_items(arguments: &EntityArguments) -> TokenStream {
+    arguments.event.as_ref().map_or_else(
+        || {
+            quote! {
+                type Event = ::greenroom::durable::NoEvents;
+                fn apply(_: &mut Self::State, event: &Self::Event) { match *event {} }
+            }
+        },
+        |event| quote!(type Event = #event;),
+    )
 }
 
 fn name_arm(Message { cfgs, variant, .. }: &Message, command: &Ident) -> TokenStream {
