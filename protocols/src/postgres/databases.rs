@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join};
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
@@ -187,8 +187,9 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// Fails if the database is unavailable or [does not match](PostgresError::Mismatch), or if all
-    /// its shards have [moved](PostgresError::Moved).
+    /// Fails if the database is unavailable, is read-only or
+    /// [does not match](PostgresError::Mismatch), or if all its shards have
+    /// [moved](PostgresError::Moved).
     ///
     /// # Cancel safety
     ///
@@ -199,7 +200,18 @@ impl Database {
             true => Some(Record::read(&transaction).await?),
             false => Record::find(&transaction).await?,
         };
-        transaction.finish("ROLLBACK").await?;
+        // Sent together, to save a round trip.
+        let (read_only, _) = try_join(
+            transaction.query_typed_one("SHOW transaction_read_only", &[]),
+            transaction.batch_execute("ROLLBACK"),
+        )
+        .await?;
+        transaction.release();
+        if read_only.try_get::<_, &str>(0)? == "on" {
+            let reason = "the database is read-only; connect to the primary, or turn \
+                          `default_transaction_read_only` off";
+            return Err(PostgresError::Unavailable(reason.to_owned()));
+        }
         self.placement.verify(record.as_ref())?;
         match record.filter(|record| record.unfenced.is_empty()) {
             Some(record) => Err(PostgresError::Moved(record.unfenced.end)),

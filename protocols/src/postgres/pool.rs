@@ -302,6 +302,11 @@ impl Transaction {
         self.0 = None;
         Ok(())
     }
+
+    /// Returns the connection to the pool, after a statement has ended the transaction.
+    pub(super) fn release(mut self) {
+        self.0 = None;
+    }
 }
 
 impl Deref for Transaction {
