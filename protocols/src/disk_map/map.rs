@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::scratch::ScratchDirectory;
 use super::tree::{Changes, SharedCheckpoint, Tree, without_panic};
+use crate::descriptors::Reserve;
 use crate::journal::StorageError;
 use crate::replicated_log::SnapshotFile;
 
@@ -21,6 +22,9 @@ const CHANGE_OVERHEAD: usize = 96;
 
 /// How many times the size of the buffer its removals may free before it is written.
 const REMOVED_FACTOR: usize = 2;
+
+/// The file descriptors that a map holds back, for a write, a compaction and a few tables.
+const SPARE_DESCRIPTORS: usize = 12;
 
 /// Encodes a key or a value of a built-in state machine.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
@@ -56,6 +60,7 @@ struct Disk {
     scratch_directory: Option<PathBuf>,
     tree: OnceLock<Tree>,
     error: OnceLock<StorageError>,
+    reserve: Arc<Reserve>,
 }
 
 impl Disk {
@@ -79,14 +84,17 @@ impl Disk {
     ) -> io::Result<&Tree> {
         let disk = Arc::downgrade(self);
         let fail = move |error| disk.upgrade().map_or((), |disk| disk.fail(error));
-        let tree = Tree::open(directory, tables, fail)?;
+        let tree = Tree::open(directory, tables, Arc::clone(&self.reserve), fail)?;
         Ok(self.tree.get_or_init(|| tree))
     }
 
     fn write(self: &Arc<Self>, parent: &Path, changes: &Changes) -> io::Result<SharedCheckpoint> {
         let tree = match self.tree.get() {
             Some(tree) => tree,
-            None => self.open(ScratchDirectory::create(parent)?, BTreeMap::new())?,
+            None => {
+                let directory = self.reserve.run(|| ScratchDirectory::create(parent))?;
+                self.open(directory, BTreeMap::new())?
+            }
         };
         tree.write(changes)
     }
@@ -98,6 +106,7 @@ impl DiskMap {
     pub(crate) fn new(scratch_directory: &Path, size: usize) -> Self {
         let disk = Disk {
             scratch_directory: Some(scratch_directory.to_owned()),
+            reserve: Arc::new(Reserve::new(SPARE_DESCRIPTORS)),
             ..Disk::default()
         };
         Self {
@@ -412,6 +421,55 @@ mod tests {
             assert!(entries(&copy, &[], Bound::Unbounded, usize::MAX) == model);
             assert_eq!([fork.check(), copy.check()], [Ok(()), Ok(())]);
         }
+    }
+
+    /// Takes all free descriptors and releases them, over and over, until `is_done`.
+    #[cfg(unix)]
+    #[expect(clippy::disallowed_methods, reason = "the files are real")]
+    fn compete_for_descriptors(is_done: impl Fn() -> bool) {
+        while !is_done() {
+            let taken: Vec<_> = (0..2_000)
+                .filter_map(|_| std::fs::File::open("/").ok())
+                .collect();
+            drop(taken);
+            thread::sleep(std::time::Duration::from_millis(3));
+        }
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn map_survives_a_lack_of_file_descriptors() {
+        // The limit applies to a whole process, so the test runs itself in another one.
+        if std::env::var_os("IS_LIMITED").is_none() {
+            let script = r#"ulimit -n 200 && IS_LIMITED=1 exec "$0" map_survives_a_lack"#;
+            let mut command = std::process::Command::new("sh");
+            let command = command
+                .args(["-c", script])
+                .arg(std::env::current_exe().unwrap());
+            let output = command.output().unwrap();
+            let text = String::from_utf8_lossy(&output.stdout);
+            return assert!(text.contains(" 1 passed"), "{text}");
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let (mut map, mut model) = (DiskMap::new(directory.path(), 4_096), Model::new());
+        thread::scope(|scope| {
+            let worker = scope.spawn(|| {
+                for number in 0..400_u32 {
+                    let (key, value) = ((number * 7 % 150).to_be_bytes(), [number as u8; 300]);
+                    map.insert(&key, &value);
+                    model.insert(key.to_vec(), value.to_vec());
+                    if number % 40 == 39 {
+                        assert!(entries(&map, &[], Bound::Unbounded, usize::MAX) == model);
+                    }
+                    if number == 200 {
+                        map = copy_through_snapshot(&map, directory.path());
+                        map.buffer_limit = 4_096;
+                    }
+                    assert_eq!(map.check(), Ok(()));
+                }
+            });
+            compete_for_descriptors(|| worker.is_finished());
+        });
     }
 
     #[test]

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use super::map::DiskMap;
 use super::scratch::ScratchDirectory;
 use super::tree::{Checkpoint, Manifest};
+use crate::descriptors::with_descriptor;
 use crate::replicated_log::{SnapshotReader, SnapshotWriter};
 
 /// The size at which a block ends. A record per change would spend most of the time in the codec.
@@ -75,7 +76,8 @@ impl DiskMap {
         let (mut trees, mut paths) = (Vec::new(), Vec::new());
         for (map, manifest) in maps.iter_mut().zip(manifests) {
             let Some(manifest) = manifest else { continue };
-            let directory = ScratchDirectory::create(reader.scratch_directory())?;
+            let directory =
+                with_descriptor(|| ScratchDirectory::create(reader.scratch_directory()))?;
             paths.extend(manifest.prepare(directory.path())?);
             trees.push((map, manifest, directory));
         }

@@ -7,20 +7,21 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
 use std::sync::{Arc, Weak};
-use std::{fs, io, thread};
+use std::{fs, io, iter, thread};
 
 use bytes::Bytes;
 use greenroom::panic::catch_panic;
 use lsm_tree::compaction::Leveled;
 use lsm_tree::config::PinningPolicy;
 use lsm_tree::{
-    AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, KvPair, SeqNo,
+    AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, IterGuardImpl, KvPair, SeqNo,
     SequenceNumberCounter, Slice, Table,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::scratch::ScratchDirectory;
+use crate::descriptors::{Reserve, with_descriptor};
 use crate::replicated_log::SnapshotFile;
 
 /// The size of the block cache. It holds the indexes, and the page cache of the operating system
@@ -72,6 +73,7 @@ struct Files {
     /// The checkpoint of the last write. It is locked during the next one.
     latest: Mutex<Weak<Mutex<Arc<Checkpoint>>>>,
     directory: ScratchDirectory,
+    reserve: Arc<Reserve>,
 }
 
 /// The small files of one version of a tree, and the IDs of its tables.
@@ -111,9 +113,9 @@ pub(super) fn without_panic<T>(work: impl FnOnce() -> io::Result<T>) -> io::Resu
 impl Manifest {
     /// Writes the small files into `directory`, and returns the paths that the tables must get.
     pub(super) fn prepare(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
-        fs::write(directory.join(CURRENT), &self.current_file)?;
+        with_descriptor(|| fs::write(directory.join(CURRENT), &self.current_file))?;
         let version_file = directory.join(format!("v{}", self.version));
-        fs::write(version_file, &self.version_file)?;
+        with_descriptor(|| fs::write(&version_file, &self.version_file))?;
         fs::create_dir(directory.join(TABLES))?;
         let path = |id: &u64| directory.join(TABLES).join(id.to_string());
         Ok(self.tables.iter().map(path).collect())
@@ -134,17 +136,21 @@ impl Tree {
     pub(super) fn open(
         directory: ScratchDirectory,
         tables: BTreeMap<u64, SnapshotFile>,
+        reserve: Arc<Reserve>,
         fail: impl FnOnce(io::Error) + Send + 'static,
     ) -> io::Result<Self> {
         let counter = SequenceNumberCounter::default();
         // With partitions, memory and the time to open a table do not depend on its size.
-        let tree = Config::new(directory.path(), counter.clone(), Default::default())
-            .use_cache(Arc::new(Cache::with_capacity_bytes(CACHE_SIZE)))
-            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(MAX_OPEN_FILES))))
-            .index_block_partitioning_policy(PinningPolicy::all(true))
-            .filter_block_partitioning_policy(PinningPolicy::all(true))
-            .open()
-            .map_err(io_error)?;
+        let open = || {
+            Config::new(directory.path(), counter.clone(), Default::default())
+                .use_cache(Arc::new(Cache::with_capacity_bytes(CACHE_SIZE)))
+                .use_descriptor_table(Some(Arc::new(DescriptorTable::new(MAX_OPEN_FILES))))
+                .index_block_partitioning_policy(PinningPolicy::all(true))
+                .filter_block_partitioning_policy(PinningPolicy::all(true))
+                .open()
+                .map_err(io_error)
+        };
+        let tree = reserve.run(open)?;
         counter.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
         let quiet_writes = if tables.is_empty() {
             0
@@ -156,6 +162,7 @@ impl Tree {
             tables: Mutex::new(tables),
             latest: Mutex::default(),
             directory,
+            reserve,
         });
         let (compactor, wakeups) = mpsc::sync_channel(1);
         let compacted = Arc::clone(&files);
@@ -178,15 +185,17 @@ impl Tree {
             woken.map_err(|_| io::Error::other("the compaction has failed"))?;
         }
         let mut latest = self.files.latest.lock();
-        let mut table = tree.ingestion().map_err(io_error)?;
-        for (key, value) in changes {
-            let written = match value {
-                Some(value) => table.write(&key[..], &value[..]),
-                None => table.write_tombstone(&key[..]),
-            };
-            written.map_err(io_error)?;
-        }
-        table.finish().map_err(io_error)?;
+        self.files.reserve.run(|| {
+            let mut table = tree.ingestion().map_err(io_error)?;
+            for (key, value) in changes {
+                let written = match value {
+                    Some(value) => table.write(&key[..], &value[..]),
+                    None => table.write_tombstone(&key[..]),
+                };
+                written.map_err(io_error)?;
+            }
+            table.finish().map_err(io_error)
+        })?;
         let checkpoint = Arc::new(Mutex::new(self.files.checkpoint()?));
         *latest = Arc::downgrade(&checkpoint);
         let count_down = |count: usize| count.checked_sub(1);
@@ -203,20 +212,44 @@ impl Tree {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Slice>> {
-        self.files.tree.get(key, LATEST).map_err(io_error)
+        let Files { tree, reserve, .. } = &*self.files;
+        let get = || tree.get(key, LATEST).map_err(io_error);
+        // The first attempt is outside of the reserve, which takes a lock.
+        get().or_else(|_| reserve.run(get))
     }
 
     pub(super) fn range(
         &self,
         keys: (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> impl Iterator<Item = io::Result<KvPair>> + use<> {
-        let entries = self.files.tree.range::<&[u8], _>(keys, LATEST, None);
-        entries.map(|entry| entry.into_inner().map_err(io_error))
+    ) -> impl Iterator<Item = io::Result<KvPair>> {
+        let Files { tree, reserve, .. } = &*self.files;
+        let next = |entries: &mut dyn Iterator<Item = IterGuardImpl>| {
+            let entry = entries.next().map(Guard::into_inner);
+            entry.transpose().map_err(io_error)
+        };
+        let (mut entries, mut last) = (tree.range::<&[u8], _>(keys, LATEST, None), None::<Slice>);
+        iter::from_fn(move || {
+            // An iterator cannot continue after an error, so another one starts after the last key.
+            let entry = next(&mut entries).or_else(|_| {
+                reserve.run(|| {
+                    let start = last.as_deref().map_or(keys.0, Bound::Excluded);
+                    entries = tree.range::<&[u8], _>((start, keys.1), LATEST, None);
+                    next(&mut entries)
+                })
+            });
+            let entry = entry.transpose()?;
+            last = entry.as_ref().ok().map(|(key, _)| key.clone());
+            Some(entry)
+        })
     }
 }
 
 impl Files {
     fn checkpoint(&self) -> io::Result<Arc<Checkpoint>> {
+        self.reserve.run(|| self.read_checkpoint())
+    }
+
+    fn read_checkpoint(&self) -> io::Result<Arc<Checkpoint>> {
         let (tree, directory) = (&self.tree, &self.directory);
         let read = |name: &str| fs::read(directory.path().join(name)).map(Bytes::from);
         loop {
@@ -271,11 +304,11 @@ impl Files {
                 _ => {}
             }
             let before = tree.current_version().id();
-            let compacted = match self.is_sparse() {
+            let compact = || match self.is_sparse() {
                 true => tree.major_compact(TABLE_SIZE, LATEST),
                 false => tree.compact(strategy.clone(), LATEST),
             };
-            compacted.map_err(io_error)?;
+            self.reserve.run(|| compact().map_err(io_error))?;
             is_idle = tree.current_version().id() == before;
             // This frees the replaced tables. It also computes the checksums of the new ones, which
             // could otherwise cover damage that occurs before the next write.

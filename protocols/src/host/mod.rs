@@ -19,3 +19,5 @@ pub use greenroom::remote::WarningLimiter;
 )]
 pub(crate) use peer_group::{MemberChange, PeerGroup, member_names};
 pub use retry::Retry;
+
+pub use crate::descriptors::are_descriptors_exhausted;

@@ -6,6 +6,8 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 
+use crate::descriptors::with_descriptor;
+
 /// The [directory](super::Storage::directory) of a storage, with a subdirectory per journal.
 #[derive(Debug)]
 pub(crate) struct StateDirectory {
@@ -50,7 +52,8 @@ impl StateDirectory {
         let mut name = std::ffi::OsString::from("deleted");
         name.extend(path.file_name());
         let renamed = path.with_file_name(name);
-        match fs::rename(path, &renamed).and_then(|()| fs::remove_dir_all(renamed)) {
+        let remove = |()| with_descriptor(|| fs::remove_dir_all(&renamed));
+        match fs::rename(path, &renamed).and_then(remove) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(true),
         }

@@ -26,6 +26,7 @@ use tempfile::TempDir;
 
 use super::journal::{TOO_LARGE, chunk_index};
 use super::snapshot_file::{Checksums, SnapshotFile, at, corrupt};
+use crate::descriptors::with_descriptor;
 
 /// The file with the checksums of the others: a postcard list of [`Part`]s, and its CRC-32C.
 const MANIFEST: &str = "manifest";
@@ -69,7 +70,7 @@ impl SnapshotDirectory {
             return Ok(None);
         };
         let path = directory.join(MANIFEST);
-        let manifest = match fs::read(&path) {
+        let manifest = match with_descriptor(|| fs::read(&path)) {
             Err(_) if !directory.try_exists().map_err(at(&directory))? => return Ok(None),
             manifest => manifest.map_err(at(&path))?,
         };
@@ -205,7 +206,7 @@ impl DirectoryWriter {
 
 fn sync_directory(path: &Path) -> io::Result<()> {
     match cfg!(unix) {
-        true => File::open(path)
+        true => with_descriptor(|| File::open(path))
             .and_then(|it| it.sync_all())
             .map_err(at(path)),
         false => Ok(()),

@@ -10,6 +10,8 @@ use crc32c::{crc32c, crc32c_append};
 use greenroom_protocols_core::raft::SnapshotDigest;
 use serde::{Deserialize, Serialize};
 
+use crate::descriptors::with_descriptor;
+
 /// The bytes that one checksum covers, so that a part can be verified before it is sent.
 const BLOCK_SIZE: u64 = 256 << 10;
 
@@ -68,7 +70,7 @@ impl SnapshotFile {
     /// Durably writes all of `source` to a new file at `path`.
     pub(super) fn create(path: &Path, source: impl Read) -> io::Result<Self> {
         let write = || {
-            let file = File::create_new(path)?;
+            let file = with_descriptor(|| File::create_new(path))?;
             let checksums = Checksums::of(source, &file)?;
             file.sync_all().map(|()| Arc::new(checksums))
         };
@@ -91,7 +93,7 @@ impl SnapshotFile {
             return Err(corrupt(&self.path, offset, "the length does not match"));
         }
         if fs::hard_link(&self.path, path).is_err() {
-            let mut copy = File::create_new(path).map_err(at(path))?;
+            let mut copy = with_descriptor(|| File::create_new(path)).map_err(at(path))?;
             self.visit(0..length, |bytes| copy.write_all(bytes).map_err(at(path)))?;
             copy.sync_all().map_err(at(path))?;
         }
@@ -111,7 +113,7 @@ impl SnapshotFile {
         if range.start >= end {
             return Ok(());
         }
-        let mut file = File::open(&self.path).map_err(at(&self.path))?;
+        let mut file = with_descriptor(|| File::open(&self.path)).map_err(at(&self.path))?;
         let mut block = Vec::with_capacity(BLOCK_SIZE as usize);
         file.seek(SeekFrom::Start(first * BLOCK_SIZE))?;
         for number in first..end.div_ceil(BLOCK_SIZE) {

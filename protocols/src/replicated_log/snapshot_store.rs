@@ -33,6 +33,7 @@ use super::journal::{
 use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::{at, extend_digest};
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
+use crate::descriptors::with_descriptor;
 use crate::journal::{Journal, JournalError, WriteBatch};
 
 /// The number of chunks per journal write, which is 4 MiB. Smaller writes delay log appends less,
@@ -334,7 +335,7 @@ impl SnapshotStore {
         let latest = latest.map(|latest| latest.path(&root));
         let remove = move || {
             let mut is_complete = true;
-            let entries = match fs::read_dir(&root) {
+            let entries = match with_descriptor(|| fs::read_dir(&root)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((false, true)),
                 entries => entries.map_err(at(&root))?,
             };

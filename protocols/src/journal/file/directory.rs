@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf, absolute};
 
+use crate::descriptors::Reserve;
+
 /// The file that is locked while the storage is open.
 const LOCK: &str = "lock";
 
@@ -60,6 +62,8 @@ pub(super) struct OsDirectory {
     lock: File,
     /// The open files. The most recently used one is last.
     files: Vec<(String, File)>,
+    /// Enough to fill `files`, and to open one more before another is closed.
+    reserve: Reserve,
 }
 
 impl OsDirectory {
@@ -94,6 +98,7 @@ impl OsDirectory {
             is_writable,
             lock,
             files: Vec::new(),
+            reserve: Reserve::new(MAX_OPEN_FILES + 1),
         })
     }
 
@@ -103,11 +108,13 @@ impl OsDirectory {
             None => {
                 let mut options = File::options();
                 options.read(true).write(self.is_writable);
-                (name.to_owned(), options.open(self.path.join(name))?)
+                let file = self.reserve.run(|| options.open(self.path.join(name)))?;
+                (name.to_owned(), file)
             }
         };
         if self.files.len() == MAX_OPEN_FILES {
             self.files.remove(0);
+            self.reserve.refill();
         }
         Ok(&self.files.push_mut(entry).1)
     }
@@ -162,16 +169,17 @@ impl Directory for OsDirectory {
     }
 
     fn create(&mut self, file: &str) -> io::Result<()> {
-        File::create_new(self.path.join(file)).map(drop)
+        (self.reserve).run(|| File::create_new(self.path.join(file)).map(drop))
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
         self.files.retain(|(open, _)| open != file);
+        self.reserve.refill();
         fs::remove_file(self.path.join(file))
     }
 
     fn sync_directory(&mut self) -> io::Result<()> {
-        sync_directory(&self.path)
+        self.reserve.run(|| sync_directory(&self.path))
     }
 
     fn read(&mut self, file: &str, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
