@@ -12,6 +12,24 @@ groups:
           summary: "{{ $labels.component }} on {{ $labels.instance }} has stopped or does not respond."
           description: Check the node's log and disk. The component's other metrics are out of date.
 
+      - alert: GreenroomNodeImpaired
+        expr: greenroom_node_impaired == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} fails a check of its disks, stores or links."
+          description: Its log says which. Healthy nodes, if there are any, have taken over its work.
+
+      - alert: GreenroomClockOffset
+        expr: greenroom_clock_offset_seconds >= 5
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is {{ $value }} s from that of most nodes."
+          description: Synchronize it. Durable timers follow the other nodes, but your own code may not.
+
       - alert: GreenroomRaftNoLeader
         expr: greenroom_raft_has_leader == 0
         for: 1m

@@ -5,6 +5,8 @@ tests:
     interval: 1m
     input_series:
       - { series: 'greenroom_component_up{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_node_impaired{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_clock_offset_seconds{job="shop"}', values: 0x30 }
       - { series: 'greenroom_postgres_up{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
@@ -33,6 +35,8 @@ tests:
     interval: 1m
     input_series:
       - { series: 'greenroom_component_up{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_node_impaired{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_clock_offset_seconds{job="shop"}', values: 60x30 }
       - { series: 'greenroom_raft_has_leader{job="shop"}', values: 0x30 }
       - { series: 'greenroom_raft_elections_total{job="shop"}', values: 0+1x30 }
       - { series: 'greenroom_raft_max_follower_lag_entries{job="shop"}', values: 5000x30 }
@@ -60,6 +64,8 @@ tests:
         eval_time: 30m
         exp_samples:
           - { labels: '{alertname="GreenroomComponentDown"}', value: 1 }
+          - { labels: '{alertname="GreenroomNodeImpaired"}', value: 1 }
+          - { labels: '{alertname="GreenroomClockOffset"}', value: 1 }
           - { labels: '{alertname="GreenroomRaftNoLeader"}', value: 1 }
           - { labels: '{alertname="GreenroomRaftFrequentElections"}', value: 1 }
           - { labels: '{alertname="GreenroomRaftFollowerLagging"}', value: 1 }

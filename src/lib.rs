@@ -32,8 +32,8 @@ pub use greenroom_protocols::rate_limit;
 #[cfg(feature = "protocols")]
 #[doc(inline)]
 pub use greenroom_protocols::{
-    Epoch, FenceError, FenceGuard, Fenced, backup, durable, inspect, journal, lock, membership,
-    replicated_log, saga, sharding, two_phase,
+    Epoch, FenceError, FenceGuard, Fenced, Health, backup, durable, inspect, journal, lock,
+    membership, replicated_log, saga, sharding, two_phase,
 };
 #[doc(inline)]
 pub use greenroom_resilience as resilience;

@@ -66,8 +66,8 @@ impl Drain {
         let kept: Vec<_> = kept.chain(singletons.map(|(name, _)| &**name)).collect();
         if !kept.is_empty() {
             output.warn(&format!(
-                "{node} still leads {}; an election on etcd or a Kubernetes Lease moves only when \
-                 its node stops",
+                "{node} still leads {}; either no other node can lead it, or it is a Kubernetes \
+                 Lease, which takes up to half of `kubernetes.lease_duration` to move",
                 kept.join(", ")
             ));
         }

@@ -196,13 +196,13 @@ impl ClusterBuilder {
         self.apply(|config| config.set("postgres.url", &url, "`ClusterBuilder::postgres`"))
     }
 
-    /// Sets the timeouts and limits of all replicated logs. Use the same values on all nodes.
+    /// Sets the timeouts and limits of all replicated logs.
     pub fn raft(mut self, config: RaftConfig) -> Self {
         self.config.raft = config;
         self.set_by("raft", "raft")
     }
 
-    /// Sets the shard count, lease duration and hashing. Use the same values on all nodes.
+    /// Sets the shard count, lease duration and hashing. Use the same shard count on all nodes.
     pub fn sharding(mut self, config: ShardingConfig) -> Self {
         self.config.sharding = config;
         self.set_by("sharding", "sharding")
@@ -293,7 +293,7 @@ impl ClusterBuilder {
         let token = crate::admin::load_token(&config.admin)?;
         #[cfg(feature = "axum")]
         let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
-        let local = LocalNode::new(system, node, topology);
+        let local = LocalNode::new(system, node, topology, config.health);
         // Opened before the node gossips, so that one whose data is refused never becomes a member.
         let providers = Providers::open(&local, &config, self.storage).await?;
         let membership = start_membership(&local, self.gossip, self.metadata).await?;
@@ -303,6 +303,7 @@ impl ClusterBuilder {
         registry.inspect(|inspector| inspector.node(&local.node).membership(&membership));
         let backend = Backend::start(providers, &config, &membership).await?;
         let cluster = Cluster::new(config, local, backend, membership);
+        crate::observe::start_health_checks(&cluster);
         #[cfg(feature = "axum")]
         crate::admin::start(&cluster, admin, token).await?;
         Ok(cluster)

@@ -38,8 +38,6 @@ pub(crate) struct Inner {
     pub(crate) sagas: Mutex<BTreeMap<String, AnySagas>>,
     pub(crate) entity_runtime: OnceCell<EntityRuntime>,
     pub(crate) coordinator: OnceCell<Coordinator>,
-    /// Set once the node has asked for its share of the shards.
-    pub(crate) hosts_entities: OnceCell<()>,
 }
 
 impl Cluster {
@@ -57,7 +55,6 @@ impl Cluster {
             sagas: Mutex::default(),
             entity_runtime: OnceCell::new(),
             coordinator: OnceCell::new(),
-            hosts_entities: OnceCell::new(),
         }))
     }
 

@@ -28,13 +28,16 @@ use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachin
 use greenroom_protocols::saga::{AnySagas, Choreography, SagaDefinition, Sagas};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::error::ClusterError;
 #[cfg(feature = "testkit")]
 use crate::monitor;
+use crate::node::Check;
 
 impl Cluster {
     /// Starts this node's replica of the [replicated log](greenroom_protocols::replicated_log)
@@ -63,6 +66,7 @@ impl Cluster {
     ///
     /// Use it in the release that adds a log to a running cluster. The log starts once the last
     /// voter is upgraded, so with `log`, a rollout that waits for each node would never get there.
+    /// The node also stays ready while the log has no leader, as it does during a rollback.
     ///
     /// ```no_run
     /// use futures::FutureExt;
@@ -173,7 +177,7 @@ impl Cluster {
             #[cfg(feature = "testkit")]
             let factory = monitor::entities(self.0.config.monitor.clone(), name, factory);
             let entities = sharding.entities_with(name, factory, configure).await?;
-            self.host_shards(sharding, name).await;
+            self.host_shards(sharding, name);
             Ok(entities)
         };
         self.start_component("entities", name, start).await
@@ -198,20 +202,12 @@ impl Cluster {
         self.start_component("entities", name, start).await
     }
 
-    /// Lets this node receive shards, and keeps it unready until `entity_type` has an owner.
-    async fn host_shards(&self, sharding: Sharding, entity_type: &str) {
-        let start = || async {
-            if !self.is_shutting_down() {
-                sharding.set_weight(self.0.config.weight).await;
-            }
-        };
-        self.0.hosts_entities.get_or_init(start).await;
-        let entity_type = entity_type.to_owned();
-        self.registry().add_check(Arc::new(move || {
-            let is_unassigned = sharding.owners(&entity_type).iter().all(Option::is_none);
-            let problem = || format!("no shard has an owner for the entities {entity_type:?}");
-            ready(is_unassigned.then(problem)).boxed()
-        }));
+    /// Lets this node receive shards, and keeps it unready until `entity_type` is served.
+    fn host_shards(&self, sharding: Sharding, entity_type: &str) {
+        let health = &self.registry().health;
+        health.update(|status| status.hosts_entities = true);
+        let check = first_shard_check(sharding, entity_type, self.0.config.weight > 0);
+        self.registry().add_check(check);
     }
 
     /// Starts this node's part of the [sagas](greenroom_protocols::saga) `name`.
@@ -243,8 +239,7 @@ impl Cluster {
             #[cfg(feature = "postgres")]
             self.backend().refuse_old_sagas(name).await?;
             let sagas = Sagas::open(&runtime, name, definition).await?;
-            self.host_shards(self.services().await?.sharding, sagas.entity_type())
-                .await;
+            self.host_shards(self.services().await?.sharding, sagas.entity_type());
             self.registry()
                 .inspect(|inspector| inspector.sagas(name, &sagas));
             self.0.sagas.lock().insert(name.to_owned(), sagas.erase());
@@ -309,7 +304,8 @@ impl Cluster {
     }
 
     /// Runs the actor that `factory` creates on the [leader](crate::Election), and on the next
-    /// leader if that one fails. Call it on every node that can be elected.
+    /// leader if that one fails. Call it on every node that can be elected. In the release that
+    /// adds it, it runs once the leader has been upgraded.
     ///
     /// To receive messages from other nodes, the actor registers with the
     /// [receptionist](greenroom::System::receptionist) under a key that all nodes
@@ -465,8 +461,7 @@ impl Cluster {
     ) -> Result<DurableEntities<E>, ClusterError> {
         let start = async {
             let entities = self.entity_runtime().await?.start(config, factory).await?;
-            self.host_shards(self.services().await?.sharding, E::NAME)
-                .await;
+            self.host_shards(self.services().await?.sharding, E::NAME);
             self.registry()
                 .inspect(|inspector| inspector.statistics(E::NAME, &entities));
             Ok(entities)
@@ -537,13 +532,13 @@ impl Cluster {
         let store = self.backend().open_entity_store().await?;
         #[cfg(feature = "testkit")]
         let store = monitor::entity_store(self.0.config.monitor.as_ref(), store);
+        let store = self.backend().check_health_of(store);
         let runtime = EntityRuntime::new(self.system(), &self.services().await?.sharding, store);
         #[cfg(feature = "testkit")]
         monitor::durable_entities(self.0.config.monitor.clone(), &runtime);
         Ok(runtime)
     }
 
-    #[cfg(feature = "testkit")]
     pub(crate) fn started_entity_runtime(&self) -> Option<EntityRuntime> {
         self.0.entity_runtime.get().cloned()
     }
@@ -742,4 +737,26 @@ impl Cluster {
             Ok(component)
         })
     }
+}
+
+/// Returns a check that fails until `entity_type` has owners that run.
+///
+/// After a restart, the known owners may all be processes that have exited. So a node that
+/// `takes_shards` also waits for its first one, but no longer than their leases can last.
+fn first_shard_check(sharding: Sharding, entity_type: &str, takes_shards: bool) -> Check {
+    let (entity_type, served_at) = (entity_type.to_owned(), Mutex::new(None));
+    Arc::new(move || {
+        let (mut served_at, now) = (served_at.lock(), Instant::now());
+        if !takes_shards || sharding.local_shard_count(&entity_type) > 0 {
+            *served_at = Some(now);
+        }
+        let problem = if sharding.owners(&entity_type).iter().all(Option::is_none) {
+            Some("no shard has an owner for")
+        } else {
+            let lease = sharding.granted_lease().unwrap_or_default();
+            let is_waiting = now < *served_at.get_or_insert(now + lease);
+            is_waiting.then_some("the node is waiting for its first shard of")
+        };
+        ready(problem.map(|it| format!("{it} the entities {entity_type:?}"))).boxed()
+    })
 }

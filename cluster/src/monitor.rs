@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crc32c::{crc32c, crc32c_append};
 use greenroom_protocols::durable::EntityRuntime;
@@ -20,6 +21,10 @@ use greenroom_protocols::replicated_log::Leadership;
 use greenroom_protocols::sharding::ShardLease;
 use parking_lot::Mutex;
 use tokio::sync::SetOnce;
+use tokio::time::sleep;
+
+/// How long a call to an unreachable store takes to fail. Lost packets cause no error at once.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last acknowledged write of a shard.
 #[derive(Clone, Copy, Default)]
@@ -66,6 +71,7 @@ impl Activation {
 struct Process {
     node: String,
     is_running: AtomicBool,
+    is_store_unreachable: AtomicBool,
 }
 
 /// The handle through which one process reports to the [`Monitor`].
@@ -82,6 +88,7 @@ impl Monitor {
             process: Arc::new(Process {
                 node: node.to_owned(),
                 is_running: AtomicBool::new(true),
+                is_store_unreachable: AtomicBool::new(false),
             }),
         }
     }
@@ -144,6 +151,19 @@ impl Monitor {
 impl NodeMonitor {
     pub(crate) fn on_exit(&self) {
         self.process.is_running.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_store_unreachable(&self, is_unreachable: bool) {
+        (self.process.is_store_unreachable).store(is_unreachable, Ordering::Relaxed);
+    }
+
+    /// Fails after a timeout while the process cannot reach its entity store.
+    async fn reach_store(&self) -> Result<(), StorageError> {
+        if !self.process.is_store_unreachable.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        sleep(STORE_TIMEOUT).await;
+        Err(StorageError::new("the simulated store is unreachable"))
     }
 
     /// Returns the observer of the entries that this node applies in the log `name`.
@@ -236,19 +256,20 @@ pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRun
     }
 }
 
-/// Makes `store` report a shard that is claimed without all its acknowledged writes.
+/// Makes `store` report a shard that is claimed without all its acknowledged writes, and fail while
+/// the node cannot reach it.
 pub(crate) fn entity_store(
     monitor: Option<&NodeMonitor>,
     store: Arc<dyn EntityStore>,
 ) -> Arc<dyn EntityStore> {
     match monitor {
-        Some(node) => Arc::new(MonitoredEntityStore(store, Arc::clone(&node.monitor))),
+        Some(node) => Arc::new(MonitoredEntityStore(store, node.clone())),
         None => store,
     }
 }
 
 #[derive(Debug)]
-struct MonitoredEntityStore(Arc<dyn EntityStore>, Arc<Monitor>);
+struct MonitoredEntityStore(Arc<dyn EntityStore>, NodeMonitor);
 
 impl EntityStore for MonitoredEntityStore {
     fn max_write_size(&self) -> usize {
@@ -265,14 +286,17 @@ impl EntityStore for MonitoredEntityStore {
         shard_count: u32,
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        let acknowledged = self.1.state.lock().writes.get(entity_type).cloned();
+        let acknowledged = self.1.monitor.state.lock().writes.get(entity_type).cloned();
         Box::pin(async move {
+            self.1.reach_store().await?;
             let results = self.0.claim(entity_type, shard_count, claims).await?;
             for ((shard, _), result) in claims.iter().zip(&results) {
                 if let (Ok(stored), Some(last)) =
                     (result, acknowledged.as_ref().and_then(|it| it.get(shard)))
                 {
-                    self.1.check_shard(entity_type, *shard, *last, *stored);
+                    self.1
+                        .monitor
+                        .check_shard(entity_type, *shard, *last, *stored);
                 }
             }
             Ok(results)
@@ -285,8 +309,9 @@ impl EntityStore for MonitoredEntityStore {
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         Box::pin(async move {
+            self.1.reach_store().await?;
             let results = self.0.write(entity_type, writes).await?;
-            let mut state = self.1.state.lock();
+            let mut state = self.1.monitor.state.lock();
             let shards = state.writes.entry(entity_type.to_owned()).or_default();
             for (write, _) in writes.iter().zip(&results).filter(|it| it.1.is_ok()) {
                 let last = shards.entry(write.shard).or_default();
@@ -301,7 +326,10 @@ impl EntityStore for MonitoredEntityStore {
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        self.0.read(entity_type, scans)
+        Box::pin(async move {
+            self.1.reach_store().await?;
+            self.0.read(entity_type, scans).await
+        })
     }
 }
 

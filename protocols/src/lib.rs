@@ -69,7 +69,7 @@ pub mod saga;
 pub mod sharding;
 pub mod two_phase;
 
-pub use greenroom_protocols_core::{Epoch, FenceError, FenceGuard, Fenced};
+pub use greenroom_protocols_core::{Epoch, FenceError, FenceGuard, Fenced, Health};
 #[doc(inline)]
 pub use host::{Driver, DriverMsg, Host, QueryFn};
 #[doc(inline)]

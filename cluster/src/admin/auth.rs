@@ -29,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Decides which requests are served.
 pub(super) struct Access {
-    token: AdminToken,
+    pub(super) token: AdminToken,
     allow_writes: bool,
     /// Anyone can cause a warning about an invalid token.
     warnings: Mutex<WarningLimiter>,

@@ -1,7 +1,9 @@
 //! [`Server`]: the listener of the admin API.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -15,20 +17,21 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tower::Service;
 
 use super::auth::{Access, guard};
 use super::tls::ServerTls;
-use super::{drain, peers, routes};
+use super::{peers, routes};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::error::ClusterError;
 
 const LISTEN: &str = "admin.listen";
 
-/// The maximum number of connections. Further ones wait, so they cannot use up the descriptors.
+/// The maximum number of connections, so that they cannot use up the descriptors. A further one
+/// replaces the oldest that has not shown the token, or else waits.
 const MAX_CONNECTIONS: usize = 64;
 
 /// How long a client has for the TLS handshake, and then for the headers of its request.
@@ -59,7 +62,6 @@ pub(crate) async fn start(
     }
     let agent = peers::publish(cluster, routes::for_peers(cluster)).await;
     agent.map_err(|error| ClusterError::start("the admin agent", error))?;
-    cluster.tasks().spawn("drain", drain::run(cluster.clone()));
     if let Some(server) = server {
         let (address, tls) = (server.address, server.tls.is_some());
         cluster.registry().admin.address.get_or_init(|| address);
@@ -115,15 +117,11 @@ impl Server {
     async fn run(mut self, routes: Router) {
         let routes = routes
             .layer(DefaultBodyLimit::max(MAX_REQUEST_SIZE))
-            .layer(from_fn_with_state(self.access, guard));
-        let mut connections = JoinSet::new();
+            .layer(from_fn_with_state(Arc::clone(&self.access), guard));
+        let mut connections = Connections::default();
         let (mut retry, mut warnings) =
             (Retry::fixed(ACCEPT_RETRY_DELAY), WarningLimiter::default());
         loop {
-            while connections.try_join_next().is_some() {}
-            if connections.len() >= MAX_CONNECTIONS {
-                connections.join_next().await;
-            }
             let (stream, client) = match self.listener.accept().await {
                 Ok(connection) => connection,
                 Err(error) => {
@@ -134,18 +132,24 @@ impl Server {
                     continue;
                 }
             };
-            let routes = routes.clone();
+            connections.make_room().await;
+            let caller = Arc::new(Caller {
+                address: client,
+                access: Arc::clone(&self.access),
+                has_token: AtomicBool::new(false),
+            });
+            let (routes, served) = (routes.clone(), Arc::clone(&caller));
             let Some(tls) = &mut self.tls else {
-                connections.spawn(serve(stream, client, routes));
+                connections.spawn(caller, serve(stream, served, routes));
                 continue;
             };
             let handshake = timeout(HEADER_TIMEOUT, tls.acceptor().await.accept(stream));
-            connections.spawn(async move {
+            connections.spawn(caller, async move {
                 match handshake
                     .await
                     .unwrap_or_else(|elapsed| Err(elapsed.into()))
                 {
-                    Ok(stream) => serve(stream, client, routes).await,
+                    Ok(stream) => serve(stream, served, routes).await,
                     Err(error) => tracing::debug!(%client, %error, "admin TLS handshake failed"),
                 }
             });
@@ -153,8 +157,51 @@ impl Server {
     }
 }
 
-async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, client: SocketAddr, routes: Router) {
+/// The client of one connection.
+struct Caller {
+    address: SocketAddr,
+    access: Arc<Access>,
+    has_token: AtomicBool,
+}
+
+#[derive(Default)]
+struct Connections {
+    tasks: JoinSet<()>,
+    /// The connections that may not have shown the token, from the oldest to the newest.
+    anonymous: VecDeque<(Arc<Caller>, AbortHandle)>,
+    warnings: WarningLimiter,
+}
+
+impl Connections {
+    fn spawn(&mut self, caller: Arc<Caller>, task: impl Future<Output = ()> + Send + 'static) {
+        self.anonymous.push_back((caller, self.tasks.spawn(task)));
+    }
+
+    async fn make_room(&mut self) {
+        // A burst of connections must not replace a request that has arrived but was not read yet.
+        tokio::task::yield_now().await;
+        while self.tasks.try_join_next().is_some() {}
+        (self.anonymous)
+            .retain(|(it, task)| !it.has_token.load(Ordering::Relaxed) && !task.is_finished());
+        if self.tasks.len() < MAX_CONNECTIONS {
+            return;
+        }
+        if let Some((caller, task)) = self.anonymous.pop_front() {
+            task.abort();
+            if self.warnings.admit().is_some() {
+                let client = caller.address;
+                tracing::warn!(%client, "closing an admin connection that has not sent the token");
+            }
+        }
+        self.tasks.join_next().await;
+    }
+}
+
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Arc<Caller>, routes: Router) {
+    let client = caller.address;
     let service = service_fn(move |mut request: hyper::Request<_>| {
+        let has_token = caller.access.token.is_in(request.headers());
+        caller.has_token.store(has_token, Ordering::Relaxed);
         request.extensions_mut().insert(ConnectInfo(client));
         routes.clone().call(request)
     });

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 use super::peers::Peers;
 use super::responses::{LogStatus, MemberStatus, NodeStatus, Role};
 use crate::cluster::Cluster;
-use crate::node::CHECK_TIMEOUT;
 
 /// The status of every node that responded.
 pub(super) struct Survey<'a> {
@@ -20,10 +19,10 @@ pub(super) struct Survey<'a> {
 }
 
 pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
-    let admin = &cluster.registry().admin;
-    let replicas = admin.replicas.lock().clone();
+    let limit = cluster.0.config.health.timeout;
+    let replicas = cluster.registry().admin.replicas.lock().clone();
     let replicas = join_all(replicas.into_iter().map(|(name, replica)| async move {
-        let status = timeout(CHECK_TIMEOUT, replica.status()).await;
+        let status = timeout(limit, replica.status()).await;
         (name, status.ok().and_then(Result::ok))
     }));
     let (readiness, info, replicas) = join3(cluster.readiness(), cluster.inspect(), replicas).await;
@@ -43,14 +42,15 @@ pub(super) async fn status(State(cluster): State<Cluster>) -> Json<NodeStatus> {
             status.as_ref().map_or_else(unknown, LogStatus::from_raft),
         );
     }
-    let hosts_entities = cluster.0.hosts_entities.initialized() && cluster.0.config.weight > 0;
+    let health = cluster.registry().health.status();
+    let takes_shards = health.takes_shards() && cluster.0.config.weight > 0;
     let owners = info.shards.values().flatten();
     Json(NodeStatus {
         cluster: cluster.0.config.cluster_name.clone(),
         node: cluster.node().name().to_owned(),
         not_ready: readiness.err().map_or_else(Vec::new, |error| error.reasons),
-        is_draining: admin.is_draining(),
-        accepts_shards: hosts_entities && !admin.is_draining() && !cluster.is_shutting_down(),
+        is_draining: health.is_drained,
+        accepts_shards: takes_shards && !cluster.is_shutting_down(),
         shards: info.local_shards.values().sum(),
         unassigned_shards: owners.filter(|owner| owner.is_none()).count(),
         logs,

@@ -28,10 +28,10 @@ use greenroom_protocols::replicated_log::{
 use greenroom_protocols::sharding::{MemberId, ShardMap};
 use tokio::time::{sleep, timeout};
 
-use super::providers::{Logs, Providers};
+use super::providers::{Data, Logs, Providers};
 use super::services::check_log;
 use crate::error::ClusterError;
-use crate::node::{CHECK_TIMEOUT, LogId};
+use crate::node::LogId;
 
 /// The time between two checks while the members change. The replica of the data log announces
 /// every entry, which is far too often to wait for.
@@ -79,8 +79,15 @@ impl<A: StateMachine> DataLog<A> {
         }
         this.follow_role().await?;
         let (shards, checked) = (shards.clone(), proxy.clone());
-        let check = move || check(name, shards.clone(), checked.clone()).boxed();
+        let health = &local.registry.health;
+        let limit = health.config.timeout;
+        let check = move || check(name, shards.clone(), checked.clone(), limit).boxed();
         local.registry.add_check(Arc::new(check));
+        if matches!(providers.data, Data::Embedded) {
+            let proxy = proxy.clone();
+            let check = move || check_leader(name, proxy.replica(), limit).boxed();
+            health.add_check(Arc::new(check));
+        }
         local.registry.inspect(|it| it.statistics(name, &proxy));
         local.tasks.spawn("data log membership", this.run());
         Ok(proxy)
@@ -211,6 +218,7 @@ impl<A: StateMachine> DataLog<A> {
         self.set_serving(false);
         #[cfg(feature = "axum")]
         registry.admin.remove_log(log);
+        registry.health.remove_log(log);
         raft(replica).discard(&self.journal).await?;
         registry.inspect(|inspector| inspector.without_log(log));
         tracing::info!(log, "deleted the replica, because it has left the log");
@@ -266,9 +274,10 @@ async fn check<A: StateMachine>(
     name: &'static str,
     shards: ShardLog,
     proxy: LogProxy<A>,
+    limit: Duration,
 ) -> Option<String> {
     if let Some(replica) = proxy.replica() {
-        return check_log(name.to_owned(), replica).await;
+        return check_log(name.to_owned(), replica, limit).await;
     }
     let check = async {
         if is_voter(&status(&shards).await) {
@@ -277,7 +286,21 @@ async fn check<A: StateMachine>(
         let error = proxy.members().await.err()?;
         Some(format!("failed: {error}"))
     };
-    let problem = timeout(CHECK_TIMEOUT, check).await;
+    let problem = timeout(limit, check).await;
     let problem = problem.unwrap_or_else(|_| Some("is not served by any voter".to_owned()))?;
+    Some(format!("log {name:?} {problem}"))
+}
+
+/// Checks that a voter hears from a leader, which takes no message and so suits an idle node.
+async fn check_leader<A: StateMachine>(
+    name: &'static str,
+    replica: Option<ReplicatedLog<A>>,
+    limit: Duration,
+) -> Option<String> {
+    let problem = match timeout(limit, replica?.leader()).await {
+        Ok(Ok(None)) => "has no leader",
+        Ok(_) => return None,
+        Err(_) => "does not respond",
+    };
     Some(format!("log {name:?} {problem}"))
 }

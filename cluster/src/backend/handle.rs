@@ -1,6 +1,7 @@
 //! [`Backend`]: supplies the logs, the election, the journals and the stores of a node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use greenroom::Failure;
 use greenroom_protocols::Membership;
@@ -9,6 +10,7 @@ use greenroom_protocols::durable::store::EntityStore;
 use greenroom_protocols::durable::store::PostgresEntityStore;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::replicated_log::{LeaderElection, ReplicatedLog, StateMachine};
+use greenroom_protocols::sharding::Sharding;
 use tokio::sync::OnceCell;
 
 #[cfg(any(feature = "etcd", feature = "postgres"))]
@@ -54,6 +56,7 @@ impl Backend {
             lease,
             location_check: OnceCell::new(),
         });
+        backend.add_local_checks();
         let checker = Arc::clone(&backend);
         let check = async move { checker.check_data_location_at_start().await };
         local.tasks.spawn("data location check", check);
@@ -81,7 +84,23 @@ impl Backend {
     }
 
     pub(crate) fn has_services(&self) -> bool {
-        matches!(self.services.peek(), Some(Ok(_)))
+        self.sharding().is_some()
+    }
+
+    /// Returns the shard region, if the services have started.
+    pub(crate) fn sharding(&self) -> Option<&Sharding> {
+        Some(&self.services.peek()?.as_ref().ok()?.sharding)
+    }
+
+    /// Returns some of the other nodes that run according to etcd, each with the time for which
+    /// this one has known that. Empty with Raft, whose leaders notice by themselves that they are
+    /// isolated.
+    pub(crate) fn registered_peers(&self) -> Vec<(String, Duration)> {
+        match &self.providers.logs {
+            #[cfg(feature = "etcd")]
+            Logs::Etcd(etcd) => etcd.peers(),
+            _ => Vec::new(),
+        }
     }
 
     /// Starts this node's replica of the application's log `name`.
@@ -128,7 +147,7 @@ impl Backend {
     /// continues in the background, and fails the node.
     #[cfg(feature = "postgres")]
     pub(crate) async fn refuse_old_sagas(&self, name: &str) -> Result<(), ClusterError> {
-        const PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
+        const PATIENCE: Duration = Duration::from_secs(2);
         let Data::Postgres(database) = &self.providers.data else {
             return Ok(());
         };

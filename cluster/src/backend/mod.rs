@@ -14,6 +14,7 @@
 //! what they need, and get either that or an error that names the key to set.
 
 mod backups;
+mod checks;
 mod data_location;
 mod data_log;
 #[cfg(feature = "etcd")]
@@ -26,6 +27,7 @@ mod postgres;
 mod providers;
 mod raft;
 mod services;
+mod shared_settings;
 pub(crate) mod storage;
 mod voters;
 

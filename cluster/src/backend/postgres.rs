@@ -2,6 +2,7 @@
 //! `postgres.databases`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::node::{CHECK_TIMEOUT, Registry};
+use crate::node::Registry;
 
 /// The start of the schema's name. A schema named just like the cluster could also be named like
 /// the role, and would then receive the application's own tables through the default `search_path`.
@@ -83,17 +84,21 @@ impl Database {
         })))
     }
 
-    /// Adds a metric for each database, and a readiness check that fails if all are unavailable.
+    /// Adds a metric and a health check for each database, and a readiness check that fails if all
+    /// are unavailable.
     pub(crate) fn register(&self, registry: &Registry) {
         let mut probes = Vec::new();
         for (position, database) in self.databases.list().iter().enumerate() {
             let probe = Probe {
                 databases: self.databases.clone(),
                 position,
+                timeout: registry.health.config.timeout,
                 unavailable_since: Arc::default(),
             };
             registry.inspect(|it| it.statistics(&database.shards().to_string(), &probe));
-            probes.push(probe);
+            probes.push(probe.clone());
+            let check = move || probe.clone().problem().boxed();
+            registry.health.add_check(Arc::new(check));
         }
         registry.add_check(Arc::new(move || {
             let checks = join_all(probes.iter().cloned().map(Probe::problem));
@@ -103,11 +108,12 @@ impl Database {
     }
 }
 
-/// Checks one database for readiness and for the metrics.
+/// Checks one database for health, readiness and the metrics.
 #[derive(Clone)]
 struct Probe {
     databases: Databases,
     position: usize,
+    timeout: Duration,
     /// The time of the first failed check since the last successful one.
     unavailable_since: Arc<Mutex<Option<Instant>>>,
 }
@@ -117,7 +123,7 @@ impl Probe {
     /// that receives no requests during the outage would otherwise not mention it.
     async fn problem(self) -> Option<String> {
         let database = &self.databases.list()[self.position];
-        let (shards, problem) = match timeout(CHECK_TIMEOUT, database.check()).await {
+        let (shards, problem) = match timeout(self.timeout, database.check()).await {
             Ok(result) => (database.shards(), result.err().map(|it| it.to_string())),
             Err(_) => (database.shards(), Some("it does not respond".to_owned())),
         };

@@ -18,6 +18,7 @@ use super::etcd::Etcd;
 #[cfg(feature = "postgres")]
 use super::postgres::Database;
 use super::raft::Raft;
+use super::shared_settings;
 use super::storage::{self, OpenStores, Stores};
 use crate::config::Config;
 use crate::error::ClusterError;
@@ -163,6 +164,7 @@ async fn open_logs(
     let system = &local.system;
     #[cfg(feature = "etcd")]
     if config.etcd.is_enabled() {
+        shared_settings::check_no_replicas(config)?;
         let etcd = Etcd::join(local, config).await?;
         let stores = custom.unwrap_or_else(|| storage::diskless(config, no_database()));
         return Ok((Logs::Etcd(etcd), Stores::open(system, stores).await?));
@@ -171,12 +173,16 @@ async fn open_logs(
         let stores = custom.unwrap_or_else(|| storage::refusing(no_logs()));
         return Ok((Logs::None, Stores::open(system, stores).await?));
     }
+    let has_data_dir = custom.is_none();
     let stores = match custom {
         Some(custom) => custom,
         None => storage::files(config).await?,
     };
     let stores = Stores::open(system, stores).await?;
     stores.claim(local.node.name(), config).await?;
+    if has_data_dir {
+        shared_settings::check_data_dir(config)?;
+    }
     let raft = Raft::start(local, config, &stores.replicated).await?;
     Ok((Logs::Raft(Box::new(raft)), stores))
 }

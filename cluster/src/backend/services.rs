@@ -6,17 +6,19 @@
 //! of a log needs all voters: a lock that only one node takes would wait forever.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join4;
 use futures::{FutureExt, TryFutureExt};
 use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::durable::store::ReplicatedEntityStore;
+use greenroom_protocols::host::Retry;
 use greenroom_protocols::lock::Locks;
 use greenroom_protocols::replicated_log::{
     LogProxy, MemberKind, ProposeError, ReplicatedLog, StateMachine, Status,
 };
-use greenroom_protocols::sharding::{Sharding, ShardingConfig};
+use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
 use greenroom_protocols::two_phase::{DecisionLog, TwoPhaseConfig, run_coordinator_failover};
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
@@ -26,7 +28,7 @@ use super::providers::{Logs, Providers, no_logs};
 use super::raft::split_detector;
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::node::{CHECK_TIMEOUT, LogId, SharedResult};
+use crate::node::{LocalNode, LogId, SharedResult};
 
 /// The services that all components of a node share.
 #[derive(Clone)]
@@ -74,9 +76,15 @@ impl Providers {
         let log = self.start_replica(id).await?;
         self.register_log(id.name(), &log);
         let (name, checked) = (id.name().to_owned(), log.clone());
-        let check = move || check_log(name.clone(), checked.clone()).boxed();
+        let registry = &self.local.registry;
+        let limit = registry.health.config.timeout;
+        let is_optional = registry.is_in_background("log", &name);
+        let check = move || match is_optional {
+            true => check_optional_log(name.clone(), checked.clone(), limit).boxed(),
+            false => check_log(name.clone(), checked.clone(), limit).boxed(),
+        };
         if self.needs_log(id) {
-            self.local.registry.add_check(Arc::new(check));
+            registry.add_check(Arc::new(check));
         }
         Ok(log)
     }
@@ -85,6 +93,7 @@ impl Providers {
         let registry = &self.local.registry;
         #[cfg(feature = "axum")]
         registry.admin.add_log(name, log);
+        registry.health.add_log(name, log);
         registry.inspect(|inspector| inspector.log(name, log));
     }
 
@@ -142,6 +151,8 @@ impl Providers {
         .await?;
         let (local, registry) = (&self.local, &self.local.registry);
         split_detector::start(local, membership, &locks).await?;
+        let check = check_shard_count(local.clone(), shards.clone(), sharding.shard_count);
+        local.tasks.spawn("shard count check", check);
         // The node must not receive shards until it has entities to host in them.
         let region = Sharding::builder(&local.node, "greenroom")
             .config(sharding)
@@ -161,11 +172,27 @@ impl Providers {
     }
 }
 
+/// Fails a node that joins with another number of shards. It would never get a lease.
+async fn check_shard_count(local: LocalNode, shards: ShardLog, own: u32) {
+    let count = |map: &ShardMap<MemberId>| Some(map.owners(map.entity_types().next()?).len());
+    let retry = Retry::fixed(Duration::from_secs(1));
+    if let Ok(Some(count)) = retry.run(|| shards.read(count), |_| true).await
+        && count != own as usize
+    {
+        let reason = format!(
+            "is {own}, but the cluster has {count} shards; set it to that, and start this node \
+             with an empty data directory"
+        );
+        (local.system).fail(ClusterError::config("sharding.shard_count", reason));
+    }
+}
+
 /// Checks `log` with a linearizable read, which succeeds only if a quorum confirms the leader and
 /// the local replica has applied everything that is committed. The replica must also have its role.
 pub(super) async fn check_log<A: StateMachine>(
     name: String,
     log: ReplicatedLog<A>,
+    limit: Duration,
 ) -> Option<String> {
     let check = async {
         if log.leader().await?.is_none() {
@@ -177,11 +204,26 @@ pub(super) async fn check_log<A: StateMachine>(
             None => None,
         })
     };
-    let problem = match timeout(CHECK_TIMEOUT, check).await {
+    let problem = match timeout(limit, check).await {
         Ok(Ok(problem)) => problem?.to_owned(),
         Ok(Err(error)) => format!("failed: {error}"),
         Err(_) => "has not caught up with a leader".to_owned(),
     };
+    Some(format!("log {name:?} {problem}"))
+}
+
+/// Checks only the role in a log that other nodes may not have. If it had to be available, a
+/// rollout that waits for each node would stop at the first one after a rollback.
+async fn check_optional_log<A: StateMachine>(
+    name: String,
+    log: ReplicatedLog<A>,
+    limit: Duration,
+) -> Option<String> {
+    let status = timeout(limit, log.raft_handle()?.status())
+        .await
+        .ok()?
+        .ok()?;
+    let problem = status.leader.as_ref().and_then(|_| check_role(&status))?;
     Some(format!("log {name:?} {problem}"))
 }
 
@@ -195,6 +237,11 @@ fn check_role(status: &Status) -> Option<&'static str> {
     }
     // The configuration may still list the replica that this node had before it lost its journal.
     let kind = status.members.kind_of(&status.id);
-    kind.is_none()
-        .then_some("does not have this node as a member")
+    match kind {
+        None => Some("does not have this node as a member"),
+        Some(kind) if kind.is_voting() && status.is_starting => {
+            Some("gets this node's vote only one election timeout after its start")
+        }
+        Some(_) => None,
+    }
 }

@@ -105,6 +105,13 @@ document! {
         token_file: String => admin.token_file = path,
         allow_writes: bool => admin.allow_writes = Ok,
     }
+    health: HealthSection {
+        interval: HumanDuration => health.interval = duration,
+        timeout: HumanDuration => health.timeout = duration,
+        failure_duration: HumanDuration => health.failure_duration = duration,
+        recovery_duration: HumanDuration => health.recovery_duration = duration,
+        max_disk_latency: HumanDuration => health.max_disk_latency = duration,
+    }
     raft: RaftSection {
         heartbeat_interval: HumanDuration => raft.heartbeat_interval = duration,
         election_timeout_min: HumanDuration => raft.election_timeout_min = duration,
@@ -115,6 +122,8 @@ document! {
         lease_duration: HumanDuration => sharding.lease_duration = duration,
         buffer_size: usize => sharding.buffer_size = Ok,
         handoff_timeout: HumanDuration => sharding.handoff_timeout = duration,
+        impaired_handoff_timeout: HumanDuration => sharding.impaired_handoff_timeout = duration,
+        max_clock_offset: HumanDuration => sharding.max_clock_offset = duration,
         weight: u32 => weight = Ok,
     }
 }

@@ -10,6 +10,7 @@ mod discovery;
 mod document;
 mod etcd;
 mod expected_voters;
+mod health;
 mod kubernetes;
 mod postgres;
 mod settings;
@@ -23,6 +24,7 @@ pub(crate) use discovery::DiscoveryConfig;
 #[cfg(feature = "etcd")]
 pub(crate) use etcd::EtcdConfig;
 pub(crate) use expected_voters::ExpectedVoters;
+pub(crate) use health::HealthConfig;
 #[cfg(feature = "kubernetes")]
 pub(crate) use kubernetes::KubernetesConfig;
 pub(crate) use settings::{Config, TlsConfig};

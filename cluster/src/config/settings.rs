@@ -12,6 +12,7 @@ use super::admin::AdminConfig;
 use super::discovery::DiscoveryConfig;
 use super::etcd::EtcdConfig;
 use super::expected_voters::ExpectedVoters;
+use super::health::HealthConfig;
 use super::kubernetes::KubernetesConfig;
 use super::postgres::PostgresConfig;
 use super::sources::Origins;
@@ -44,6 +45,7 @@ pub(crate) struct Config {
     pub(crate) etcd: EtcdConfig,
     pub(crate) kubernetes: KubernetesConfig,
     pub(crate) postgres: PostgresConfig,
+    pub(crate) health: HealthConfig,
     pub(crate) raft: RaftConfig,
     pub(crate) sharding: ShardingConfig,
     pub(crate) weight: u32,
@@ -82,6 +84,7 @@ impl Default for Config {
             etcd: EtcdConfig::default(),
             kubernetes: KubernetesConfig::default(),
             postgres: PostgresConfig::default(),
+            health: HealthConfig::default(),
             raft: RaftConfig::default(),
             sharding: ShardingConfig::default(),
             weight: 1,
@@ -129,17 +132,24 @@ impl Config {
                 format!("use a number from 1 to {MAX_SHARDS}"),
             );
         }
-        if !(MIN_LEASE..=MAX_LEASE).contains(&self.sharding.lease_duration) {
-            let reason = "use a duration from 100 ms to 24 hours";
-            return refuse("sharding.lease_duration", reason.to_owned());
+        let sharding = &self.sharding;
+        for (key, duration) in [
+            ("sharding.lease_duration", sharding.lease_duration),
+            ("sharding.handoff_timeout", sharding.handoff_timeout),
+            (
+                "sharding.impaired_handoff_timeout",
+                sharding.impaired_handoff_timeout,
+            ),
+            ("sharding.max_clock_offset", sharding.max_clock_offset),
+        ] {
+            if !(MIN_LEASE..=MAX_LEASE).contains(&duration) {
+                return refuse(key, "use a duration from 100 ms to 24 hours".to_owned());
+            }
         }
         if self.sharding.buffer_size == 0 {
             return refuse("sharding.buffer_size", "use a number above 0".to_owned());
         }
-        if !(MIN_LEASE..=MAX_LEASE).contains(&self.sharding.handoff_timeout) {
-            let reason = "use a duration from 100 ms to 24 hours";
-            return refuse("sharding.handoff_timeout", reason.to_owned());
-        }
+        self.health.validate()?;
         self.postgres.validate(self.sharding.shard_count)
     }
 }

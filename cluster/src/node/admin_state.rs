@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures::FutureExt;
@@ -15,7 +14,6 @@ use greenroom_protocols::two_phase::{
     Decision, InDoubt, Participant, ResourceManager, TransactionId,
 };
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use super::admin_agent::AgentMsg;
 
@@ -27,8 +25,6 @@ pub(crate) struct AdminState {
     /// The logs that run on the embedded Raft.
     pub(crate) replicas: Mutex<BTreeMap<String, Arc<dyn AnyReplica>>>,
     pub(crate) participants: Mutex<BTreeMap<String, Arc<dyn AnyParticipant>>>,
-    pub(crate) is_draining: AtomicBool,
-    pub(crate) drain_changed: Notify,
 }
 
 pub(crate) trait AnyReplica: Send + Sync {
@@ -64,10 +60,6 @@ impl AdminState {
     pub(crate) fn add_participant<P: ResourceManager>(&self, name: &str, handle: &Participant<P>) {
         let handle = Arc::new(handle.clone());
         self.participants.lock().insert(name.to_owned(), handle);
-    }
-
-    pub(crate) fn is_draining(&self) -> bool {
-        self.is_draining.load(Ordering::Relaxed)
     }
 }
 

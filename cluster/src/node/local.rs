@@ -10,6 +10,7 @@ use greenroom::{ShutdownPhase, System};
 use super::registry::Registry;
 use super::tasks::Tasks;
 use super::topology::Topology;
+use crate::config::HealthConfig;
 
 /// This node. Cheap to clone.
 #[derive(Clone)]
@@ -23,7 +24,12 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    pub(crate) fn new(system: &System, node: Node, topology: Topology) -> Self {
+    pub(crate) fn new(
+        system: &System,
+        node: Node,
+        topology: Topology,
+        health: HealthConfig,
+    ) -> Self {
         let is_shutting_down = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_shutting_down);
         let announce = async move || flag.store(true, Ordering::Relaxed);
@@ -33,7 +39,7 @@ impl LocalNode {
             system: system.clone(),
             node,
             topology: Arc::new(topology),
-            registry: Arc::new(Registry::new(system)),
+            registry: Arc::new(Registry::new(system, health)),
             tasks: Tasks::new(system),
             is_shutting_down,
         }

@@ -4,6 +4,7 @@
 pub(crate) mod admin_agent;
 #[cfg(feature = "axum")]
 pub(crate) mod admin_state;
+mod health;
 mod local;
 mod log_id;
 mod registry;
@@ -12,6 +13,6 @@ mod topology;
 
 pub(crate) use local::LocalNode;
 pub(crate) use log_id::LogId;
-pub(crate) use registry::{CHECK_TIMEOUT, Registry};
+pub(crate) use registry::{Check, Registry};
 pub(crate) use tasks::{SharedResult, Tasks};
 pub(crate) use topology::Topology;

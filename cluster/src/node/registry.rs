@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Failure, System};
@@ -17,15 +16,14 @@ use tokio::sync::Semaphore;
 
 #[cfg(feature = "axum")]
 use super::admin_state::AdminState;
+use super::health::NodeHealth;
+use crate::config::HealthConfig;
 use crate::error::ClusterError;
-
-/// How long a readiness check waits. Kubernetes gives a probe 1 s by default.
-pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The longest name of a component, which is the limit of two-phase commit participants.
 const MAX_NAME_LEN: usize = 30;
 
-/// A readiness check, which returns the reason why its component cannot serve, if any.
+/// A check of readiness or health, which returns the reason why its component cannot serve, if any.
 pub(crate) type Check = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 pub(crate) struct Registry {
@@ -35,6 +33,7 @@ pub(crate) struct Registry {
     /// The components whose start does not delay readiness.
     background: Mutex<BTreeSet<String>>,
     checks: Mutex<Vec<Check>>,
+    pub(crate) health: NodeHealth,
     inspector: Mutex<Inspector>,
     #[cfg(feature = "consistency")]
     pub(crate) consistent_logs: LogSet,
@@ -50,12 +49,13 @@ pub(crate) struct Registry {
 struct Reservation<'a>(&'a Registry, &'a str);
 
 impl Registry {
-    pub(crate) fn new(system: &System) -> Self {
+    pub(crate) fn new(system: &System, health: HealthConfig) -> Self {
         Self {
             system: system.clone(),
             components: Mutex::default(),
             background: Mutex::default(),
             checks: Mutex::default(),
+            health: NodeHealth::new(health),
             inspector: Mutex::default(),
             #[cfg(feature = "consistency")]
             consistent_logs: LogSet::new(system),
@@ -127,6 +127,10 @@ impl Registry {
         self.background.lock().insert(format!("{kind} {name:?}"));
     }
 
+    pub(crate) fn is_in_background(&self, kind: &str, name: &str) -> bool {
+        self.background.lock().contains(&format!("{kind} {name:?}"))
+    }
+
     /// Returns the components that have not finished starting, except those in the background.
     pub(crate) fn starting(&self) -> Vec<String> {
         let (components, background) = (self.components.lock(), self.background.lock());
@@ -135,6 +139,7 @@ impl Registry {
         starting.map(|(component, _)| component.clone()).collect()
     }
 
+    /// Adds a check that runs for each readiness probe.
     pub(crate) fn add_check(&self, check: Check) {
         self.checks.lock().push(check);
     }

@@ -1,146 +1,126 @@
-//! Liveness and readiness, and the HTTP routes that report them.
+//! Runs the health checks of a node, and makes its shards follow the result.
 
-#[cfg(feature = "axum")]
-use futures::FutureExt;
-use futures::future::{join, join_all};
-use thiserror::Error;
-use tokio::time::timeout;
+use std::sync::{Arc, Weak};
 
-use crate::cluster::Cluster;
-use crate::node::CHECK_TIMEOUT;
+use futures::future::join_all;
+use greenroom_protocols::Health;
+use greenroom_protocols::host::HealthTracker;
+use greenroom_protocols::inspect::{Sample, Statistics};
+use greenroom_protocols::sharding::Sharding;
+use tokio::time::{Instant, sleep_until};
 
-/// The error of [`Cluster::readiness`].
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the node is not ready: {}", .reasons.join("; "))]
-#[non_exhaustive]
-pub struct NotReady {
-    /// What keeps the node from serving, such as `log "stock" has no leader`. Never empty.
-    pub reasons: Vec<String>,
+use super::links::{Links, NO_LEASE};
+use crate::cluster::{Cluster, Inner};
+
+pub(crate) fn start_health_checks(cluster: &Cluster) {
+    let statistics = HealthStatistics(Arc::downgrade(&cluster.0));
+    (cluster.registry()).inspect(|inspector| inspector.statistics("node", &statistics));
+    let tasks = cluster.tasks();
+    tasks.spawn("health checks", run_checks(cluster.clone()));
+    tasks.spawn("shard weight", update_sharding(cluster.clone()));
 }
 
-impl Cluster {
-    /// Checks whether this node can serve requests. Takes at most 0.8 s.
-    ///
-    /// A node is ready if it is not shutting down or drained, is a member of the cluster, has no
-    /// component that is still starting, and can make a linearizable read from each of its logs. A
-    /// node that joins as a voter must have been promoted in each of them; a learner does not wait
-    /// for that, but must reach the stores of entities and sagas through a voter. If the node has
-    /// entities, shards must also have been assigned. If it uses PostgreSQL, at least one of its
-    /// databases must respond.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`NotReady`] with the conditions that are not met.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: it has no side effects.
-    pub async fn readiness(&self) -> Result<(), NotReady> {
-        if self.is_shutting_down() {
-            let reasons = vec!["the node is shutting down".to_owned()];
-            return Err(NotReady { reasons });
+async fn run_checks(cluster: Cluster) {
+    let health = &cluster.registry().health;
+    let config = health.config;
+    let mut tracker = HealthTracker::new(config.failure_duration, config.recovery_duration);
+    let (mut links, mut checked_at) = (Links::default(), Instant::now());
+    let mut next = checked_at + config.interval;
+    loop {
+        sleep_until(next).await;
+        next = Instant::now() + config.interval;
+        let checks = join_all(health.checks().into_iter().map(|check| check())).await;
+        // A shutdown hands the work over in its own order.
+        if cluster.is_shutting_down() {
+            return;
         }
-        let starting = self.registry().starting().into_iter();
-        let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
-        let has_services = self.backend().has_services();
-        if reasons.is_empty() && !has_services && self.backend().has_logs() {
-            reasons.push("the built-in logs have not started".to_owned());
+        let mut problems: Vec<_> = checks.into_iter().flatten().collect();
+        let (mut is_isolated, mut lacks_only_lease) = (false, false);
+        if let Some(sharding) = cluster.backend().sharding() {
+            let isolation = links.check_isolation(sharding, cluster.backend().registered_peers());
+            is_isolated = isolation.is_some();
+            problems.extend(isolation);
+            problems.extend(links.check_owners(sharding, cluster.node().name()));
+            if !sharding.has_lease() && sharding.granted_lease().is_some() {
+                lacks_only_lease = problems.is_empty();
+                problems.push(NO_LEASE.to_owned());
+            }
         }
-        let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
-        let (membership, checks) = join(self.check_membership(), checks).await;
-        let checks: Vec<_> = checks.into_iter().flatten().collect();
-        // The logs may have other voters than the configuration, and only those matter.
-        let has_quorum = has_services && checks.is_empty();
-        reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
-        reasons.extend(checks);
-        match reasons.is_empty() {
-            true => Ok(()),
-            false => Err(NotReady { reasons }),
-        }
-    }
-
-    /// Returns a message that lists the missing voters, if more are missing than can be tolerated.
-    async fn check_membership(&self) -> Result<Option<String>, String> {
-        let members = match timeout(CHECK_TIMEOUT, self.membership().members()).await {
-            Ok(Ok(members)) => members,
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err("membership does not respond".to_owned()),
+        // A node that was paused has checked nothing in that time.
+        let elapsed = checked_at.elapsed().min(config.interval + config.timeout);
+        checked_at = Instant::now();
+        let tracked = tracker.record(elapsed, problems.is_empty());
+        let checked = if is_isolated {
+            Health::Withdrawn
+        } else {
+            tracked
         };
-        let voters = self.backend().voters();
-        let missing: Vec<_> = voters
-            .iter()
-            .filter(|(name, _)| members.iter().all(|member| member.id.name != **name))
-            .map(|(name, address)| format!("{name} at {address}"))
-            .collect();
-        // The first start needs all voters, and afterwards a majority suffices.
-        let is_starting = self.backend().is_starting();
-        let tolerated = if is_starting { 0 } else { voters.len() / 2 };
-        let reason = || format!("voters are missing: {}", missing.join(", "));
-        Ok((missing.len() > tolerated).then(reason))
+        let node = cluster.node().name();
+        health.update(|status| {
+            match (status.checked < Health::Suspect, checked < Health::Suspect) {
+                (false, true) => {
+                    status.impairments += 1;
+                    let problems = problems.join("; ");
+                    tracing::warn!(node, problems, "the node is impaired");
+                }
+                (true, false) => tracing::info!(node, "the node passes its health checks again"),
+                _ => {}
+            }
+            (status.checked, status.problems) = (checked, problems);
+            status.lacks_only_lease = lacks_only_lease;
+        });
     }
+}
 
-    /// Returns a router with the [health probes](Self::health_routes) and the routes below. They
-    /// have no authentication, and show the names of nodes, components and actors, but no keys of
-    /// entities or IDs of sagas. They also cover components that start later.
-    ///
-    /// | Route | Response |
-    /// | --- | --- |
-    /// | `GET /cluster` | The result of [`inspect`](Self::inspect), as JSON |
-    /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
-    #[cfg(feature = "axum")]
-    pub fn routes(&self) -> axum::Router {
-        let cluster = self.clone();
-        let inspect = async move || axum::Json(cluster.inspect().await.redacted());
-        let routes = self.health_routes().merge(self.system().routes());
-        routes.route("/cluster", axum::routing::get(inspect))
-    }
-
-    /// Returns a router with only the health probes.
-    ///
-    /// | Route | Response |
-    /// | --- | --- |
-    /// | `GET /healthz` | 200, or 503 after a fatal error or once the system has stopped |
-    /// | `GET /readyz` | 200 if [ready](Self::readiness), or 503 with one reason per line |
-    ///
-    /// `/healthz` does not depend on other nodes, because a restart would not restore a quorum.
-    ///
-    /// ```
-    /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
-    /// api.merge(cluster.health_routes())
-    /// # }
-    /// ```
-    #[cfg(feature = "axum")]
-    pub fn health_routes(&self) -> axum::Router {
-        use axum::http::StatusCode;
-        use axum::routing::get;
-
-        let respond = |problem: Option<String>| match problem {
-            None => (StatusCode::OK, "ok\n".to_owned()),
-            Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
-        };
-        let cluster = self.clone();
-        let healthz = async move || respond(cluster.check_liveness());
-        let cluster = self.clone();
-        let readyz = async move || {
-            respond(
-                cluster
-                    .readiness()
-                    .await
-                    .err()
-                    .map(|error| error.reasons.join("\n")),
-            )
-        };
-        axum::Router::new()
-            .route("/healthz", get(healthz))
-            .route("/readyz", get(readyz))
-    }
-
-    #[cfg(feature = "axum")]
-    fn check_liveness(&self) -> Option<String> {
-        if let Some(failure) = self.system().failed().now_or_never() {
-            return Some(format!("fatal error: {failure}"));
+/// Keeps the weight and the health of the shard region up to date.
+async fn update_sharding(cluster: Cluster) {
+    let Ok(services) = cluster.services().await else {
+        return;
+    };
+    let (health, sharding) = (&cluster.registry().health, services.sharding);
+    let mut current = (0, Health::Healthy);
+    while !cluster.is_shutting_down() {
+        let status = health.status();
+        let weight = cluster.0.config.weight * u32::from(status.takes_shards());
+        let wanted = (weight, status.for_shards());
+        if wanted.0 != current.0 {
+            sharding.set_weight(wanted.0).await;
         }
-        let terminated = self.system().terminated().now_or_never();
-        terminated.map(|_| "the actor system has stopped".to_owned())
+        if wanted.1 != current.1 {
+            sharding.set_health(wanted.1).await;
+        }
+        current = wanted;
+        health.changed.notified().await;
+    }
+}
+
+/// A weak reference, because the node owns its inspector.
+#[derive(Clone)]
+struct HealthStatistics(Weak<Inner>);
+
+impl Statistics for HealthStatistics {
+    const KIND: &'static str = "health";
+
+    async fn samples(&self) -> Option<Vec<Sample>> {
+        let cluster = Cluster(self.0.upgrade()?);
+        let status = cluster.registry().health.status();
+        let offset = cluster.backend().sharding().map(Sharding::clock_offset);
+        Some(vec![
+            Sample::new(
+                "greenroom_node_impaired",
+                "Whether the node has a lasting problem, and offers its work to healthy nodes.",
+                (status.checked < Health::Suspect).into(),
+            ),
+            Sample::new(
+                "greenroom_node_impairments_total",
+                "How often the node has become impaired.",
+                status.impairments,
+            ),
+            Sample::new(
+                "greenroom_clock_offset_seconds",
+                "How far the node's wall clock is from that of most nodes.",
+                offset.unwrap_or_default().as_secs(),
+            ),
+        ])
     }
 }

@@ -1,7 +1,10 @@
 //! What a node reports about itself: its health and its metrics.
 
 mod health;
+mod links;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod readiness;
 
-pub use health::NotReady;
+pub(crate) use health::start_health_checks;
+pub use readiness::NotReady;

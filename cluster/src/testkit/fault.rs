@@ -21,6 +21,9 @@ pub enum ClusterFault {
     Crash(usize),
     /// The node shuts down gracefully. It restarts when it has exited and the fault is healed.
     Stop(usize),
+    /// The node restarts gracefully with its Raft timeouts and its shard lease multiplied by this
+    /// factor, and again with its own when the fault is healed.
+    LongerTimeouts(usize, u32),
     /// The node is paused, as by SIGSTOP. Its clocks keep running.
     Pause(usize),
     /// These nodes and the others cannot reach each other.
@@ -40,6 +43,9 @@ pub enum ClusterFault {
     /// Each write of the node fails. That is a fatal error, after which the node exits, and is
     /// restarted a second later.
     FullDisk(usize),
+    /// The node's calls to the store of its durable entities and sagas fail after 5 s, as if it
+    /// had lost the connection to a database. It still reaches the other nodes.
+    StoreUnreachable(usize),
     /// The node's wall clock steps forward by this much, and back when the fault is healed.
     ClockAhead(usize, Duration),
     /// The node's wall clock steps back by this much, and forward when the fault is healed.
@@ -73,6 +79,9 @@ impl ClusterFault {
         let mut mix = FaultMix::new(nodes, within)
             .with(3, |sampler| Self::Crash(node(sampler)))
             .with(1, |sampler| Self::Stop(node(sampler)))
+            .with(1, |it| {
+                Self::LongerTimeouts(node(it), it.integer(2..5).unsigned_abs())
+            })
             .with(2, |sampler| Self::Pause(node(sampler)))
             .with(2 * links, |sampler| {
                 let side = sampler.partition_side().into_iter();
@@ -84,6 +93,7 @@ impl ClusterFault {
             .with(links, |it| Self::Delay(node(it), up_to(500, it)))
             .with(1, |it| Self::SlowDisk(node(it), up_to(1_000, it)))
             .with(1, |sampler| Self::FullDisk(node(sampler)))
+            .with(1, |sampler| Self::StoreUnreachable(node(sampler)))
             .with(1, |it| Self::ClockAhead(node(it), up_to(10_000, it)))
             .with(1, |it| Self::ClockBehind(node(it), up_to(10_000, it)));
         for &name in services {
@@ -99,7 +109,9 @@ impl ClusterFault {
         match self {
             Self::Crash(node)
             | Self::Stop(node)
+            | Self::LongerTimeouts(node, _)
             | Self::Pause(node)
+            | Self::StoreUnreachable(node)
             | Self::Delay(node, _)
             | Self::SlowDisk(node, _)
             | Self::FullDisk(node)
@@ -141,6 +153,8 @@ impl fmt::Display for ClusterFault {
         match self {
             Self::Crash(node) => write!(f, "n{node} crashes"),
             Self::Stop(node) => write!(f, "n{node} stops gracefully"),
+            Self::LongerTimeouts(node, by) => write!(f, "n{node} has {by} times its timeouts"),
+            Self::StoreUnreachable(node) => write!(f, "n{node} cannot reach its entity store"),
             Self::Pause(node) => write!(f, "n{node} is paused"),
             Self::Partition(side) => {
                 let names: Vec<_> = side.iter().map(|node| format!("n{node}")).collect();

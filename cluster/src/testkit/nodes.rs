@@ -102,6 +102,10 @@ impl Host {
         self.process.borrow_mut().as_mut().map(change);
     }
 
+    fn stop(&self) {
+        self.update(|process| (process.is_stopping, process.application) = (true, None));
+    }
+
     fn is(&self, condition: impl FnOnce(&Process) -> bool) -> bool {
         self.process.borrow().as_ref().is_some_and(condition)
     }
@@ -226,7 +230,22 @@ impl Nodes {
             .storage(replicated, local)
             .configure_node(move |node| node.with_network(&network));
         builder.config.monitor = Some(monitor);
-        (self.deployment.configure)(node, builder)
+        let mut builder = (self.deployment.configure)(node, builder);
+        let factor = |fault: &_| match *fault {
+            ClusterFault::LongerTimeouts(target, factor) if target == node => Some(factor),
+            _ => None,
+        };
+        let factor = self.faults.borrow().iter().filter_map(factor).max();
+        let (raft, sharding) = (&mut builder.config.raft, &mut builder.config.sharding);
+        for timeout in [
+            &mut raft.heartbeat_interval,
+            &mut raft.election_timeout_min,
+            &mut raft.election_timeout_max,
+            &mut sharding.lease_duration,
+        ] {
+            *timeout = timeout.saturating_mul(factor.unwrap_or(1));
+        }
+        builder
     }
 
     /// Does what the application's `main` does, until a graceful stop or a fatal error.
@@ -269,9 +288,9 @@ impl Nodes {
         self.trace.record("test", format!("injects: {fault}"));
         match fault {
             ClusterFault::Crash(node) => self.kill(&self.hosts[node]),
-            ClusterFault::Stop(node) => self.hosts[node].update(|process| {
-                (process.is_stopping, process.application) = (true, None);
-            }),
+            ClusterFault::Stop(node) | ClusterFault::LongerTimeouts(node, _) => {
+                self.hosts[node].stop();
+            }
             ClusterFault::ConnectionReset(a, b) => {
                 let (a, b) = (&self.hosts[a].name, &self.hosts[b].name);
                 self.world.reset_connections(a, b);
@@ -287,6 +306,9 @@ impl Nodes {
         if let Some(position) = position {
             self.trace.record("test", format!("heals: {fault}"));
             self.faults.borrow_mut().remove(position);
+            if let ClusterFault::LongerTimeouts(node, _) = *fault {
+                self.hosts[node].stop();
+            }
             self.apply_faults();
         }
     }
@@ -341,7 +363,11 @@ impl Nodes {
             }
         }
         let is_full = faults.contains(&ClusterFault::FullDisk(node));
-        host.update(|process| process.has_had_stalled_disk |= latency >= STALLING_LATENCY);
+        host.update(|process| {
+            process.has_had_stalled_disk |= latency >= STALLING_LATENCY;
+            let is_unreachable = faults.contains(&ClusterFault::StoreUnreachable(node));
+            process.monitor.set_store_unreachable(is_unreachable);
+        });
         for disk in &host.disks {
             disk.set_latency(latency);
             disk.set_full(is_full);

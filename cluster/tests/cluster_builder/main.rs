@@ -5,6 +5,7 @@
     reason = "the lint exempts `Fn` closures, but not the `AsyncFn` ones that tests pass"
 )]
 
+mod availability;
 mod backup;
 mod bootstrap;
 mod cache;

@@ -21,6 +21,7 @@
 //!   time.
 //! - A [`Quorum`] determines whether enough members have agreed to rule out a conflicting decision.
 //! - An [`Epoch`] is a fencing token, and a [`FenceGuard`] rejects requests with a stale one.
+//! - A node's [`Health`] decides whether it leads and owns shards.
 //!
 //! Everything in this crate is deterministic. It performs no I/O, and the caller supplies the time
 //! and the random number generator.
@@ -34,6 +35,7 @@ pub mod crdt;
 mod epoch;
 mod fence;
 pub mod gossip;
+mod health;
 pub mod paxos;
 pub mod pbft;
 mod quorum;
@@ -50,4 +52,5 @@ pub use backoff::exponential_backoff;
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
 pub use epoch::Epoch;
 pub use fence::{FenceError, FenceGuard, Fenced};
+pub use health::{Health, HealthTracker};
 pub use quorum::{InvalidQuorum, Quorum};

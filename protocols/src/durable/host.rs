@@ -187,7 +187,7 @@ impl Host {
 
     /// Returns the wall clock in milliseconds since the Unix epoch.
     pub(super) fn wall_time(&self) -> u64 {
-        unix_millis(self.runtime.0.system.wall_time())
+        unix_millis(self.runtime.0.sharding.wall_time())
     }
 
     pub(super) fn next_id(&self, ownership: Ownership) -> MessageId {

@@ -1,6 +1,7 @@
 //! The metrics of an entity type on one node, and its unfinished work.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::client::DurableEntities;
@@ -100,6 +101,23 @@ impl Host {
 }
 
 impl EntityRuntime {
+    /// Describes the entity types of which this node owns shards, but cannot open any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unusable_types(&self) -> Vec<String> {
+        let describe = |host: Arc<Host>| {
+            let state = host.state.lock();
+            let errors = state.shards.values();
+            let errors = errors.map(|it| it.error.as_deref().filter(|_| !it.is_open));
+            let error = *errors.collect::<Option<Vec<_>>>()?.first()?;
+            Some(format!(
+                "no shard of {:?} can be opened: {error}",
+                host.name
+            ))
+        };
+        self.hosts().into_iter().filter_map(describe).collect()
+    }
+
     /// Describes this node's unfinished writes and messages, and its timers that are `due_by` then.
     #[doc(hidden)]
     #[must_use]

@@ -13,6 +13,7 @@ mod retry;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};
 pub use greenroom::remote::WarningLimiter;
+pub use greenroom_protocols_core::HealthTracker;
 #[cfg_attr(
     not(feature = "crdt"),
     allow(unused_imports, reason = "only optional protocols use these")

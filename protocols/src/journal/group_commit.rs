@@ -1,11 +1,14 @@
 //! [`GroupCommitWriter`]: the actor that owns a storage and batches writes to it.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::offline::check_restore_finished;
 use super::scan::{Page, Scan, Scans};
@@ -51,6 +54,14 @@ pub(super) enum WriterMsg {
     },
 }
 
+/// How long the storage takes for a write, without the wait in the queue.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct WriteTiming {
+    pub(super) last: Duration,
+    /// The start of the write that is in progress.
+    pub(super) started_at: Option<Instant>,
+}
+
 /// An actor that combines queued writes into one storage call (group commit), because the fsync
 /// dominates the cost of a write.
 pub(super) struct GroupCommitWriter<S> {
@@ -66,10 +77,11 @@ pub(super) struct GroupCommitWriter<S> {
     /// unknown.
     failure: Option<StorageError>,
     scans: Scans,
+    timing: Arc<Mutex<WriteTiming>>,
 }
 
 impl<S: Storage> GroupCommitWriter<S> {
-    pub(super) const fn new(storage: S) -> Self {
+    pub(super) const fn new(storage: S, timing: Arc<Mutex<WriteTiming>>) -> Self {
         Self {
             storage,
             pending_ops: Vec::new(),
@@ -79,6 +91,7 @@ impl<S: Storage> GroupCommitWriter<S> {
             reclaim_pending: false,
             failure: None,
             scans: Scans::new(),
+            timing,
         }
     }
 
@@ -131,9 +144,12 @@ impl<S: Storage> GroupCommitWriter<S> {
         if self.failure.is_none() && !ops.is_empty() {
             self.scans.observe(&ops);
             let delay = self.storage.simulated_latency() / 2;
+            let start = *self.timing.lock().started_at.insert(Instant::now());
             wait(delay).await;
             self.commit(ops, ctx);
             wait(delay).await;
+            let (last, started_at) = (start.elapsed(), None);
+            *self.timing.lock() = WriteTiming { last, started_at };
         }
         let result = self.failure.clone().map_or(Ok(()), Err);
         for waiter in waiters {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
+use super::group_commit::{GroupCommitWriter, WriteCompleted, WriteTiming, WriteWaiter, WriterMsg};
 use super::record_format::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::scan::{Page, Scan};
 use super::state_directory::StateDirectory;
@@ -49,6 +49,7 @@ pub(super) const READ_PAGE_BYTES: usize = 1 << 20;
 #[doc(alias = "WAL", alias = "write-ahead log")]
 pub struct JournalStore {
     writer: ActorRef<WriterMsg>,
+    timing: Arc<Mutex<WriteTiming>>,
     claims: Claims,
     barriers: Barriers,
     cluster_id: u8,
@@ -146,7 +147,8 @@ impl JournalStore {
         let directory = storage.directory().map(StateDirectory::new);
         // The writer is never restarted: after a failure, the journals' owners must recover from
         // whatever the storage contains.
-        let factory = once(GroupCommitWriter::new(storage));
+        let timing = Arc::default();
+        let factory = once(GroupCommitWriter::new(storage, Arc::clone(&timing)));
         let spawn = match S::BLOCKING {
             true => system.spawn_blocking_actor(name, factory),
             false => system.spawn(name, factory),
@@ -155,6 +157,7 @@ impl JournalStore {
         system.watch_critical(&writer);
         Ok(Self {
             writer,
+            timing,
             claims: Claims::default(),
             barriers: Barriers::default(),
             cluster_id,
@@ -178,6 +181,28 @@ impl JournalStore {
             cluster_id: self.cluster_id,
             name,
             owner: None,
+        }
+    }
+
+    /// Returns how long the last write to the storage took, or the current one if that is longer.
+    /// It excludes the wait in the queue, so load alone does not raise it much.
+    #[must_use]
+    pub fn write_latency(&self) -> Duration {
+        let WriteTiming { last, started_at } = *self.timing.lock();
+        started_at.map_or(last, |start| last.max(start.elapsed()))
+    }
+
+    /// Starts a write that changes no record, unless another is in progress. That keeps
+    /// [`write_latency`](Self::write_latency) current while the journals are idle.
+    pub fn probe(&self) {
+        if self.timing.lock().started_at.is_none() {
+            let key = RecordKey::new("greenroom/probe", 0, 0);
+            let waiter = WriteWaiter::Task(oneshot::channel().0);
+            // With a full mailbox, other writes follow anyway.
+            _ = (self.writer).try_tell(WriterMsg::Write(
+                vec![WriteOp::DeleteRange(key..=key)],
+                waiter,
+            ));
         }
     }
 

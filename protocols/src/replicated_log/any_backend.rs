@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,14 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
     }
 
     fn lease(&self) -> &Arc<LeaderLease>;
+
+    /// Announces that the health in the lease may have changed.
+    fn health_changed(&self) {}
+
+    /// Returns whether another node would take over if this leader resigned.
+    fn has_successor(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(false))
+    }
 
     fn change_membership(
         &self,

@@ -90,7 +90,7 @@ pub(super) async fn bootstrap(
                     uninitialized.insert(replica.0, members[name]);
                 }
                 Ok(BootstrapState::Initialized(info)) => {
-                    let (group, initial_members, _) = info.0;
+                    let (group, initial_members) = info.0;
                     return Ok(match initial_members.kind_of(&local) {
                         Some(_) => PersistentState::bootstrap(group, local, initial_members),
                         None => PersistentState::join(group, local),

@@ -40,7 +40,8 @@ use super::recovery::set_backup_barrier;
 #[cfg(feature = "testkit")]
 use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
-use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
+use super::resignation::resign_on_shutdown;
+use super::rpc::MAX_COMMAND_SIZE;
 use super::shared_raft::SharedRaft;
 use super::snapshot_file::at;
 use super::snapshot_progress::Snapshots;
@@ -307,8 +308,10 @@ impl ReplicaOptions {
             state_type,
         };
         let raft = self.spawn_replica(system, recovered, store, resolver);
-        let log: Arc<dyn AnyBackend> = Arc::new(raft.await?);
-        set_backup_barrier(&journal, Arc::clone(&log));
+        let raft = Arc::new(raft.await?);
+        set_backup_barrier(&journal, Arc::clone(&raft));
+        let log: Arc<dyn AnyBackend> = raft;
+        resign_on_shutdown(system, &log);
         Ok(log)
     }
 
@@ -404,6 +407,21 @@ impl ReplicaOptions {
         (kind.unwrap_or(MemberKind::Voter), others.collect())
     }
 
+    /// Also returns whether the replica's election timeout is shorter than before its restart.
+    async fn open_raft(
+        &self,
+        system: &System,
+        journal: &ReplicaJournal,
+    ) -> Result<(Raft<Bytes>, bool), StartError> {
+        let own_timeout = self.config.election_timeout_min;
+        let recorded_timeout = journal.raise_election_timeout(own_timeout).await?;
+        let (state, config) = (journal.state().clone(), self.config.clone());
+        let rng = ChaCha8Rng::seed_from_u64(system.random());
+        let mut raft = Raft::open(Duration::ZERO, state.group, state, config, rng)?;
+        raft.extend_startup_grace(Duration::ZERO, recorded_timeout);
+        Ok((raft, own_timeout < recorded_timeout))
+    }
+
     async fn spawn_replica(
         self,
         system: &System,
@@ -414,13 +432,10 @@ impl ReplicaOptions {
         let loaded = store.recover(journal.state().snapshot.clone()).await?;
         let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
         schedule.on_loaded(&loaded);
+        let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
-        let state = journal.state().clone();
-        let group = state.group;
-        let rng = ChaCha8Rng::seed_from_u64(system.random());
-        let lease_params = LeaseParams::from(&self.config);
-        let raft = Raft::open(Duration::ZERO, group, state, self.config.clone(), rng)?;
+        let group = journal.state().group;
         let events = system.topic(&self.actor_name())?;
         let (actor_name, local) = (self.actor_name(), self.transport.local_name());
         let join_as = self.join_as(&raft);
@@ -437,7 +452,7 @@ impl ReplicaOptions {
             write_completions: None,
             publish,
             join_as,
-            peers: Peers::new(resolver, group, initial_members, lease_params),
+            peers: Peers::new(resolver, group, initial_members),
             state_type: store.state_type,
             state_machine: Some(loaded.state),
             events: events.clone(),
@@ -454,6 +469,7 @@ impl ReplicaOptions {
             pending: PendingRequests::new(),
             queued_reads: Vec::new(),
             read_index_in_flight: false,
+            has_lowered_timeout,
             disk_watchdog: DiskWatchdog::default(),
             replacement: StaleJournalDetector::default(),
             learners: self.learner_timeout.map(LearnerExpiry::new),

@@ -12,6 +12,7 @@ use std::future::Future;
 use std::io;
 use std::mem::take;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use crc32c::crc32c;
@@ -46,6 +47,10 @@ const ENTRIES_KEYSPACE: u8 = 1;
 /// still be in transfer to a follower), and one that is being received, except for
 /// those that are in a [`SnapshotDirectory`].
 pub(super) const SNAPSHOTS_KEYSPACE: u8 = 2;
+
+/// The keyspace whose record 0 is the longest `election_timeout_min` on which the lease of a leader
+/// may still rely.
+const TIMEOUT_KEYSPACE: u8 = 3;
 
 /// The record in [`META_KEYSPACE`] that marks a journal as rolled back. It holds the index of a
 /// lost entry.
@@ -458,6 +463,30 @@ impl ReplicaJournal {
         this.put_end_marker(&mut batch);
         this.journal.write(batch).await?;
         Ok(this)
+    }
+
+    /// Durably raises the recorded election timeout to `timeout`, and returns the record.
+    pub(super) async fn raise_election_timeout(
+        &self,
+        timeout: Duration,
+    ) -> Result<Duration, StartError> {
+        let recorded = match &self.journal.read(TIMEOUT_KEYSPACE, 0..=0).await?[..] {
+            [(_, record)] => decode(record)?,
+            _ => Duration::ZERO,
+        };
+        if timeout > recorded {
+            self.record_election_timeout(timeout).await?;
+        }
+        Ok(recorded.max(timeout))
+    }
+
+    pub(super) fn record_election_timeout(
+        &self,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), JournalError>> + Send + use<> {
+        let (journal, mut batch) = (self.journal.clone(), WriteBatch::default());
+        batch.put(TIMEOUT_KEYSPACE, 0, encode(&timeout));
+        async move { journal.write(batch).await }
     }
 
     /// Marks this journal as having lost the log entry at `index`. [`open`](Self::open) then

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::select;
 use greenroom_protocols_core::raft::GroupId;
-use greenroom_protocols_core::{Epoch, Fenced};
+use greenroom_protocols_core::{Epoch, Fenced, Health};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -46,6 +46,23 @@ struct State {
     expires_at: Duration,
     /// Whether the replica has stopped, so that this node can never be the leader again.
     is_closed: bool,
+    health: Health,
+    /// Whether the node has resigned for good, whatever its `health`.
+    has_resigned: bool,
+    /// The number of singletons that run on this node.
+    singletons: usize,
+    /// Whether they must stop, because the node is about to resign.
+    must_stop_singletons: bool,
+}
+
+/// Counts a singleton as running until it is dropped.
+pub(super) struct RunningSingleton<'a>(&'a LeaderLease);
+
+impl Drop for RunningSingleton<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().singletons -= 1;
+        self.0.changed.notify_waiters();
+    }
 }
 
 impl Leadership {
@@ -139,6 +156,63 @@ impl LeaderLease {
 
     pub(super) fn is_closed(&self) -> bool {
         self.state.lock().is_closed
+    }
+
+    /// Returns the health with which this node stands for election. A leader should hand over to a
+    /// candidate that it [yields to](Health::yields_to).
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let state = self.state.lock();
+        match state.has_resigned {
+            true => Health::Withdrawn,
+            false => state.health,
+        }
+    }
+
+    pub(super) fn set_health(&self, health: Health) {
+        self.state.lock().health = health;
+    }
+
+    pub(super) fn resign(&self) {
+        self.state.lock().has_resigned = true;
+    }
+
+    /// Returns whether this node has been elected, even if its lease is not valid.
+    pub(super) fn is_elected(&self) -> bool {
+        self.state.lock().epoch.is_some()
+    }
+
+    /// Returns `None` if no singleton may start any more.
+    pub(super) fn start_singleton(&self) -> Option<RunningSingleton<'_>> {
+        let mut state = self.state.lock();
+        state.singletons += usize::from(!state.must_stop_singletons);
+        (!state.must_stop_singletons).then(|| RunningSingleton(self))
+    }
+
+    /// Stops this node's singletons gracefully and for good, and waits until they have stopped. An
+    /// election calls this before it gives up the leadership in a shutdown.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the singletons still stop.
+    pub async fn stop_singletons(&self) {
+        self.state.lock().must_stop_singletons = true;
+        self.changed.notify_waiters();
+        self.wait_for(|state| state.singletons == 0).await;
+    }
+
+    pub(super) async fn singletons_must_stop(&self) {
+        self.wait_for(|state| state.must_stop_singletons).await;
+    }
+
+    async fn wait_for(&self, condition: impl Fn(&State) -> bool) {
+        loop {
+            let changed = self.changed();
+            if condition(&self.state.lock()) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Signals that this node or another one has become the new leader.

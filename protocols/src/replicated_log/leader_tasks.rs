@@ -75,6 +75,9 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// leader, and is killed when that node loses leadership. If it stops or fails to start, it is
     /// started again after 1 s. Call this on every node. It returns when the replica stops.
     ///
+    /// A node that [resigns](Self::resign), as it does in a shutdown, first stops the actor
+    /// gracefully.
+    ///
     /// To be discoverable, the actor should register with the
     /// [receptionist](greenroom::System::receptionist) when it starts. Protect its external effects
     /// with a [fencing token](Leadership::fence), as with [`while_leading`](Self::while_leading).
@@ -198,6 +201,9 @@ impl LeaderElection {
     ) -> Result<(), SpawnError> {
         const RESTART_DELAY: Duration = Duration::from_secs(1);
         while let Ok(leadership) = self.wait_for_leadership().await {
+            let Some(_running) = self.lease.start_singleton() else {
+                break;
+            };
             let (factory, current) = (factory.clone(), leadership.clone());
             let start = system.spawn(name, move || factory(current.clone()));
             let start = pin!(start.into_future());
@@ -206,8 +212,14 @@ impl LeaderElection {
                 Either::Left((Ok(actor), lost)) => {
                     let guard = KillOnDrop(actor);
                     let restart = async {
-                        guard.0.terminated().await;
-                        sleep(RESTART_DELAY).await;
+                        let must_stop = pin!(self.lease.singletons_must_stop());
+                        match select(pin!(guard.0.terminated()), must_stop).await {
+                            Either::Left(_) => sleep(RESTART_DELAY).await,
+                            Either::Right(((), terminated)) => {
+                                guard.0.stop();
+                                terminated.await;
+                            }
+                        }
                     };
                     select(lost, pin!(restart)).await;
                     guard.0.kill();

@@ -31,6 +31,7 @@ mod replica_background;
 mod replica_clients;
 mod replica_io;
 mod replica_membership;
+mod resignation;
 mod rpc;
 mod sessions;
 mod shared_raft;

@@ -12,6 +12,7 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, AskError, Outcome, Reply, Topic};
 use greenroom_machine::NodeName;
+use greenroom_protocols_core::Health;
 use greenroom_protocols_core::raft::{Configuration, Event, GroupId, Input, MemberKind, ReplicaId};
 use greenroom_resilience::Deadline;
 use tokio::sync::Notify;
@@ -53,6 +54,9 @@ pub struct Status {
     pub are_members_committed: bool,
     /// Whether this replica is waiting to be added to the log.
     pub is_awaiting_join: bool,
+    /// Whether this replica still ignores vote requests, as it does for one election timeout after
+    /// its start.
+    pub is_starting: bool,
     /// The leader, if this replica knows one.
     pub leader: Option<ReplicaId>,
     /// The current term, which increases with each election.
@@ -108,13 +112,14 @@ impl RaftHandle {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn status(&self) -> Result<Status, ProposeError> {
-        let status = DriverMsg::query(|raft: &SharedRaft, _| {
+        let status = DriverMsg::query(|raft: &SharedRaft, now| {
             let raft = raft.lock();
             Status {
                 id: raft.id().clone(),
                 members: raft.configuration().clone(),
                 are_members_committed: raft.is_configuration_committed(),
                 is_awaiting_join: raft.is_awaiting_join(),
+                is_starting: raft.is_starting(now),
                 leader: raft.leader().cloned(),
                 term: raft.term(),
                 last_index: raft.last_entry_id().index,
@@ -123,6 +128,20 @@ impl RaftHandle {
         });
         let status = self.driver.ask(status).await;
         status.map_err(|_| ProposeError::Stopped)
+    }
+
+    /// Waits until the journal has all entries that are committed now.
+    pub(super) async fn wait_until_persisted(&self) -> Result<(), ProposeError> {
+        let committed = self.status().await?.commit_index;
+        let is_persisted = move |raft: &SharedRaft, _| raft.lock().persisted_index() >= committed;
+        loop {
+            let is_persisted = self.driver.ask(DriverMsg::query(is_persisted)).await;
+            if is_persisted.map_err(|_| ProposeError::Stopped)? {
+                return Ok(());
+            }
+            // Only a backup waits for this, so it is not worth a notification after each write.
+            sleep(Duration::from_millis(10)).await;
+        }
     }
 
     pub(crate) async fn info(&self) -> Result<ReplicaInfo, AskError> {
@@ -219,6 +238,20 @@ impl AnyBackend for RaftHandle {
 
     fn lease(&self) -> &Arc<LeaderLease> {
         &self.lease
+    }
+
+    fn health_changed(&self) {
+        _ = (self.driver).try_tell(DriverMsg::Host(ReplicaMsg::HealthChanged));
+    }
+
+    fn has_successor(&self) -> BoxFuture<'_, bool> {
+        let query = |raft: &SharedRaft, _| raft.lock().has_successor(Health::Withdrawn);
+        Box::pin(async move {
+            self.driver
+                .ask(DriverMsg::query(query))
+                .await
+                .unwrap_or(false)
+        })
     }
 
     fn change_membership(

@@ -24,23 +24,23 @@ use greenroom_protocols_core::raft::{
 };
 use greenroom_protocols_core::sharding::stable_hash;
 
-use super::any_backend::AnyBackend;
 use super::error::{ProposeError, StartError};
 use super::handle::read_with_retry;
 use super::journal::{StoredReplica, describe_replica};
+use super::raft_handle::RaftHandle;
 use crate::journal::{
     Journal, OWNER_KEYSPACE, OfflineStore, WriteBatch, cluster_id_of, token_floor,
 };
 
-/// Makes each backup wait for a linearizable read of `log`. A replica applies only entries that it
-/// has persisted, so `journal` then has every acknowledged write.
-pub(super) fn set_backup_barrier(journal: &Journal, log: Arc<dyn AnyBackend>) {
+/// Makes each backup wait for a linearizable read of `log`, and for the writes of the entries
+/// that it has seen, so that `journal` has every acknowledged write.
+pub(super) fn set_backup_barrier(journal: &Journal, log: Arc<RaftHandle>) {
     journal.set_barrier(Arc::new(move || {
         let log = Arc::clone(&log);
         async move {
             let read = read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(()))));
             match read.await.map(drop) {
-                Ok(()) => Ok(true),
+                Ok(()) => Ok(log.wait_until_persisted().await.map(|()| true)?),
                 Err(ProposeError::Witness) => Ok(false),
                 Err(error) => Err(Failure::from(error)),
             }

@@ -131,9 +131,11 @@ impl ReplicaHost {
         raft: &Raft<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
-        /// The timeout of a `ReadIndex` request. A leader that does not respond in time is presumed
-        /// to be deposed.
-        const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
+        // A leader that does not respond in time is presumed to be deposed.
+        let timeout = raft
+            .config()
+            .election_timeout_max
+            .max(Duration::from_secs(1));
         let reads = std::mem::take(&mut self.queued_reads);
         let leader = raft.leader();
         let Some(channels) = leader.and_then(|leader| self.peers.get(&leader.node)) else {
@@ -147,7 +149,7 @@ impl ReplicaHost {
             channels
                 .data
                 .ask(ReplicaRpc::ReadIndex)
-                .timeout(READ_INDEX_TIMEOUT)
+                .timeout(timeout)
                 .await
         };
         ctx.pipe_to_self(request, |index| {

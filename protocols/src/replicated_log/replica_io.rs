@@ -38,7 +38,7 @@ use super::stats::{ReplicaInfo, ReplicaStats};
 use super::transport::{Peers, Resolution};
 use crate::compact_encoding::Opaque;
 use crate::event_publisher::EventPublisher;
-use crate::host::{Driver, DriverMsg, Host};
+use crate::host::{Driver, DriverMsg, Host, are_descriptors_exhausted};
 use crate::journal::WriteCompleted;
 
 /// A message for the replica's I/O side ([`ReplicaHost`]), as opposed to an input for the Raft
@@ -62,6 +62,8 @@ pub(super) enum ReplicaMsg {
     Inspect(Reply<ReplicaInfo>),
     /// The periodic timer that checks the journal, reconnects to peers and requests to join.
     Tick,
+    /// The health in the [`LeaderLease`] may have changed.
+    HealthChanged,
     /// The result of looking up the replica on another node.
     PeerResolved(NodeName, Resolution),
     /// The local actor system has had a fatal error, so this replica must not remain the leader.
@@ -131,6 +133,8 @@ pub(super) struct ReplicaHost {
     /// a time.
     pub(super) queued_reads: Vec<ReadCallback>,
     pub(super) read_index_in_flight: bool,
+    /// Whether the journal records a longer election timeout than the configured one.
+    pub(super) has_lowered_timeout: bool,
     pub(super) disk_watchdog: DiskWatchdog,
     pub(super) replacement: StaleJournalDetector,
     /// `None` if learners stay members while they are not running.
@@ -168,13 +172,12 @@ pub(super) struct DiskWatchdog {
 }
 
 impl DiskWatchdog {
-    /// Returns whether writes have been pending without progress for 10 ticks (10 s). Heartbeats
-    /// need no disk, so a leader with a stalled disk would otherwise stay leader and block the
-    /// whole group.
-    fn check_stalled(&mut self, persisted_seq: u64) -> bool {
+    /// Returns whether writes have been pending without progress for 10 ticks (10 s). The replica
+    /// would otherwise look like a working voter, although it adds no copy of the entries.
+    fn check_stalled(&mut self, persisted_seq: u64, is_excused: impl FnOnce() -> bool) -> bool {
         let made_progress =
             persisted_seq >= self.submitted_seq || persisted_seq > self.persisted_seq;
-        self.stalled_ticks = if made_progress {
+        self.stalled_ticks = if made_progress || is_excused() {
             0
         } else {
             self.stalled_ticks + 1
@@ -459,7 +462,6 @@ impl ReplicaHost {
                 reply.send(BootstrapState::Initialized(Opaque((
                     group,
                     initial_members,
-                    self.peers.lease_params,
                 ))));
                 None
             }
@@ -472,6 +474,26 @@ impl ReplicaHost {
                 None => self.handle_join(&request.0, raft),
             },
         }
+    }
+
+    fn update_health(&self, raft: &Raft<Bytes>) -> Option<Input<Bytes>> {
+        let health = self.lease.health();
+        (health != raft.health()).then_some(Input::SetHealth(health))
+    }
+
+    /// Records a shorter election timeout, once no lease relies on the previous one.
+    fn lower_recorded_timeout(
+        &mut self,
+        raft: &Raft<Bytes>,
+        ctx: &mut ReplicaContext,
+    ) -> ActorResult {
+        if self.has_lowered_timeout && !raft.is_starting(self.core.uptime()) {
+            self.has_lowered_timeout = false;
+            let timeout = raft.config().election_timeout_min;
+            // A failed write ends the node by itself.
+            ctx.spawn_task(self.journal.record_election_timeout(timeout).map(drop))?;
+        }
+        Ok(())
     }
 
     fn dispatch(
@@ -503,7 +525,12 @@ impl ReplicaHost {
             ReplicaMsg::Inspect(reply) => reply.send(self.stats.info(raft, self.applied_index)),
             ReplicaMsg::SystemFailed => ctx.stop(),
             ReplicaMsg::Background(result) => return self.handle_background(*result, raft, ctx),
-            ReplicaMsg::Tick if self.disk_watchdog.check_stalled(raft.persisted_seq()) => {
+            ReplicaMsg::HealthChanged => return Ok(self.update_health(raft)),
+            // A journal that waits for a file descriptor would stop all replicas at the same entry.
+            ReplicaMsg::Tick
+                if (self.disk_watchdog)
+                    .check_stalled(raft.persisted_seq(), are_descriptors_exhausted) =>
+            {
                 tracing::error!("the journal has completed no write for 10 s: check its storage");
                 return Ok(Some(Input::PersistFailed(raft.persisted_seq() + 1)));
             }
@@ -513,6 +540,7 @@ impl ReplicaHost {
                     .as_deref()
                     .map_or(Ok(()), AnyState::check)?;
                 self.entry_loader.shrink();
+                self.lower_recorded_timeout(raft, ctx)?;
                 self.remove_obsolete_snapshots(raft, ctx)?;
                 // Connect to all members in advance: the leader may not know this node's address,
                 // and an election needs all connections at once.
@@ -525,7 +553,9 @@ impl ReplicaHost {
                 }
                 self.resolve_initial_members(ctx)?;
                 self.request_join(raft, ctx)?;
-                return Ok(self.remove_expired_learners(raft));
+                // `HealthChanged` is dropped if the mailbox is full.
+                let input = self.update_health(raft);
+                return Ok(input.or_else(|| self.remove_expired_learners(raft)));
             }
         }
         Ok(None)
@@ -634,15 +664,16 @@ mod tests {
     fn disk_is_stalled_after_ten_ticks_without_write_progress() {
         let mut watchdog = DiskWatchdog::default();
         assert!(
-            !(0..20).any(|_| watchdog.check_stalled(0)),
+            !(0..20).any(|_| watchdog.check_stalled(0, || false)),
             "an idle journal should not count as stalled"
         );
         watchdog.submitted_seq = 3;
-        assert!(!(0..10).any(|_| watchdog.check_stalled(1)));
+        assert!(!(0..10).any(|_| watchdog.check_stalled(1, || false)));
         assert!(
-            !(0..10).any(|_| watchdog.check_stalled(2)),
+            !(0..10).any(|_| watchdog.check_stalled(2, || false)),
             "slow progress should not count as stalled"
         );
-        assert!(watchdog.check_stalled(2));
+        assert!(watchdog.check_stalled(2, || false));
+        assert!(!(0..20).any(|_| watchdog.check_stalled(2, || true)));
     }
 }

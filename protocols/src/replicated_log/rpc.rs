@@ -1,13 +1,11 @@
 //! [`ReplicaRpc`]: the messages that replicas exchange.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use greenroom::Reply;
 use greenroom::remote::RemoteMessage;
 use greenroom_protocols_core::raft::{
     Body, Configuration, GroupId, ImmediateMessage, MemberKind, Message, PersistedMessage,
-    RaftConfig, ReplicaId,
+    ReplicaId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +53,7 @@ impl ReplicaRpc {
 }
 
 impl RemoteMessage for ReplicaRpc {
-    const NAME: &'static str = "greenroom/log@1";
+    const NAME: &'static str = "greenroom/log@2";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -65,24 +63,6 @@ impl RemoteMessage for ReplicaRpc {
 pub(super) enum BootstrapState {
     /// The replica has an empty journal and does not belong to a group yet.
     Uninitialized(Opaque<ReplicaId>),
-    /// The replica belongs to a Raft group. Carries the group's ID, its initial members and the
-    /// leader lease settings.
-    Initialized(Opaque<(GroupId, Configuration, LeaseParams)>),
-}
-
-/// The settings that must be equal on all replicas for leader leases to be safe. A leader assumes
-/// that its followers wait as long as it would before they vote for another node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct LeaseParams {
-    election_timeout_min: Duration,
-    max_clock_drift_ppm: u32,
-}
-
-impl From<&RaftConfig> for LeaseParams {
-    fn from(config: &RaftConfig) -> Self {
-        Self {
-            election_timeout_min: config.election_timeout_min,
-            max_clock_drift_ppm: config.max_clock_drift_ppm,
-        }
-    }
+    /// The replica belongs to a Raft group. Carries the group's ID and its initial members.
+    Initialized(Opaque<(GroupId, Configuration)>),
 }

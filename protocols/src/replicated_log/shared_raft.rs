@@ -111,7 +111,7 @@ impl Machine for SharedRaft {
         let now = state.advance(now);
         state.is_flushed = false;
         state.raft.handle(now, input);
-        if is_work || !state.raft.is_leader() {
+        if is_work || !state.raft.is_leader() || state.raft.shorter_follower_timeout().is_some() {
             state.quiet_rounds = 0;
             self.core.end_idle();
         }
@@ -149,6 +149,11 @@ impl ReplicaCore {
         self.is_idle.load(Ordering::Relaxed)
     }
 
+    /// Returns the time on the clock of the Raft core.
+    pub(super) fn uptime(&self) -> Duration {
+        self.started_at.elapsed()
+    }
+
     pub(super) fn take_has_received(&self) -> bool {
         self.has_received.swap(false, Ordering::Relaxed)
     }
@@ -168,6 +173,7 @@ impl ReplicaCore {
         state.quiet_rounds = 0;
         let last_index = state.raft.last_entry_id().index;
         let is_idle = state.raft.commit_index() == last_index
+            && state.raft.shorter_follower_timeout().is_none()
             && (state.raft.match_indices())
                 .all(|(peer, index)| index == last_index && state.channel(&peer.node).is_some());
         self.is_idle.store(is_idle, Ordering::Relaxed);
@@ -214,7 +220,12 @@ impl ReplicaCore {
         let step = self.flush(&mut state, send);
         // The timer of the replica's actor may fire early, but must not fire late.
         let is_earlier = |new| deadline.is_none_or(|deadline| new < deadline);
-        match state.raft.poll_timeout().is_some_and(is_earlier) && !self.is_idle() {
+        let must_wake = match self.is_idle() {
+            // Shared heartbeats would be too rare for that follower.
+            true => state.raft.shorter_follower_timeout().is_some(),
+            false => state.raft.poll_timeout().is_some_and(is_earlier),
+        };
+        match must_wake {
             true => Ok(Step::Wake),
             false => Ok(step),
         }

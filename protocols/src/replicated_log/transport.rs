@@ -18,8 +18,8 @@ use greenroom_protocols_core::raft::{Configuration, GroupId};
 use parking_lot::Mutex;
 
 use super::heartbeats::{Batch, PUBLISHED_NAME, SharedHeartbeats};
-use super::rpc::{BootstrapState, LeaseParams, ReplicaRpc};
-use crate::host::{Retry, WarningLimiter};
+use super::rpc::{BootstrapState, ReplicaRpc};
+use crate::host::Retry;
 
 /// The actor references through which messages are sent to one peer replica.
 #[derive(Debug, Clone)]
@@ -135,9 +135,6 @@ pub(super) enum Resolution {
     Unreachable,
     /// The peer belongs to a different Raft group with the same log name.
     GroupMismatch,
-    /// The peer has different lease parameters, so it could vote for another node while this one
-    /// holds a lease.
-    LeaseParamsMismatch(LeaseParams),
 }
 
 impl Resolution {
@@ -158,11 +155,8 @@ pub(super) struct Peers {
     group: GroupId,
     /// The members that created the group. Empty if this replica joined later.
     initial_members: Configuration,
-    pub(super) lease_params: LeaseParams,
     /// The peers that belong to a different Raft group with the same log name.
     pub(super) group_mismatches: BTreeSet<NodeName>,
-    /// The peers whose leader lease settings differ from this replica's.
-    lease_mismatches: WarningLimiter<NodeName>,
     /// The channels to each peer, or `None` while its lookup is in progress.
     channels: BTreeMap<NodeName, Option<PeerChannels>>,
     /// The peers whose lookups are scheduled but not started.
@@ -170,19 +164,12 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn new(
-        resolver: Resolver,
-        group: GroupId,
-        initial_members: Configuration,
-        lease_params: LeaseParams,
-    ) -> Self {
+    pub(super) fn new(resolver: Resolver, group: GroupId, initial_members: Configuration) -> Self {
         Self {
             resolver,
             group,
             initial_members,
-            lease_params,
             group_mismatches: BTreeSet::new(),
-            lease_mismatches: WarningLimiter::default(),
             channels: BTreeMap::new(),
             unresolved: Vec::new(),
         }
@@ -240,8 +227,7 @@ impl Peers {
     ) -> Option<(NodeName, impl Future<Output = Resolution> + use<>)> {
         let name = self.unresolved.pop()?;
         let (resolver, target) = (Arc::clone(&self.resolver), name.clone());
-        let (group, lease_params) = (self.group, self.lease_params);
-        let ours = self.initial_members.clone();
+        let (group, ours) = (self.group, self.initial_members.clone());
         let resolve = async move {
             let mut resolution = Resolution::Unreachable;
             if let Ok(channels) = resolver(target).await
@@ -249,15 +235,14 @@ impl Peers {
                 && let Ok(BootstrapState::Initialized(info)) =
                     channels.data.ask(ReplicaRpc::Identify).await
             {
-                let (peer_group, theirs, peer_params) = info.0;
+                let (peer_group, theirs) = info.0;
                 // Replicas that were restored from different backups have different IDs.
                 let is_known = |members: &Configuration| members.members().next().is_some();
                 let has_other_origin = is_known(&ours) && is_known(&theirs) && ours != theirs;
-                resolution = match peer_params == lease_params {
-                    _ if peer_group != group || has_other_origin => Resolution::GroupMismatch,
-                    true => return Resolution::Resolved(channels),
-                    false => Resolution::LeaseParamsMismatch(peer_params),
-                };
+                if peer_group == group && !has_other_origin {
+                    return Resolution::Resolved(channels);
+                }
+                resolution = Resolution::GroupMismatch;
             }
             Retry::fixed(RESOLVE_RETRY_DELAY).wait().await;
             resolution
@@ -272,16 +257,6 @@ impl Peers {
             Resolution::Resolved(channels) => drop(self.channels.insert(name, Some(channels))),
             Resolution::Unreachable => {}
             Resolution::GroupMismatch => drop(self.group_mismatches.insert(name)),
-            Resolution::LeaseParamsMismatch(theirs) => {
-                let ours = self.lease_params;
-                if self.lease_mismatches.admit_key(name.clone()).is_some() {
-                    tracing::error!(
-                        %name, ?theirs, ?ours,
-                        "excluding a Raft peer: `election_timeout_min` and `max_clock_drift_ppm` \
-                         must be the same on all replicas"
-                    );
-                }
-            }
         }
     }
 }

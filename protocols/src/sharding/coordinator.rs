@@ -11,13 +11,14 @@ use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
 use greenroom_protocols_core::sharding::{
     Input, LeaseGrant, LeaseRenewal, Output, ShardCoordinator, ShardMap, ShardMapCommand,
-    ShardMapError, ShardingConfig,
+    ShardMapError,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::Instant;
 
 use super::routing::RoutingTable;
+use super::wall_clock::{Reports, to_millis};
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
 use crate::membership::MemberId;
@@ -42,14 +43,19 @@ impl StateMachine for ShardMap<MemberId> {
 
 /// A request to the shard coordinator from a node's shard region, to renew the lease on its shards.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct RenewLease(
-    pub(super) MemberId,
-    pub(super) LeaseRenewal,
-    pub(super) Reply<LeaseGrant<MemberId>>,
-);
+pub(super) struct RenewLease {
+    pub(super) member: MemberId,
+    pub(super) renewal: LeaseRenewal,
+    /// The sender's wall clock, in milliseconds since the Unix epoch.
+    pub(super) wall_time: i64,
+    pub(super) reply: Reply<Granted>,
+}
+
+/// A grant, and the wall time on which most nodes agree, if any.
+pub(super) type Granted = (LeaseGrant<MemberId>, Option<i64>);
 
 impl RemoteMessage for RenewLease {
-    const NAME: &'static str = "greenroom/shards@2";
+    const NAME: &'static str = "greenroom/shards@3";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -60,7 +66,10 @@ struct CoordinatorHost {
     name: String,
     log: ReplicatedLog<ShardMap<MemberId>>,
     leadership: Leadership,
-    pending_grants: BTreeMap<MemberId, Reply<LeaseGrant<MemberId>>>,
+    pending_grants: BTreeMap<MemberId, Reply<Granted>>,
+    /// The number of nodes whose leases may still be valid.
+    node_count: usize,
+    warnings: WarningLimiter<&'static str>,
 }
 
 enum CoordinatorMsg {
@@ -98,6 +107,8 @@ pub(super) async fn run_coordinator(
             log: log.clone(),
             leadership: leadership.clone(),
             pending_grants: BTreeMap::new(),
+            node_count: 0,
+            warnings: WarningLimiter::default(),
         };
         let serve = async {
             match host.spawn(&system).await {
@@ -129,6 +140,7 @@ struct UnpublishOnDrop<'a>(&'a RoutingTable, &'a str);
 impl Drop for UnpublishOnDrop<'_> {
     fn drop(&mut self) {
         self.0.node.unpublish(self.1);
+        *self.0.reports.lock() = None;
     }
 }
 
@@ -150,6 +162,24 @@ impl CoordinatorHost {
         let driver = Driver::with_start_time(Instant::now(), coordinator, self);
         let spawn = system.spawn(name, once(driver));
         Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))
+    }
+
+    /// Returns the wall time on which most nodes agree, and warns if they do not.
+    fn cluster_time(&mut self, system: &System) -> Option<i64> {
+        let (config, mut reports) = (&self.routing.config, self.routing.reports.lock());
+        let (reports, limit) = (reports.as_mut()?, config.max_clock_offset);
+        let median = reports.median(self.node_count, limit, config.lease_duration);
+        if median.is_none()
+            && reports.spread() > limit
+            && self.warnings.admit_key("clock").is_some()
+        {
+            tracing::warn!(
+                difference = ?reports.spread(),
+                "the wall clocks of the nodes differ, and no majority agrees, so timers may fire \
+                 early or late; synchronize the clocks"
+            );
+        }
+        Some(to_millis(system.wall_time()).saturating_add(median?))
     }
 
     /// Proposes `command`, and passes `committed` to the state machine once it has been applied.
@@ -191,6 +221,7 @@ impl Host for CoordinatorHost {
             ctx.adapt(|request| DriverMsg::Host(CoordinatorMsg::RenewLease(request)))?;
         self.routing.node.publish(self.name.clone(), &inbox);
         *self.routing.local_coordinator.lock() = Some(inbox);
+        *self.routing.reports.lock() = Some(Reports::new());
         Ok(())
     }
 
@@ -198,22 +229,20 @@ impl Host for CoordinatorHost {
         &mut self,
         message: CoordinatorMsg,
         coordinator: &ShardCoordinator<MemberId>,
-        _: &mut Context<Driver<Self>>,
+        ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input<MemberId>>, Failure> {
         match message {
-            CoordinatorMsg::RenewLease(RenewLease(member, renewal, reply)) => {
-                let ShardingConfig {
-                    shard_count: shards,
-                    lease_duration: lease,
-                    ..
-                } = coordinator.config();
+            CoordinatorMsg::RenewLease(request) => {
+                let (member, renewal) = (request.member, request.renewal);
                 if !coordinator.accepts(&renewal) {
-                    let theirs = (renewal.shard_count, renewal.lease_duration);
-                    tracing::error!(
-                        node = %member.name(), ?theirs, ours = ?(shards, lease),
-                        "rejected lease renewal: the node's `shard_count` or `lease_duration` \
-                         differs from the shard coordinator's, or it has too many entity types"
-                    );
+                    if self.warnings.admit_key("renewal").is_some() {
+                        tracing::error!(
+                            node = %member.name(), theirs = renewal.shard_count,
+                            ours = coordinator.config().shard_count,
+                            "rejected lease renewal: the node's `shard_count` differs from the \
+                             shard coordinator's, or it has too many entity types"
+                        );
+                    }
                     return Ok(None);
                 }
                 // No real cluster has this many nodes, so a peer must be fabricating member IDs.
@@ -221,13 +250,21 @@ impl Host for CoordinatorHost {
                 if !is_known && coordinator.nodes().count() > Node::MAX_PEERS {
                     return Ok(None);
                 }
-                self.pending_grants.insert(member.clone(), reply);
+                if let Some(reports) = &mut *self.routing.reports.lock() {
+                    let own = to_millis(ctx.system().wall_time());
+                    reports.record(member.name(), request.wall_time.saturating_sub(own));
+                }
+                self.pending_grants.insert(member.clone(), request.reply);
                 Ok(Some(Input::RenewLease(member, renewal)))
             }
             // The command may or may not be committed. Fail, so that the coordinator restarts
             // from the shard map in the log.
             CoordinatorMsg::ProposeFailed(error) => Err(error.into()),
         }
+    }
+
+    fn before_outputs(&mut self, coordinator: &ShardCoordinator<MemberId>) {
+        self.node_count = coordinator.node_count();
     }
 
     async fn handle_output(
@@ -245,10 +282,9 @@ impl Host for CoordinatorHost {
                 let reply = self.pending_grants.remove(&member);
                 // Only a leader with a valid leader lease may grant shard leases.
                 let is_leader = self.leadership.epoch().is_some();
-                reply
-                    .filter(|_| is_leader)
-                    .into_iter()
-                    .for_each(|reply| reply.send(grant.clone()));
+                if let Some(reply) = reply.filter(|_| is_leader) {
+                    reply.send((grant, self.cluster_time(&ctx.system())));
+                }
             }
         }
         Ok(())

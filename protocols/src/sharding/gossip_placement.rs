@@ -15,7 +15,7 @@ use greenroom_protocols_core::sharding::{
     self, LeaseGrant, ShardMap, ShardMapCommand, ShardingConfig, rendezvous_assignment, shard_of,
 };
 
-use super::coordinator::RenewLease;
+use super::coordinator::{Granted, RenewLease};
 use super::region::RegionHost;
 use super::routing::RoutingTable;
 use crate::membership::{Member, MemberId, Membership};
@@ -109,7 +109,7 @@ struct GossipPlacement {
     shard_map: ShardMap<MemberId>,
     /// The local shard region's lease renewal request, while it is unanswered: the version of the
     /// shard map that the region has, and the reply channel.
-    pending_grant: Option<(u64, Reply<LeaseGrant<MemberId>>)>,
+    pending_grant: Option<(u64, Reply<Granted>)>,
 }
 
 #[actor(untraced)]
@@ -125,7 +125,7 @@ impl GossipPlacement {
 
     #[message]
     fn renew_lease(&mut self, request: RenewLease) {
-        let RenewLease(_, renewal, reply) = request;
+        let RenewLease { renewal, reply, .. } = request;
         let is_outdated = renewal.version != self.shard_map.version();
         self.pending_grant = Some((renewal.version, reply));
         if is_outdated {
@@ -209,11 +209,12 @@ impl GossipPlacement {
 
     fn send_grant(&mut self) {
         if let Some((known_version, reply)) = self.pending_grant.take() {
-            reply.send(LeaseGrant {
+            let grant = LeaseGrant {
                 version: self.shard_map.version(),
                 owners: self.shard_map.changes_since(known_version),
                 ..LeaseGrant::default()
-            });
+            };
+            reply.send((grant, None));
         }
     }
 

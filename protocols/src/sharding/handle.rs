@@ -12,6 +12,7 @@ use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::{Actor, Entities, ShutdownPhase, SpawnEntities, System};
 use greenroom_protocols_core::sharding::{LeaseRenewal, RegionInput, ShardMap, ShardingConfig};
+use tokio::time::timeout;
 
 use super::lease::ShardLease;
 use super::region::RegionHost;
@@ -23,14 +24,17 @@ use crate::replicated_log::ReplicatedLog;
 /// How much longer than the handoff timeout a system shutdown waits for the shards to move.
 const LEAVE_MARGIN: Duration = Duration::from_secs(10);
 
+/// How long it first waits for another node to take over as the coordinator.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A handle to this node's shard region, which hosts sharded entities and routes messages to them.
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 #[doc(alias = "ClusterSharding", alias = "virtual actor", alias = "grain")]
 pub struct Sharding {
-    system: System,
-    routing: Arc<RoutingTable>,
-    region: ActorRef<DriverMsg<RegionHost>>,
+    pub(super) system: System,
+    pub(super) routing: Arc<RoutingTable>,
+    pub(super) region: ActorRef<DriverMsg<RegionHost>>,
 }
 
 /// A builder for [`Sharding`], created by [`Sharding::builder`].
@@ -89,8 +93,10 @@ impl Sharding {
         self.routing.changed.notified()
     }
 
-    /// Returns whether this node's copy of the shard map is current.
-    pub(crate) fn has_lease(&self) -> bool {
+    /// Returns whether this node has a lease from the coordinator. Without one, it runs no entity,
+    /// and its messages to entities wait.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
         self.routing.has_lease()
     }
 
@@ -131,7 +137,9 @@ impl Sharding {
             .is_some()
     }
 
-    pub(crate) fn local_shard_count(&self, entity_type: &str) -> usize {
+    /// Returns the number of shards of `entity_type` that this node owns now.
+    #[must_use]
+    pub fn local_shard_count(&self, entity_type: &str) -> usize {
         let shards = 0..self.routing.config.shard_count;
         let owned = shards.filter_map(|shard| self.routing.owned_epoch(entity_type, shard));
         owned.count()
@@ -346,11 +354,11 @@ impl ShardingBuilder {
             weight,
             config,
         } = self;
-        let leave_timeout = config.handoff_timeout.saturating_add(LEAVE_MARGIN);
+        let leave_timeout = (config.handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
         let routing = Arc::new(RoutingTable::new(&node, weight, config));
         let sharding = Sharding {
             system: system.clone(),
-            region: RegionHost::spawn(system, &routing, name, log).await?,
+            region: RegionHost::spawn(system, &routing, name, log.clone()).await?,
             routing,
         };
         let handle = sharding.clone();
@@ -358,7 +366,13 @@ impl ShardingBuilder {
             ShutdownPhase::Announce,
             "shards",
             leave_timeout,
-            async move || handle.leave().await,
+            async move || {
+                // A shard that is released during a change of the coordinator would wait for it.
+                if let Some(log) = log {
+                    _ = timeout(RESIGN_TIMEOUT, log.resign()).await;
+                }
+                handle.leave().await;
+            },
         );
         Ok(sharding)
     }

@@ -5,9 +5,11 @@
 mod coordinator;
 mod gossip_placement;
 mod handle;
+mod health;
 mod lease;
 mod region;
 mod routing;
+mod wall_clock;
 
 #[doc(inline)]
 pub use greenroom_protocols_core::sharding::{Hashing, ShardMap, ShardingConfig};

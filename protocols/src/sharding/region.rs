@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::coordinator::{RenewLease, run_coordinator};
 use super::routing::{RoutingTable, SharedRegion};
+use super::wall_clock::{ClusterTime, to_millis};
 use crate::host::{Driver, DriverMsg, Host};
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
@@ -67,7 +68,7 @@ impl RegionHost {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let (routing, name) = (Arc::clone(&self.routing), self.coordinator_name.clone());
-        let lease = routing.config.lease_duration;
+        let (lease, system) = (routing.lease_duration(), ctx.system());
         // Look up an unresponsive coordinator again, because the leader may have changed.
         self.coordinator
             .take_if(|(_, responded_at)| responded_at.elapsed() >= lease / 3);
@@ -82,9 +83,23 @@ impl RegionHost {
             if last_sent.fetch_max(seq, Ordering::Relaxed) > seq {
                 return None;
             }
-            let request =
-                coordinator.ask(|reply| RenewLease(routing.local_id.clone(), renewal, reply));
-            let grant = request.timeout(lease).await.ok()?;
+            let request = coordinator.ask(|reply| RenewLease {
+                member: routing.local_id.clone(),
+                renewal,
+                wall_time: to_millis(system.wall_time()),
+                reply,
+            });
+            let sent_at = Instant::now();
+            let (grant, time) = request.timeout(routing.config.lease_duration).await.ok()?;
+            if let Some(millis) = time {
+                *routing.cluster_time.lock() = Some(ClusterTime {
+                    millis,
+                    received_at: Instant::now(),
+                    uncertainty: sent_at.elapsed(),
+                });
+                // Reports a skewed clock even if nothing reads it.
+                routing.wall_time(&system);
+            }
             Some((coordinator, grant))
         };
         ctx.pipe_to_self(renew, move |result| {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display};
 use std::pin::pin;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::coordinator::RenewLease;
+use super::wall_clock::{ClusterTime, Reports};
 use crate::membership::{MemberId, local_member_id};
 
 /// This node's view of shard ownership.
@@ -29,12 +31,19 @@ pub(super) struct RoutingTable {
     pub(super) node: Node,
     pub(super) local_id: MemberId,
     pub(super) config: ShardingConfig,
-    region: Mutex<ShardRegion<MemberId>>,
+    pub(super) region: Mutex<ShardRegion<MemberId>>,
     /// The instant from which the times passed to the region's state machine are measured.
     pub(super) started_at: Instant,
     pub(super) changed: Notify,
     /// The shard coordinator, if it runs on this node.
     pub(super) local_coordinator: Mutex<Option<ActorRef<RenewLease>>>,
+    /// What that coordinator has heard from the nodes.
+    pub(super) reports: Mutex<Option<Reports>>,
+    pub(super) cluster_time: Mutex<Option<ClusterTime>>,
+    /// Whether the wall clock was too far from that time at its last reading.
+    pub(super) is_clock_skewed: AtomicBool,
+    /// Whether the node's shards move without waiting long for their entities.
+    pub(super) is_impaired: AtomicBool,
     /// The router of each entity type that this node has started. Weak, because the leases of the
     /// entities refer to this table.
     routers: Mutex<BTreeMap<String, Weak<dyn ShardRouter>>>,
@@ -56,6 +65,10 @@ impl RoutingTable {
             started_at: Instant::now(),
             changed: Notify::new(),
             local_coordinator: Mutex::default(),
+            reports: Mutex::default(),
+            cluster_time: Mutex::default(),
+            is_clock_skewed: AtomicBool::new(false),
+            is_impaired: AtomicBool::new(false),
             routers: Mutex::default(),
         }
     }
@@ -102,9 +115,21 @@ impl RoutingTable {
         };
         let routes: Vec<_> = (0..self.config.shard_count).map(route).collect();
         let live_nodes = region.live_nodes().iter();
-        let live_nodes = live_nodes.map(|it| it.name().to_owned()).collect();
+        let timeout = |is_impaired| match is_impaired {
+            true => self.config.impaired_handoff_timeout,
+            false => self.config.handoff_timeout,
+        };
+        let live_nodes =
+            live_nodes.map(|(it, impaired)| (it.name().to_owned(), timeout(*impaired)));
+        let live_nodes = live_nodes.collect();
         drop(region);
+        router.force_handoffs(self.forced_handoff_limit());
         Arc::clone(router).set_routes(routes, live_nodes);
+    }
+
+    pub(super) fn forced_handoff_limit(&self) -> Option<Duration> {
+        let is_impaired = self.is_impaired.load(Ordering::Relaxed);
+        is_impaired.then_some(self.config.impaired_handoff_timeout)
     }
 
     /// Returns the entity types that this node has started, with their routers.
@@ -122,6 +147,11 @@ impl RoutingTable {
 
     pub(super) fn has_lease(&self) -> bool {
         self.started_at.elapsed() < self.region.lock().lease_expiry()
+    }
+
+    /// Returns the duration of the latest lease, which can be shorter than the configured one.
+    pub(super) fn lease_duration(&self) -> Duration {
+        self.region.lock().lease_duration()
     }
 
     pub(super) fn shard_of(&self, key: &(impl Display + ?Sized)) -> u32 {

@@ -64,8 +64,7 @@ impl Resident {
     /// Takes the next step to stop an entity that gets no messages.
     fn stop(&mut self, handoff_timeout: Duration, now: Instant) {
         let (cell, header) = (&self.cell, self.cell.header());
-        let since = *self.stopping_since.get_or_insert(now);
-        let is_passivated = header.stats.state() == ActorState::Passivated;
+        let since = self.stopping_since.unwrap_or(now);
         // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
         let limit = match header.stats.is_active() || cell.len_and_capacity().0 > 0 {
             true => handoff_timeout,
@@ -74,6 +73,13 @@ impl Resident {
         if header.stats.is_active() {
             self.active_at = now;
         }
+        self.stop_within(limit, now);
+    }
+
+    fn stop_within(&mut self, limit: Duration, now: Instant) {
+        let (cell, header) = (&self.cell, self.cell.header());
+        let since = *self.stopping_since.get_or_insert(now);
+        let is_passivated = header.stats.state() == ActorState::Passivated;
         if now - since >= limit && !header.has_flag(flag::KILL) {
             tracing::warn!(
                 entity = %cell.path(), ?limit,
@@ -175,7 +181,10 @@ impl<M: RemoteMessage> Host<M> {
         let (timeout, now) = (router.config.handoff_timeout, Instant::now());
         let residents = &mut handoff.residents;
         residents.retain(|_, it| it.cell.header().stop_reason().is_none());
-        if handoff.paused_until.is_none() && handoff.wait_for_blocked(timeout, now) {
+        let forced_limit = *router.forced_handoff_limit.lock();
+        if handoff.paused_until.is_none()
+            && (forced_limit.is_some() || handoff.wait_for_blocked(timeout, now))
+        {
             let longest = FIRST_PAUSE.saturating_mul(1 << handoff.pauses.min(16));
             // Of two shards that wait for each other, one must resume first.
             let jitter = 0.5 + router.environment().jitter() / 2.0;
@@ -186,7 +195,11 @@ impl<M: RemoteMessage> Host<M> {
             }
         }
         let is_done = handoff.paused_until.is_some() && handoff.residents.is_empty();
-        if handoff.paused_until.is_some() {
+        if let Some(limit) = forced_limit {
+            // The pause does not end, because each further message could block another entity.
+            let residents = handoff.residents.values_mut();
+            residents.for_each(|resident| resident.stop_within(limit, now));
+        } else if handoff.paused_until.is_some() {
             handoff.stop_residents(timeout, now);
         }
         self.handoff = Some(handoff);

@@ -226,9 +226,11 @@ impl<M: RemoteMessage> Router<M> {
         {
             is_needed = false;
             // The earlier messages may wait at this node and move again, so keep a way to it.
-            if self.config.has_shared_epochs
-                && self.live_nodes.lock().iter().any(|it| it == peer.name())
-                && let Some((node, epoch)) = self.flush(peer.clone(), endpoint, Routed::Close).await
+            let limit = self.live_nodes.lock().get(peer.name()).copied();
+            if let Some(limit) = limit.filter(|_| self.config.has_shared_epochs)
+                && let Some((node, epoch)) = self
+                    .flush(peer.clone(), endpoint, Routed::Close, limit)
+                    .await
                 && node != self.node.name()
             {
                 is_needed = true;
@@ -266,14 +268,15 @@ impl<M: RemoteMessage> Router<M> {
     }
 
     /// Sends `marker` after the earlier messages to `endpoint`, and returns its reply. Returns
-    /// `None` if they may have been lost.
+    /// `None` if they may have been lost, or after `limit`.
     pub(super) async fn flush<R: Send + 'static>(
         &self,
         mut peer: Peer,
         endpoint: &ActorRef<Routed<M>>,
         marker: fn(Reply<R>) -> Routed<M>,
+        limit: Duration,
     ) -> Option<R> {
-        let deadline = Instant::now() + self.config.handoff_timeout;
+        let deadline = Instant::now() + limit;
         loop {
             // A node that is only reconnecting still has messages to forward.
             let reconnected = wait_while(&mut peer, |state| *state == PeerState::Disconnected);

@@ -84,8 +84,9 @@ pub struct RouterStats {
 
 /// The routing for one entity type, as its placement controls it.
 pub trait ShardRouter: Send + Sync {
-    /// Replaces the route of each shard. `live_nodes` may still forward messages.
-    fn set_routes(self: Arc<Self>, routes: Vec<ShardRoute>, live_nodes: Vec<String>);
+    /// Replaces the route of each shard. `live_nodes` may still forward messages, and each has the
+    /// time for which a sender waits for that.
+    fn set_routes(self: Arc<Self>, routes: Vec<ShardRoute>, live_nodes: BTreeMap<String, Duration>);
 
     /// Sets the time until which the routes may be used. Call it after `set_routes`.
     fn set_lease(self: Arc<Self>, expiry: Instant);
@@ -93,6 +94,10 @@ pub trait ShardRouter: Send + Sync {
     /// Kills all local entities, because the lease has expired. The messages in their mailboxes are
     /// handled if this node keeps the shard, and otherwise fail.
     fn evict(self: Arc<Self>);
+
+    /// With a `limit`, a moving shard gets no more messages, and its entities are killed unless
+    /// they stop within that time.
+    fn force_handoffs(&self, limit: Option<Duration>);
 
     /// Stops the entities of the moving shards until some are released. Returns those with their
     /// epochs, or `None` once the entities' supervisor has terminated.
@@ -121,9 +126,10 @@ pub(super) struct Router<M: Send + 'static> {
     pub(super) endpoints: Box<[AtomicUsize]>,
     /// The end of the lease, in microseconds of the system's uptime.
     lease_expiry: AtomicU64,
-    pub(super) live_nodes: Mutex<Vec<String>>,
+    pub(super) live_nodes: Mutex<BTreeMap<String, Duration>>,
     pub(super) moving: Mutex<BTreeSet<u32>>,
     pub(super) moving_changed: Notify,
+    pub(super) forced_handoff_limit: Mutex<Option<Duration>>,
     pub(super) buffer_full: AtomicU64,
     pub(super) warnings: Mutex<WarningLimiter>,
     /// The watchers of references, which stay valid until the router is closed.
@@ -200,6 +206,7 @@ impl<M: RemoteMessage> Router<M> {
             live_nodes: Mutex::default(),
             moving: Mutex::default(),
             moving_changed: Notify::new(),
+            forced_handoff_limit: Mutex::default(),
             buffer_full: AtomicU64::new(0),
             warnings: Mutex::default(),
             watchers: Mutex::default(),
@@ -353,7 +360,11 @@ impl<M: Send + 'static> Router<M> {
 }
 
 impl<M: RemoteMessage> ShardRouter for Router<M> {
-    fn set_routes(self: Arc<Self>, routes: Vec<ShardRoute>, live_nodes: Vec<String>) {
+    fn set_routes(
+        self: Arc<Self>,
+        routes: Vec<ShardRoute>,
+        live_nodes: BTreeMap<String, Duration>,
+    ) {
         *self.live_nodes.lock() = live_nodes;
         for ((number, shard), route) in (0..).zip(&self.shards).zip(routes) {
             let is_moving = route.is_moving;
@@ -395,6 +406,10 @@ impl<M: RemoteMessage> ShardRouter for Router<M> {
         }
     }
 
+    fn force_handoffs(&self, limit: Option<Duration>) {
+        *self.forced_handoff_limit.lock() = limit;
+    }
+
     fn release_moving(self: Arc<Self>) -> BoxFuture<'static, Option<Vec<(u32, u64)>>> {
         Box::pin(self.run_handoffs())
     }
@@ -421,9 +436,11 @@ impl<M: RemoteMessage> ShardRouter for Router<M> {
                 Some((link.peer.clone(), link.outlet.actor.clone()))
             });
             let links: Vec<_> = links.filter(|_| self.has_lease()).collect();
-            let flushes = links.iter();
-            join_all(flushes.map(|(peer, link)| self.flush(peer.clone(), link, Routed::Ping)))
-                .await;
+            let (flushes, limit) = (links.iter(), self.config.handoff_timeout);
+            join_all(
+                flushes.map(|(peer, link)| self.flush(peer.clone(), link, Routed::Ping, limit)),
+            )
+            .await;
         })
     }
 

@@ -2,16 +2,24 @@
 
 use std::sync::Arc;
 
-use greenroom_protocols::Epoch;
+use futures::future::BoxFuture;
 use greenroom_protocols::replicated_log::external::Election;
 use greenroom_protocols::replicated_log::{GroupId, LeaderInfo, LeaderLease};
+use greenroom_protocols::{Epoch, Health};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use super::client::Client;
 
 /// The state of one election, which the etcd session updates and the log reads. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
     pub(super) log: Arc<str>,
+    pub(super) node: Arc<str>,
+    pub(super) client: Arc<Client>,
+    /// Starts the next round of the session early.
+    wake: Arc<Notify>,
     /// The scope of the fencing tokens, which stays the same after a recovery.
     scope: GroupId,
     lease: Arc<LeaderLease>,
@@ -28,11 +36,13 @@ struct View {
 }
 
 impl Candidate {
-    /// `key` is the election's key in etcd.
-    pub(super) fn new(log: &str, key: &str) -> Self {
-        let clock_origin = Instant::now();
+    pub(super) fn new(log: &str, node: &str, client: &Arc<Client>, wake: &Arc<Notify>) -> Self {
+        let (key, clock_origin) = (client.key(log), Instant::now());
         Self {
             log: log.into(),
+            node: node.into(),
+            client: Arc::clone(client),
+            wake: Arc::clone(wake),
             scope: GroupId(crc32c::crc32c(key.as_bytes()).into()),
             lease: LeaderLease::new(clock_origin),
             clock_origin,
@@ -77,5 +87,13 @@ impl Election for Candidate {
     fn leader(&self) -> Option<LeaderInfo> {
         let (leader, valid_until) = self.view.lock().leader.clone()?;
         (Instant::now() < valid_until).then_some(leader)
+    }
+
+    fn health_changed(&self) {
+        self.wake.notify_one();
+    }
+
+    fn has_successor(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async { self.yields(Health::Withdrawn).await.unwrap_or(false) })
     }
 }

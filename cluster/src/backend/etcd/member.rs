@@ -1,5 +1,6 @@
 //! [`Etcd`]: joins a cluster on etcd, keeps the session running, and starts logs.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::ready;
 use std::pin::pin;
@@ -15,7 +16,6 @@ use greenroom_protocols::journal::JournalError;
 use greenroom_protocols::replicated_log::external::{LogStore, StoreError};
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::client::{Client, TIMEOUT};
@@ -25,9 +25,10 @@ use super::log_store::EtcdLogStore;
 use super::replicator_voters::ReplicatorVoters;
 use super::session::{Round, Session, Shared};
 use super::settings::Settings;
+use crate::backend::shared_settings;
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::node::LocalNode;
+use crate::node::{Check, LocalNode};
 
 /// How long etcd may be unavailable while a node starts.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,16 +79,20 @@ impl Etcd {
             client,
             joined,
             candidates: Mutex::default(),
-            wake: Notify::new(),
+            wake: Arc::default(),
+            peers: Mutex::default(),
             problem: Mutex::default(),
         });
         let mut session = Session {
             shared: Arc::clone(&shared),
             node: node.name().to_owned(),
             address: advertise.map_or_else(|| node.address().to_string(), str::to_owned),
+            settings: shared_settings::describe(config),
             ttl: config.etcd.lease_ttl,
             lease: None,
             name_taken_since: None,
+            advertised: BTreeMap::new(),
+            resigned: BTreeSet::new(),
         };
         let etcd = Arc::new(Self {
             local: local.clone(),
@@ -111,7 +116,7 @@ impl Etcd {
                     self.report(Some(reason));
                     retry.wait().await;
                 }
-                Ok(Round::Duplicate(error)) => return Err(error),
+                Ok(Round::Refused(error)) => return Err(error),
                 Err(error) => delay_start(error, &mut outage).await?,
             }
         }
@@ -161,7 +166,7 @@ impl Etcd {
                 }
                 Ok(Round::Registering) => {}
                 Ok(Round::NameTaken(reason)) => self.report(Some(reason)),
-                Ok(Round::Duplicate(error)) => self.local.system.fail(error),
+                Ok(Round::Refused(error)) => self.local.system.fail(error),
                 Err(error @ StoreError::DataLost(_)) => self.local.system.fail(error),
                 Err(error) => {
                     self.report(Some(error.to_string()));
@@ -183,14 +188,23 @@ impl Etcd {
         *current = problem;
     }
 
-    /// Supplies `membership` with seeds from now on, and adds the session to the readiness checks.
+    /// Supplies `membership` with seeds from now on, and checks the session for health.
     pub(crate) fn attach(&self, membership: &Membership) {
         self.membership.get_or_init(|| membership.clone());
         self.shared.wake.notify_one();
         let shared = Arc::clone(&self.shared);
-        self.local.registry.add_check(Arc::new(move || {
-            ready(shared.problem.lock().clone()).boxed()
-        }));
+        let check: Check = Arc::new(move || ready(shared.problem.lock().clone()).boxed());
+        self.local.registry.add_check(Arc::clone(&check));
+        self.local.registry.health.add_check(check);
+    }
+
+    /// Returns some of the other members, each with the time for which it has been registered.
+    pub(crate) fn peers(&self) -> Vec<(String, Duration)> {
+        let peers = self.shared.peers.lock();
+        let peers = peers
+            .iter()
+            .map(|(name, since)| (name.clone(), since.elapsed()));
+        peers.collect()
     }
 
     /// Returns the voters of the replicator `name`.
@@ -218,7 +232,12 @@ impl Etcd {
         name: &str,
         store: impl LogStore,
     ) -> ReplicatedLog<A> {
-        let candidate = Candidate::new(name, &self.shared.client.key(name));
+        let candidate = Candidate::new(
+            name,
+            self.local.node.name(),
+            &self.shared.client,
+            &self.shared.wake,
+        );
         self.shared.candidates.lock().push(candidate.clone());
         self.shared.wake.notify_one();
         let token_floor = self.shared.joined.token_floor();

@@ -17,6 +17,7 @@
 
 mod client;
 mod election;
+mod handover;
 mod log_store;
 mod member;
 #[cfg(feature = "crdt")]

@@ -4,10 +4,14 @@
 //! A leadership is extended only by a read that follows a renewal, and ends before the lease can:
 //! its time is measured from when the renewal was sent.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Compare, CompareOp, Error, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
+use etcd_client::{
+    Compare, CompareOp, Error, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp,
+};
+use greenroom_protocols::Health;
 use greenroom_protocols::replicated_log::LeaderInfo;
 use greenroom_protocols::replicated_log::external::{Election, StoreError};
 use parking_lot::Mutex;
@@ -16,7 +20,9 @@ use tokio::time::Instant;
 
 use super::client::{Client, TIMEOUT};
 use super::election::Candidate;
+use super::handover::{LeaderKey, split_by_yielding};
 use super::settings::Joined;
+use crate::backend::shared_settings;
 use crate::error::ClusterError;
 
 /// The number of members that serve as gossip seeds. Gossip finds the others.
@@ -26,7 +32,7 @@ const MAX_SEEDS: i64 = 16;
 const LEASE_SAFETY_FACTOR: f64 = 0.9;
 
 /// The most keys that one transaction takes. etcd allows 128 operations.
-const MAX_CLAIMS: usize = 64;
+pub(super) const MAX_CLAIMS: usize = 64;
 
 /// The state that a session shares with the rest of the node.
 #[derive(Debug)]
@@ -35,7 +41,9 @@ pub(super) struct Shared {
     pub(super) joined: Joined,
     pub(super) candidates: Mutex<Vec<Candidate>>,
     /// Starts the next round early.
-    pub(super) wake: Notify,
+    pub(super) wake: Arc<Notify>,
+    /// Some of the other members, each with the time since which it has been registered.
+    pub(super) peers: Mutex<BTreeMap<String, Instant>>,
     /// Why the last round failed.
     pub(super) problem: Mutex<Option<String>>,
 }
@@ -44,10 +52,17 @@ pub(super) struct Session {
     pub(super) shared: Arc<Shared>,
     pub(super) node: String,
     pub(super) address: String,
+    /// The [`shared_settings`] of this node.
+    pub(super) settings: String,
     pub(super) ttl: Duration,
     pub(super) lease: Option<i64>,
     /// Since when every round has found this node's name under another lease.
     pub(super) name_taken_since: Option<Instant>,
+    /// The lease and the health in the key of each candidate.
+    pub(super) advertised: BTreeMap<String, (i64, Health)>,
+    /// The leader keys that this node is deleting. It must not lead under one of them again,
+    /// because a deletion that has timed out can take effect at any time.
+    pub(super) resigned: BTreeSet<LeaderKey>,
 }
 
 /// The result of a round.
@@ -58,8 +73,8 @@ pub(super) enum Round {
     Registering,
     /// The name is under another lease, which may still expire. Contains the message to report.
     NameTaken(String),
-    /// Another running node has this node's name.
-    Duplicate(ClusterError),
+    /// Another running node has this node's name, or settings that exclude it.
+    Refused(ClusterError),
 }
 
 impl Session {
@@ -80,35 +95,90 @@ impl Session {
         shared.joined.check(client, response.next_key())?;
         let (own, members) = (response.next_key(), response.next_range());
         let leaders = response.next_range();
-        let mut vacant = Vec::new();
-        for candidate in shared.candidates.lock().iter() {
-            let key = client.key(format_args!("leaders/{}", candidate.log));
-            match leaders.iter().find(|it| it.key() == key.as_bytes()) {
-                Some(leader) if leader.lease() != 0 => {
-                    let term = shared.joined.token_floor() + leader.mod_revision().cast_unsigned();
-                    let (node, is_own) = (text(leader), leader.lease() == lease);
-                    candidate.observe(LeaderInfo { node, term }, is_own, valid_until);
-                }
-                // A key that was overwritten without a lease would never expire.
-                stored => {
-                    candidate.reset();
-                    vacant.push((key, stored.map_or(0, KeyValue::mod_revision)));
-                }
-            }
-        }
+        let [held, vacant] = self.observe_leaders(&leaders, lease, valid_until);
         match own {
-            Some(own) if own.lease() == lease => self.claim(vacant, &self.node, lease).await?,
+            Some(own) if own.lease() == lease => {
+                let [_, wanted] = split_by_yielding(vacant).await?;
+                let keys = wanted.into_iter().map(|(_, key)| key).collect();
+                self.claim(keys, &self.node, lease).await?;
+                self.advertise(lease).await?;
+                self.hand_over(held).await?;
+            }
             Some(other) if other.lease() != 0 => {
                 return Ok(self.name_is_taken(name_taken_since, &text(&other)));
             }
             stored => {
+                if let Err(error) = self.share_settings(lease).await? {
+                    return Ok(Round::Refused(error));
+                }
                 let key = (own_key, stored.as_ref().map_or(0, KeyValue::mod_revision));
                 self.claim(vec![key], &self.address, lease).await?;
                 return Ok(Round::Registering);
             }
         }
         let others = members.iter().filter(|member| member.lease() != lease);
+        let prefix_len = client.key("members/").len();
+        let names = (others.clone()).map(|it| String::from_utf8_lossy(&it.key()[prefix_len..]));
+        let mut peers = shared.peers.lock();
+        let since = |name: &str| peers.get(name).copied().unwrap_or_else(Instant::now);
+        *peers = names.map(|name| (name.to_string(), since(&name))).collect();
         Ok(Round::Member(others.map(text).collect()))
+    }
+
+    /// Stores the shared settings under `lease`, and compares them with those that have been there
+    /// for longest.
+    async fn share_settings(&self, lease: i64) -> Result<Result<(), ClusterError>, StoreError> {
+        let client = &self.shared.client;
+        let key = client.key(format_args!("shared-settings/{}", self.node));
+        let oldest = GetOptions::new().with_prefix().with_limit(1);
+        let oldest = oldest.with_sort(SortTarget::Create, SortOrder::Ascend);
+        let txn = Txn::new().and_then([
+            TxnOp::put(
+                &*key,
+                &*self.settings,
+                Some(PutOptions::new().with_lease(lease)),
+            ),
+            TxnOp::get(client.key("shared-settings/"), Some(oldest)),
+        ]);
+        let others = client.txn(self.ttl / 2, txn).await?.next_key();
+        let others = others.as_ref().map(text).unwrap_or_default();
+        let (place, remedy) = ("on a running node", "stop all nodes first");
+        Ok(shared_settings::compare(
+            &self.settings,
+            &others,
+            place,
+            remedy,
+        ))
+    }
+
+    /// Tells each candidate its leader. Returns the keys that this node holds, and the vacant ones.
+    fn observe_leaders(
+        &self,
+        leaders: &[KeyValue],
+        lease: i64,
+        valid_until: Instant,
+    ) -> [Vec<(Candidate, LeaderKey)>; 2] {
+        let (shared, mut held, mut vacant) = (&self.shared, Vec::new(), Vec::new());
+        for candidate in shared.candidates.lock().iter() {
+            let key = shared.client.key(format_args!("leaders/{}", candidate.log));
+            let stored = leaders.iter().find(|it| it.key() == key.as_bytes());
+            let key = (key, stored.map_or(0, KeyValue::mod_revision));
+            match stored {
+                _ if self.resigned.contains(&key) => {}
+                Some(leader) if leader.lease() != 0 => {
+                    let term = shared.joined.token_floor() + leader.mod_revision().cast_unsigned();
+                    let (node, is_own) = (text(leader), leader.lease() == lease);
+                    candidate.observe(LeaderInfo { node, term }, is_own, valid_until);
+                    held.extend(is_own.then(|| (candidate.clone(), key)));
+                }
+                // A key that was overwritten without a lease would never expire.
+                _ => {
+                    candidate.reset();
+                    vacant.push((candidate.clone(), key));
+                }
+            }
+        }
+        [held, vacant]
     }
 
     fn name_is_taken(&mut self, since: Option<Instant>, address: &str) -> Round {
@@ -119,7 +189,7 @@ impl Session {
         // The lease of a crashed predecessor expires sooner, even if an election in etcd resets it.
         match since.elapsed() < self.ttl * 3 {
             true => Round::NameTaken(format!("{taken}; waiting for its lease to expire")),
-            false => Round::Duplicate(ClusterError::config(
+            false => Round::Refused(ClusterError::config(
                 "node.name",
                 format!("{taken} and is still running; give each node its own name"),
             )),

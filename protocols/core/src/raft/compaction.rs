@@ -51,6 +51,8 @@ impl<C> Raft<C> {
         };
         if index > self.applied_index
             || index <= previous_index
+            // A write applies its compaction before its entries.
+            || previous_index > self.outputs.persisted_index()
             || self.follower_needs_entries_before(previous_index)
         {
             return;

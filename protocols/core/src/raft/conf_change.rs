@@ -12,6 +12,7 @@ use super::membership_config::{Configuration, MemberKind};
 use super::message::ImmediateMessage;
 use super::output::Event;
 use super::role::Role;
+use crate::Health;
 
 impl<C> Raft<C> {
     /// Starts a membership change to `next`. Until the joint configuration is committed, every
@@ -114,17 +115,60 @@ impl<C> Raft<C> {
 
     /// Starts a leadership transfer once this leader's removal or demotion is committed (thesis,
     /// 4.2.2). A witness starts one immediately, because it has no snapshot data to send to lagging
-    /// followers.
+    /// followers. Any other leader starts one if a follower is healthier, or has a faster disk.
     pub(super) fn maybe_transfer_leader(&mut self, now: Duration) {
         let configuration = self.log.configuration();
         let is_committed =
             !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
         let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
-        if (self.is_witness() || is_committed && !is_voter)
-            && let Some(transferee) = self.best_transferee()
-        {
+        let transferee = match self.is_witness() || is_committed && !is_voter {
+            true => self.best_transferee(),
+            false => self.healthier_transferee(now),
+        };
+        if let Some(transferee) = transferee {
             self.transfer_leader(now, transferee);
         }
+    }
+
+    /// Returns whether this is a leader that would transfer the leadership if it had `health`.
+    #[must_use]
+    pub fn has_successor(&self, health: Health) -> bool {
+        self.successors(health).next().is_some()
+    }
+
+    fn successors(&self, health: Health) -> impl Iterator<Item = (&ReplicaId, &Progress)> {
+        let peers = match &self.role {
+            Role::Leader(leader) => Some(&leader.peers),
+            _ => None,
+        };
+        peers.into_iter().flatten().filter(move |(peer, progress)| {
+            progress.is_preferred_to(health) && self.log.configuration().can_lead(peer)
+        })
+    }
+
+    /// Returns a healthier voter that can take over at once, because proposals wait meanwhile.
+    fn healthier_transferee(&mut self, now: Duration) -> Option<ReplicaId> {
+        let Role::Leader(leader) = &mut self.role else {
+            return None;
+        };
+        let last_index = self.log.last_entry_id().index;
+        let indexes = [
+            self.outputs.persisted_index(),
+            self.commit_index,
+            last_index,
+        ];
+        let health = match leader.disk.is_slow(now, indexes, &self.config) {
+            true => self.health.min(Health::Impaired),
+            false => self.health,
+        };
+        if health >= Health::Suspect || leader.transfer.is_some() {
+            return None;
+        }
+        let (round, index) = (leader.confirmed_round, leader.term_start_index);
+        let mut ready = self.successors(health).filter(|(_, progress)| {
+            progress.acked_round >= round && progress.match_index >= self.commit_index.max(index)
+        });
+        ready.next().map(|(peer, _)| peer.clone())
     }
 
     /// Returns the best transfer target among the voters that have this term's first entry,
@@ -167,7 +211,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Sends `TimeoutNow` once the transfer target has the whole log. This ends the leader lease.
+    /// Sends `TimeoutNow` once the transfer target has the whole log, and all proposals are
+    /// committed, so that none is left with an unknown outcome. This ends the leader lease.
     pub(super) fn send_timeout_now(&mut self, now: Duration) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -180,7 +225,9 @@ impl<C> Raft<C> {
             return;
         };
         let progress = leader.peers.get(&transfer.to);
-        if progress.is_none_or(|progress| progress.match_index < self.log.last_entry_id().index) {
+        if progress.is_none_or(|progress| progress.match_index < self.log.last_entry_id().index)
+            || leader.proposals.last_index() > self.commit_index
+        {
             return;
         }
         transfer.timeout_now_sent = true;
@@ -201,6 +248,9 @@ impl<C> Raft<C> {
         {
             self.revoked_transfer = Some(leader.transfer_seq);
             leader.first_lease_round = leader.heartbeat_round + 1;
+            if let Some(progress) = leader.peers.get_mut(&transfer.to) {
+                progress.record_failed_transfer();
+            }
             self.outputs.emit(Event::TransferFailed(transfer.to));
         }
     }
@@ -223,8 +273,7 @@ impl<C> Raft<C> {
     /// been revoked. Returns `false` during the startup grace period, when that heartbeat may
     /// predate the restart.
     pub(super) fn is_transfer_valid(&self, now: Duration, transfer_seq: u64) -> bool {
-        let startup_deadline = self.timers.get(&Timer::StartupGrace);
-        startup_deadline.is_none_or(|deadline| deadline <= now)
+        !self.is_starting(now)
             && self
                 .revoked_transfer
                 .is_some_and(|revoked| transfer_seq > revoked)

@@ -6,7 +6,9 @@ use thiserror::Error;
 
 /// Timeouts and size limits of a Raft replica.
 ///
-/// All replicas of a group must use the same values, because leader leases depend on them.
+/// Replicas may have different values, so these can be changed one replica at a time. While the
+/// timeouts differ, the leader's lease and heartbeats follow the shortest one. Only
+/// `max_command_size` limits what clients can do, and that of the leader applies.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RaftConfig {
     /// The interval between the leader's heartbeats.
@@ -59,7 +61,8 @@ pub struct RaftConfig {
     pub max_inflight_writes: usize,
     /// The maximum total size of uncommitted proposals, in bytes, above which the leader refuses
     /// new ones. The leader also retains at least this much log for a follower that is catching up,
-    /// and every replica does so at all times if the snapshot is larger than this.
+    /// and every replica does so at all times if the snapshot is larger than this. Its own journal
+    /// can be this far behind the committed entries before proposals wait for it.
     ///
     /// Default: 64 MiB.
     pub max_uncommitted_size: usize,
@@ -209,8 +212,13 @@ impl RaftConfig {
     /// measured by the fastest clock, less `lease_margin`.
     #[must_use]
     pub fn lease_duration(&self) -> Duration {
+        self.lease_for(self.election_timeout_min)
+    }
+
+    /// Returns the length of the lease if the followers ignore vote requests for `timeout`.
+    pub(super) fn lease_for(&self, timeout: Duration) -> Duration {
         let drift = f64::from(self.max_clock_drift_ppm.min(1_000_000)) / 1e6;
-        let lease = self.election_timeout_min.mul_f64(1.0 - drift);
+        let lease = timeout.mul_f64(1.0 - drift);
         lease.saturating_sub(self.lease_margin)
     }
 }

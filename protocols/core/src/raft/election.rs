@@ -28,7 +28,8 @@ impl<C> Raft<C> {
     /// leader, and on startup in case one arrived just before the restart.
     pub(super) fn reset_leader_lease(&mut self, now: Duration) {
         let deadline = now.saturating_add(self.config.election_timeout_min);
-        self.timers.set(Timer::LeaderLease, deadline);
+        let grace = self.timers.get(&Timer::StartupGrace).unwrap_or_default();
+        self.timers.set(Timer::LeaderLease, deadline.max(grace));
         self.timers.cancel(&Timer::Election);
     }
 

@@ -9,6 +9,7 @@ use super::machine::Raft;
 use super::message::{Heartbeat, ImmediateMessage, PersistedMessage};
 use super::output::{Event, FatalError};
 use super::role::Role;
+use crate::Health;
 
 impl<C> Raft<C> {
     /// Records `from` as the leader of the current term and resets the election timeout. Halts and
@@ -110,6 +111,12 @@ impl<C> Raft<C> {
             ImmediateMessage::HeartbeatResponse {
                 round,
                 received_index,
+                // It would ignore a leadership transfer.
+                health: match self.is_starting(now) {
+                    true => Health::Withdrawn,
+                    false => self.health,
+                },
+                election_timeout: self.config.election_timeout_min,
             },
         );
         if received_index > heartbeat.match_index {

@@ -10,9 +10,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::entry::EntryId;
 use super::snapshot::SnapshotMeta;
+use crate::Health;
 
 /// The number of heartbeat intervals without progress after which in-flight messages are presumed
 /// lost. This is 500 ms by default, because a large message can occupy a slow link for that long.
@@ -21,6 +23,10 @@ const RETRANSMIT_TICKS: u32 = 10;
 /// The number of heartbeat intervals after which a follower no longer counts as progressing, or as
 /// responsive. This is 1.5 s by default.
 const INACTIVE_TICKS: u32 = 3 * RETRANSMIT_TICKS;
+
+/// The number of heartbeat intervals for which a follower that did not take over the leadership is
+/// not chosen again, because each attempt holds up proposals. This is 5 s by default.
+const TRANSFER_BACKOFF_TICKS: u32 = 100;
 
 /// The replication state of one follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -40,6 +46,12 @@ pub(super) struct Progress {
     silent_ticks: u32,
     /// The latest heartbeat round that the follower has acknowledged.
     pub(super) acked_round: u64,
+    /// The follower's health as of that round.
+    health: Health,
+    /// The time for which the follower ignores vote requests after that round.
+    pub(super) election_timeout: Duration,
+    /// The number of heartbeat intervals until the follower can be chosen as a successor again.
+    backoff_ticks: u32,
     /// The snapshot being sent, if the follower needs compacted entries.
     pub(super) snapshot_transfer: Option<SnapshotTransfer>,
 }
@@ -89,6 +101,9 @@ impl Progress {
             stalled_ticks: INACTIVE_TICKS,
             silent_ticks: INACTIVE_TICKS,
             acked_round: 0,
+            health: Health::Withdrawn,
+            election_timeout: Duration::MAX,
+            backoff_ticks: 0,
             snapshot_transfer: None,
         }
     }
@@ -233,10 +248,29 @@ impl Progress {
         }
     }
 
+    /// Returns whether a leader with `health` should hand over to this follower.
+    pub(super) fn is_preferred_to(&self, health: Health) -> bool {
+        health.yields_to(self.health)
+            && self.backoff_ticks == 0
+            && self.silent_ticks < INACTIVE_TICKS
+    }
+
+    pub(super) const fn record_failed_transfer(&mut self) {
+        self.backoff_ticks = TRANSFER_BACKOFF_TICKS;
+    }
+
     /// Records that the follower has acknowledged heartbeat `round` and has received the log up to
-    /// `received_index`.
-    pub(super) fn handle_heartbeat_response(&mut self, round: u64, received_index: u64) {
-        self.acked_round = self.acked_round.max(round);
+    /// `received_index`. `state` is its health and its election timeout.
+    pub(super) fn handle_heartbeat_response(
+        &mut self,
+        round: u64,
+        received_index: u64,
+        state: (Health, Duration),
+    ) {
+        // An older response may be from before a restart with a shorter timeout.
+        if round >= self.acked_round {
+            (self.acked_round, (self.health, self.election_timeout)) = (round, state);
+        }
         self.silent_ticks = 0;
         // Entries that have arrived but are waiting for a slow disk need no retransmission.
         if self
@@ -252,6 +286,7 @@ impl Progress {
     /// `RETRANSMIT_TICKS` intervals are presumed lost and sent again.
     pub(super) fn tick(&mut self) {
         self.silent_ticks = INACTIVE_TICKS.min(self.silent_ticks + 1);
+        self.backoff_ticks = self.backoff_ticks.saturating_sub(1);
         let transfer = self
             .snapshot_transfer
             .as_mut()

@@ -9,6 +9,7 @@ use super::message::Message;
 use super::output::Output;
 use super::output::SnapshotChunkRequest;
 use super::snapshot::SnapshotDigest;
+use crate::Health;
 
 /// An input to [`Raft`](super::Raft).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -47,6 +48,9 @@ pub enum Input<C> {
     /// down](super::Event::SteppedDown), or the transfer [fails](super::Event::TransferFailed)
     /// because the target does not take over in time.
     TransferLeader(ReplicaId),
+    /// Sets the health of this replica's node. A leader transfers the leadership to a voter that it
+    /// [yields to](Health::yields_to), if there is one. Default: healthy.
+    SetHealth(Health),
     /// The host has durably stored a snapshot of the state machine, so the log can be compacted.
     /// Ignored if a later snapshot exists or the entry at `index` has not been applied.
     ///

@@ -12,9 +12,31 @@ use super::machine::{Raft, Timer};
 use super::message::{Heartbeat, ImmediateMessage};
 use super::output::Event;
 use super::role::Role;
-use crate::Epoch;
+use crate::{Epoch, Health};
+
+/// The shortest interval between heartbeats that a follower can ask for.
+const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1);
 
 impl<C> Raft<C> {
+    /// Returns the shortest election timeout of a follower, if it is below this leader's. The lease
+    /// and the heartbeats then follow it, so the timeouts can be changed one replica at a time.
+    #[must_use]
+    pub fn shorter_follower_timeout(&self) -> Option<Duration> {
+        let Role::Leader(leader) = &self.role else {
+            return None;
+        };
+        let timeouts = leader.peers.values().map(|it| it.election_timeout);
+        timeouts
+            .min()
+            .filter(|it| *it < self.config.election_timeout_min)
+    }
+
+    fn heartbeat_interval(&self) -> Duration {
+        let needed = self.shorter_follower_timeout().map(|timeout| timeout / 10);
+        let needed = needed.unwrap_or(Duration::MAX).max(MIN_HEARTBEAT_INTERVAL);
+        self.config.heartbeat_interval.min(needed)
+    }
+
     /// Takes over after winning an election: appends a no-op entry and starts sending heartbeats.
     pub(super) fn become_leader(&mut self, now: Duration) {
         let term_start_index = self.log.last_entry_id().index + 1;
@@ -38,7 +60,7 @@ impl<C> Raft<C> {
     /// Handles the heartbeat timer: checks for lost messages, sends heartbeats and promotes a
     /// staging member that has caught up.
     pub(super) fn tick_heartbeat(&mut self, now: Duration) {
-        let next_heartbeat = now.saturating_add(self.config.heartbeat_interval);
+        let next_heartbeat = now.saturating_add(self.heartbeat_interval());
         self.timers.set(Timer::Heartbeat, next_heartbeat);
         if let Role::Leader(leader) = &mut self.role {
             leader.peers.values_mut().for_each(Progress::tick);
@@ -157,6 +179,8 @@ impl<C> Raft<C> {
     /// wait for it. Extends the lease (thesis, 6.4.1) and the CheckQuorum deadline (thesis, 6.2),
     /// both measured from when that round was sent.
     fn confirm_leadership(&mut self, now: Duration) {
+        let timeout = self.shorter_follower_timeout();
+        let lease = (self.config).lease_for(timeout.unwrap_or(self.config.election_timeout_min));
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -171,8 +195,7 @@ impl<C> Raft<C> {
         }
         if let Some(quorum_deadline) = self.timers.get(&Timer::HeartbeatRound(round)) {
             self.timers.set(Timer::CheckQuorum, quorum_deadline);
-            let lease_expiry =
-                quorum_deadline + self.config.lease_duration() - self.config.election_timeout_max;
+            let lease_expiry = quorum_deadline + lease - self.config.election_timeout_max;
             if lease_expiry > now && leader.can_extend_lease(round) {
                 self.timers.set(Timer::LeaseExpiry, lease_expiry);
                 self.outputs.emit(Event::LeaseExtended(lease_expiry));
@@ -234,19 +257,21 @@ impl<C> Raft<C> {
     /// Sends each follower the entries that it lacks, pipelined (thesis, 10.2.2) and in parallel
     /// with the leader's own journal write (thesis, 10.2.1).
     ///
-    /// Entries whose local write cannot start yet are held back. Clients are not answered before
-    /// that write completes anyway, and this way each write batch goes out as one message.
+    /// Entries whose local write cannot start yet are held back until the previous batch is
+    /// committed. Each batch then goes out as one message, at the pace of the faster side.
     pub(super) fn replicate(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let last_index = match leader.transfer {
-            None => self
+        // The transfer target needs the whole log.
+        let last_index = match leader.transfer.is_some() || self.commit_index >= leader.batch_end {
+            true => self.log.last_entry_id().index,
+            false => (self
                 .outputs
-                .submitted_index(self.config.max_inflight_writes),
-            // The transfer target needs the whole log, however slow the local disk is.
-            Some(_) => self.log.last_entry_id().index,
+                .submitted_index(self.config.max_inflight_writes))
+            .max(leader.batch_end),
         };
+        leader.batch_end = last_index;
         let term = self.hard_state.term;
         let mut need_snapshot = Vec::new();
         for (peer, progress) in &mut leader.peers {
@@ -325,11 +350,21 @@ impl<C> Raft<C> {
         from: &ReplicaId,
         round: u64,
         received_index: u64,
+        state: (Health, Duration),
     ) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
         {
-            progress.handle_heartbeat_response(round.min(leader.heartbeat_round), received_index);
+            let (round, timeout) = (round.min(leader.heartbeat_round), progress.election_timeout);
+            progress.handle_heartbeat_response(round, received_index, state);
+            if progress.election_timeout < timeout {
+                let due = now.saturating_add(self.heartbeat_interval());
+                let due = self
+                    .timers
+                    .get(&Timer::Heartbeat)
+                    .map_or(due, |it| it.min(due));
+                self.timers.set(Timer::Heartbeat, due);
+            }
             self.confirm_leadership(now);
         }
     }

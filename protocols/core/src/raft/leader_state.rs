@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::follower_progress::Progress;
 use super::id::ReplicaId;
+use super::slow_disk::DiskMonitor;
 
 /// The volatile state of a leader for one term.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -19,6 +20,9 @@ pub(super) struct LeaderState {
     pub(super) heartbeat_round: u64,
     /// The last heartbeat round that a quorum has acknowledged.
     pub(super) confirmed_round: u64,
+    /// The last index of the latest batch of entries for the followers.
+    pub(super) batch_end: u64,
+    pub(super) disk: DiskMonitor,
     pub(super) proposals: PendingProposals,
     pub(super) reads: PendingReads,
     /// The request ID of the membership change in progress.
@@ -47,6 +51,8 @@ impl LeaderState {
             lacks_state_machine,
             heartbeat_round: 0,
             confirmed_round: 0,
+            batch_end: 0,
+            disk: DiskMonitor::default(),
             proposals: PendingProposals::default(),
             reads: PendingReads::default(),
             pending_change: None,
@@ -105,6 +111,11 @@ impl PendingProposals {
     pub(super) fn push(&mut self, index: u64, id: u64, size: usize) {
         self.queue.push_back(PendingProposal { index, id, size });
         self.uncommitted_size += size;
+    }
+
+    /// Returns the index of the last proposal, or 0.
+    pub(super) fn last_index(&self) -> u64 {
+        self.queue.back().map_or(0, |proposal| proposal.index)
     }
 
     /// Removes the proposals up to `commit_index` and returns them as `(index, request ID)` pairs.

@@ -19,6 +19,7 @@ use super::persistent_state::{HardState, LogGapError, PersistentState};
 use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotMeta};
 use super::throttle::Throttle;
+use crate::Health;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
@@ -69,6 +70,7 @@ pub struct Raft<C> {
     /// heartbeat of this term.
     pub(super) revoked_transfer: Option<u64>,
     pub(super) role: Role,
+    pub(super) health: Health,
     pub(super) throttle: Throttle<C>,
     /// The number of pre-votes started. Used to discard stale responses.
     pub(super) pre_vote_round: u64,
@@ -101,7 +103,8 @@ impl<C> Raft<C> {
     ///
     /// The replica starts as a follower and ignores vote requests for `election_timeout_min`. It
     /// may have acknowledged a heartbeat just before the restart, and the leader's lease depends on
-    /// that acknowledgment.
+    /// that acknowledgment. If it had a longer timeout then, call
+    /// [`extend_startup_grace`](Self::extend_startup_grace).
     ///
     /// # Errors
     ///
@@ -144,14 +147,48 @@ impl<C> Raft<C> {
             received_index: 0,
             revoked_transfer: None,
             role: Role::Follower,
+            health: Health::Healthy,
             throttle: Throttle::new(),
             pre_vote_round: 0,
             timers: Timers::new(),
         };
-        raft.reset_leader_lease(now);
-        let deadline = now.saturating_add(raft.config.election_timeout_min);
-        raft.timers.set(Timer::StartupGrace, deadline);
+        raft.extend_startup_grace(now, Duration::ZERO);
         Ok(raft)
+    }
+
+    /// Makes a replica that was just opened ignore vote requests for `previous_timeout`, the
+    /// longest `election_timeout_min` with which it may have acknowledged a heartbeat.
+    pub fn extend_startup_grace(&mut self, now: Duration, previous_timeout: Duration) {
+        let grace = previous_timeout.max(self.config.election_timeout_min);
+        self.timers
+            .set(Timer::StartupGrace, now.saturating_add(grace));
+        self.reset_leader_lease(now);
+    }
+
+    /// Returns whether the replica still keeps a promise that it may have made before its start.
+    #[must_use]
+    pub fn is_starting(&self, now: Duration) -> bool {
+        let deadline = self.timers.get(&Timer::StartupGrace);
+        deadline.is_some_and(|deadline| now < deadline)
+    }
+
+    /// Returns the health that was last [set](Input::SetHealth).
+    #[must_use]
+    pub const fn health(&self) -> Health {
+        self.health
+    }
+
+    /// Returns the timeouts and limits of this replica.
+    #[must_use]
+    pub const fn config(&self) -> &RaftConfig {
+        &self.config
+    }
+
+    /// Returns the highest index that is durable in this replica's journal. On the leader, it can
+    /// be below the commit index.
+    #[must_use]
+    pub const fn persisted_index(&self) -> u64 {
+        self.outputs.persisted_index()
     }
 
     /// Returns the ID of this replica.
@@ -341,7 +378,12 @@ impl<C> Raft<C> {
             ImmediateMessage::HeartbeatResponse {
                 round,
                 received_index,
-            } => self.handle_heartbeat_response(now, &from, round, received_index),
+                health,
+                election_timeout,
+            } => {
+                let state = (health, election_timeout);
+                self.handle_heartbeat_response(now, &from, round, received_index, state);
+            }
             ImmediateMessage::TimeoutNow(transfer_seq) => {
                 self.handle_timeout_now(now, &from, transfer_seq)
             }
@@ -361,10 +403,23 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Emits the committed entries and the reads that are ready. Only locally persisted entries are
-    /// applied, so that everything the state machine has seen is still in the log after a restart.
+    /// Returns the index up to which entries can be applied. A leader does not wait for its own
+    /// disk (thesis, 10.2.1), until that is so far behind that it must hold up proposals.
+    fn applicable_index(&self) -> u64 {
+        let (persisted, committed) = (self.outputs.persisted_index(), self.commit_index);
+        let limit = self.config.max_uncommitted_size;
+        let is_ahead = self.is_leader()
+            && committed > self.applied_index.max(persisted)
+            && self.log.is_range_within(persisted, committed, limit);
+        match is_ahead {
+            true => committed,
+            false => committed.min(persisted),
+        }
+    }
+
+    /// Emits the committed entries and the reads that are ready.
     fn apply_committed(&mut self) {
-        let applicable_index = self.commit_index.min(self.outputs.persisted_index());
+        let applicable_index = self.applicable_index();
         let compacted_index = self.log.compacted().index;
         if self.applied_index < compacted_index
             && compacted_index <= applicable_index
@@ -420,9 +475,11 @@ impl<C> Machine for Raft<C> {
             Input::Read(id) => self.handle_read(now, id),
             Input::ChangeMembership { id, members } => self.change_membership(id, members),
             Input::TransferLeader(to) => self.transfer_leader(now, to),
+            Input::SetHealth(health) => self.health = health,
             Input::SnapshotTaken { index, digest } => self.compact(index, digest),
             Input::EvictCommands { index, min_size } => {
-                self.log.evict(index.min(self.applied_index), min_size);
+                let in_journal = self.applied_index.min(self.outputs.persisted_index());
+                self.log.evict(index.min(in_journal), min_size);
             }
             Input::SnapshotChunkLoaded(request, bytes) => self.handle_chunk_loaded(request, bytes),
         }

@@ -1,12 +1,14 @@
 //! Messages exchanged between Raft replicas.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, EntryId};
 use super::id::{GroupId, ReplicaId};
 use super::snapshot::SnapshotChunk;
+use crate::Health;
 
 /// A message from one Raft replica to another.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -115,6 +117,11 @@ pub enum ImmediateMessage<C> {
         round: u64,
         /// The highest index received from the current leader, whether or not it is durable yet.
         received_index: u64,
+        /// The follower's health, from which the leader chooses a successor.
+        health: Health,
+        /// The follower's [`election_timeout_min`](super::RaftConfig::election_timeout_min), for
+        /// which it now ignores vote requests.
+        election_timeout: Duration,
     },
     /// Sends a snapshot chunk to a follower that needs compacted entries (thesis, 5.3).
     InstallSnapshot(SnapshotChunk),

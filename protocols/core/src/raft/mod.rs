@@ -22,6 +22,7 @@ mod message;
 mod output;
 mod persistent_state;
 mod role;
+mod slow_disk;
 mod snapshot;
 mod throttle;
 

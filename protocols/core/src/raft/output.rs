@@ -4,8 +4,8 @@
 //!
 //! Messages and writes are built only when the host polls for outputs, so that inputs that arrive
 //! together are batched. By default one write is in flight at a time, and its entries go to each
-//! follower in one message. This adds no latency, because no client is answered before that write
-//! completes.
+//! follower in one message. If the followers commit them first, the next batch does not wait for
+//! that write.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Hashing;
 
-/// The sharding configuration, which must be identical on all nodes unless a field says otherwise.
+/// The sharding configuration. Except for `shard_count`, it can be changed one node at a time.
 #[doc(alias = "ClusterShardingSettings")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ShardingConfig {
@@ -17,9 +17,10 @@ pub struct ShardingConfig {
     /// A node that cannot renew its lease for over two thirds of this time, because it is paused or
     /// unreachable or the log has no leader, may have to stop its entities. The duration must be at
     /// least five times the slowest round trip, and should be at least 1.5 times the longest
-    /// election timeout.
+    /// election timeout. If the coordinator's node has a shorter one, that applies.
     pub lease_duration: Duration,
-    /// The algorithm that ranks the nodes for each shard. Default: [`Hashing::Rendezvous`].
+    /// The algorithm that ranks the nodes for each shard. Only the value on the coordinator's node
+    /// applies. Default: [`Hashing::Rendezvous`].
     pub hashing: Hashing,
     /// The first shard of each partition of the storage after the first one, in ascending order.
     /// Each node then gets shards from as few partitions as possible, so that it writes larger
@@ -28,12 +29,18 @@ pub struct ShardingConfig {
     /// from `postgres.databases`. Default: empty.
     pub partition_starts: Vec<u32>,
     /// The number of messages that a node buffers for each shard of an entity type while the shard
-    /// has no owner or an entity's mailbox is full. One entity can take half of the buffer. It may
-    /// differ between nodes. Default: 2,048.
+    /// has no owner or an entity's mailbox is full. One entity can take half of the buffer.
+    /// Default: 2,048.
     pub buffer_size: usize,
-    /// How long a moving shard waits for one handler before that entity is killed. It may differ
-    /// between nodes. Default: 20 s.
+    /// How long a moving shard waits for one handler before that entity is killed. Default: 20 s.
     pub handoff_timeout: Duration,
+    /// Replaces `handoff_timeout` while the node is [impaired](crate::Health::Impaired), because
+    /// its handlers may wait for the very thing that it cannot reach. Senders also wait only this
+    /// long for an impaired node to forward their earlier messages. Default: 500 ms.
+    pub impaired_handoff_timeout: Duration,
+    /// How far the node's wall clock may be from that of most nodes. Beyond it, the node logs a
+    /// warning, and its durable entities and sagas use the time of those nodes. Default: 5 s.
+    pub max_clock_offset: Duration,
 }
 
 impl Default for ShardingConfig {
@@ -45,29 +52,31 @@ impl Default for ShardingConfig {
             partition_starts: Vec::new(),
             buffer_size: 2_048,
             handoff_timeout: Duration::from_secs(20),
+            impaired_handoff_timeout: Duration::from_millis(500),
+            max_clock_offset: Duration::from_secs(5),
         }
     }
 }
 
 impl ShardingConfig {
-    /// Returns how long a region trusts its lease, measured from when it sent the renewal. This is
-    /// 10% less than the coordinator waits, to allow for clock drift.
-    pub(super) fn local_lease_duration(&self) -> Duration {
-        self.lease_duration.mul_f64(0.9)
-    }
-
-    /// Returns how long the coordinator delays a grant that contains no changes.
-    pub(super) fn long_poll_timeout(&self) -> Duration {
-        self.lease_duration / 10
-    }
-
-    /// Returns how long a region waits for a grant before it sends another renewal.
-    pub(super) fn renewal_timeout(&self) -> Duration {
-        self.lease_duration / 3
-    }
-
     /// Returns how long the coordinator waits for further membership changes before it rebalances.
     pub(super) fn rebalance_delay(&self) -> Duration {
         self.lease_duration / 10
     }
+}
+
+/// Returns how long a region trusts a `lease`, measured from when it sent the renewal. This is 10%
+/// less than the coordinator waits, to allow for clock drift.
+pub(super) fn local_lease_duration(lease: Duration) -> Duration {
+    lease.mul_f64(0.9)
+}
+
+/// Returns how long the coordinator delays a grant of a `lease` that contains no changes.
+pub(super) fn long_poll_timeout(lease: Duration) -> Duration {
+    lease / 10
+}
+
+/// Returns how long a region waits for the grant of a `lease` before it sends another renewal.
+pub(super) fn renewal_timeout(lease: Duration) -> Duration {
+    lease / 3
 }

@@ -22,16 +22,19 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 
-use super::config::ShardingConfig;
+use super::config::{ShardingConfig, long_poll_timeout};
 use super::hashing::hash;
 use super::message::{LeaseGrant, LeaseRenewal};
 use super::rebalance::{Assignment, WeightedNode, rebalance_partitions};
 use super::shard_map::{Owner, ShardMap, ShardMapCommand};
+use crate::Health;
 
 /// The sans-I/O state machine that assigns shards to nodes. It runs on the leader of the replicated
 /// log.
 ///
 /// A shard is reassigned only after its owner has released it or the owner's lease has expired.
+/// A node that is not [healthy](Health) gets no more shards of a type than it has, and loses them
+/// if it is impaired and a healthy node can take them.
 ///
 /// The coordinator starts from a [`ShardMap`] in which it holds the [latest
 /// epoch](ShardMapCommand::ClaimCoordinator). The driver must deliver its grants only while the
@@ -50,7 +53,7 @@ pub struct ShardCoordinator<N> {
     previous_leases_expiry: Duration,
     /// Whether an [`Output::RecordLease`] has not been committed yet.
     is_recording_lease: bool,
-    /// Whether `previous_leases_expiry` has passed, so that every live owner has renewed.
+    /// Whether every live owner has renewed. That is certain at `previous_leases_expiry`.
     may_move: bool,
     /// The target owners of each entity type that some node can take.
     plans: BTreeMap<String, Plan<N>>,
@@ -124,6 +127,11 @@ impl NodeState {
         renewal.map_or(0, |renewal| renewal.weight_for(entity_type))
     }
 
+    fn health(&self) -> Health {
+        let renewal = self.last_renewal.as_ref();
+        renewal.map_or(Health::Withdrawn, |renewal| renewal.health)
+    }
+
     fn update_digest(&mut self, unhosted_types: &BTreeSet<String>) {
         self.digest = match self.moves.is_empty() && unhosted_types.is_empty() {
             true => 0,
@@ -143,6 +151,8 @@ type Batch<N> = BTreeMap<String, BTreeMap<u32, N>>;
 struct Plan<N> {
     hosts: Vec<WeightedNode<N>>,
     targets: Assignment<N>,
+    /// Whether every live owner had renewed by then.
+    is_complete: bool,
 }
 
 impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
@@ -180,8 +190,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         coordinator
     }
 
-    /// Returns whether the sender of `renewal` has this coordinator's configuration. Other renewals
-    /// are ignored, because a node assumes that a grant has the duration that it asked for.
+    /// Returns whether the sender of `renewal` has this coordinator's number of shards. Other
+    /// renewals are ignored.
     ///
     /// A renewal is also ignored if it has [too many](LeaseRenewal::MAX_ENTITY_TYPES) entity types
     /// or [too long](LeaseRenewal::MAX_ENTITY_TYPE_LEN) a name, because the names are replicated.
@@ -189,7 +199,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
     pub fn accepts(&self, renewal: &LeaseRenewal) -> bool {
         let is_short = |name: &String| name.len() <= LeaseRenewal::MAX_ENTITY_TYPE_LEN;
         renewal.shard_count == self.config.shard_count
-            && renewal.lease_duration == self.config.lease_duration
+            && !renewal.lease_duration.is_zero()
             && renewal.entity_types.len() <= LeaseRenewal::MAX_ENTITY_TYPES
             && renewal.entity_types.iter().all(is_short)
     }
@@ -200,10 +210,16 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         &self.shard_map
     }
 
-    /// Returns the configuration, which all nodes must share.
+    /// Returns the configuration.
     #[must_use]
     pub const fn config(&self) -> &ShardingConfig {
         &self.config
+    }
+
+    /// Returns the number of nodes whose leases may still be valid, from any coordinator.
+    #[must_use]
+    pub fn node_count(&self) -> usize {
+        self.nodes.len()
     }
 
     /// Returns the nodes that hold a lease from this coordinator, with their weights.
@@ -224,23 +240,28 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let previous = state.last_renewal.take();
         // Answer a node's first renewal immediately: it may have waited through a leader change.
         let is_first = previous.is_none();
-        let delay = self.config.long_poll_timeout() * u32::from(!is_first);
+        let lease = self.config.lease_duration.min(renewal.lease_duration);
+        let delay = long_poll_timeout(lease) * u32::from(!is_first);
         // A pending deadline stays, or a steady stream of releases would keep postponing the grant
         // until the node loses its lease.
         state.reply_deadline.get_or_insert(now + delay);
-        // The node measures its lease from when it sent the renewal, so it expires earlier.
-        state.lease_expiry = now + self.config.lease_duration;
+        // The node measures its lease from when it sent the renewal, so it expires earlier. It
+        // keeps a longer one from the previous coordinator if the grant is lost.
+        state.lease_expiry = state.lease_expiry.max(now + lease);
         state.is_losing_shards = is_losing_shards;
 
         let previous = previous.unwrap_or_default();
         self.needs_reconcile |= previous.released != renewal.released;
         let has_changed = is_first
             || previous.weight != renewal.weight
+            || previous.health != renewal.health
             || previous.entity_types != renewal.entity_types;
         if has_changed {
             let rebalance_at = now + self.config.rebalance_delay();
             for name in previous.entity_types.union(&renewal.entity_types) {
-                if previous.weight_for(name) != renewal.weight_for(name) {
+                if previous.weight_for(name) != renewal.weight_for(name)
+                    || previous.health != renewal.health
+                {
                     self.rebalance_at
                         .entry(name.clone())
                         .or_insert(rebalance_at);
@@ -325,7 +346,9 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.record_lease_if_due(now);
         let before = self.nodes.len();
         self.nodes.retain(|_, node| now < node.lease_expiry);
-        let has_waited = !self.may_move && now >= self.previous_leases_expiry;
+        let have_all_renewed = || self.nodes.values().all(|it| it.last_renewal.is_some());
+        let has_waited =
+            !self.may_move && (now >= self.previous_leases_expiry || have_all_renewed());
         if self.nodes.len() < before || has_waited {
             self.may_move |= has_waited;
             // Failover does not wait for further changes, and the first moves must not follow a
@@ -363,14 +386,36 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         }
     }
 
+    /// Returns the nodes that should own the shards of `entity_type`.
+    fn hosts(&self, entity_type: &str) -> Vec<WeightedNode<N>> {
+        let candidates = || (self.nodes.iter()).filter(|(_, it)| it.weight_for(entity_type) > 0);
+        let best = candidates().map(|(_, state)| state.health()).max();
+        let (plan, owners) = (
+            self.plans.get(entity_type),
+            self.shard_map.owners(entity_type),
+        );
+        let is_host = |node: &N| match plan.filter(|plan| plan.is_complete) {
+            Some(plan) => plan.hosts.iter().any(|host| host.node == *node),
+            None => owners.iter().any(|owner| owner.node == *node),
+        };
+        let stays = |(node, state): &(&N, &NodeState)| match state.health() {
+            Health::Healthy => true,
+            health => !best.is_some_and(|best| health.yields_to(best)) && is_host(node),
+        };
+        let mut hosts: Vec<_> = candidates().filter(stays).collect();
+        if hosts.is_empty() {
+            hosts.extend(candidates().filter(|(_, state)| Some(state.health()) == best));
+        }
+        let weighted = |(node, state): (&N, &NodeState)| WeightedNode {
+            node: node.clone(),
+            weight: state.weight_for(entity_type),
+        };
+        hosts.into_iter().map(weighted).collect()
+    }
+
     /// Computes the target owners of `entity_type`, unless its hosts are those of the current plan.
     fn rebalance(&mut self, entity_type: String) {
-        let hosts = self.nodes.iter().filter_map(|(node, state)| {
-            let weight = state.weight_for(&entity_type);
-            let node = (weight > 0).then(|| node.clone())?;
-            Some(WeightedNode { node, weight })
-        });
-        let hosts: Vec<_> = hosts.collect();
+        let hosts = self.hosts(&entity_type);
         let plan = self.plans.get(&entity_type);
         if hosts.is_empty() {
             self.plans.remove(&entity_type);
@@ -381,7 +426,15 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 Some(&owner.node)
             };
             let targets = rebalance_partitions(&hosts, &self.config, owner_of);
-            self.plans.insert(entity_type, Plan { hosts, targets });
+            let is_complete = self.may_move;
+            let plan = Plan {
+                hosts,
+                targets,
+                is_complete,
+            };
+            self.plans.insert(entity_type, plan);
+        } else if let Some(plan) = self.plans.get_mut(&entity_type) {
+            plan.is_complete = self.may_move;
         }
     }
 
@@ -449,6 +502,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             }
             node.reply_deadline = None;
             let grant = LeaseGrant {
+                lease_duration: self.config.lease_duration,
+                has_healthy_node: false,
                 version,
                 owners: self.shard_map.changes_since(renewal.version),
                 moves: node.moves.clone(),
@@ -458,9 +513,14 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             };
             grants.push((name.clone(), grant));
         }
+        let is_healthy = |node: &NodeState| node.health() == Health::Healthy;
+        let has_healthy_node = !grants.is_empty() && self.nodes.values().any(is_healthy);
         for (name, mut grant) in grants {
+            grant.has_healthy_node = has_healthy_node;
             if !grant.owners.is_empty() {
-                grant.live_nodes = self.nodes.keys().cloned().collect();
+                let nodes = self.nodes.iter();
+                let nodes = nodes.map(|(node, it)| (node.clone(), it.health() == Health::Impaired));
+                grant.live_nodes = nodes.collect();
             }
             self.outputs.push_back(Output::Grant(name, grant));
         }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Health;
+
 /// A lease renewal request, which a region sends repeatedly to the coordinator. It also reports the
 /// entity types that the node hosts and the shards that it has released.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -12,9 +14,11 @@ pub struct LeaseRenewal {
     /// The sender's [`shard_count`](super::ShardingConfig::shard_count), which must match on all
     /// nodes.
     pub shard_count: u32,
-    /// The sender's [`lease_duration`](super::ShardingConfig::lease_duration), which must match on
-    /// all nodes.
+    /// The sender's [`lease_duration`](super::ShardingConfig::lease_duration), which is the longest
+    /// that it is granted.
     pub lease_duration: Duration,
+    /// The sender's health.
+    pub health: Health,
     /// The sender's capacity relative to other nodes. Zero if it only routes messages or is about
     /// to leave.
     pub weight: u32,
@@ -57,6 +61,10 @@ pub(super) type OwnerChanges<N> = BTreeMap<String, Vec<(N, Vec<(u32, u64)>)>>;
 /// The coordinator's reply to a [`LeaseRenewal`], which extends the region's lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseGrant<N> {
+    /// The coordinator's lease duration. The lease lasts for the shorter of it and the region's.
+    pub lease_duration: Duration,
+    /// Whether any node that holds a lease is [healthy](Health::Healthy).
+    pub has_healthy_node: bool,
     /// The current version of the shard map.
     pub version: u64,
     /// The changes since the region's version, by entity type: each new owner with its
@@ -70,14 +78,16 @@ pub struct LeaseGrant<N> {
     /// A hash of `moves` and `unhosted_types`, or zero if both are empty. The region sends it back,
     /// so that the coordinator can tell whether the region has seen them.
     pub digest: u64,
-    /// The nodes known to the coordinator whose leases may still be valid. Empty if `owners` is, to
-    /// keep idle grants small.
-    pub live_nodes: Vec<N>,
+    /// The nodes known to the coordinator whose leases may still be valid, each with whether it is
+    /// impaired. Empty if `owners` is, to keep idle grants small.
+    pub live_nodes: Vec<(N, bool)>,
 }
 
 impl<N> Default for LeaseGrant<N> {
     fn default() -> Self {
         Self {
+            lease_duration: Duration::MAX,
+            has_healthy_node: true,
             version: 0,
             owners: BTreeMap::new(),
             moves: BTreeMap::new(),

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 
-use super::config::ShardingConfig;
+use super::config::{ShardingConfig, local_lease_duration, long_poll_timeout, renewal_timeout};
 use super::message::{LeaseGrant, LeaseRenewal, OwnerChanges};
 use super::shard_map::Owner;
+use crate::Health;
 
 /// How long a release waits for others, so that a burst of them is reported in one renewal.
 const RELEASE_DELAY: Duration = Duration::from_millis(1);
@@ -23,13 +24,16 @@ pub struct ShardRegion<N> {
     owners: BTreeMap<String, Vec<Option<Owner<N>>>>,
     /// The end of the region's lease, until which its copy of the shard owners can be trusted.
     lease_expiry: Duration,
+    /// The duration of the latest lease, or the configured one before the first.
+    lease_duration: Duration,
+    has_healthy_node: bool,
     /// Whether local entities may exist that must be evicted when the lease expires.
     holds_lease: bool,
     /// The shards that the latest grant asks this node to release.
     moves: BTreeMap<String, BTreeSet<u32>>,
     /// The entity types whose shards no node can take.
     unhosted_types: BTreeSet<String>,
-    live_nodes: Vec<N>,
+    live_nodes: Vec<(N, bool)>,
     /// The next lease renewal request to send to the shard coordinator.
     renewal: LeaseRenewal,
     /// The sequence number of the latest renewal.
@@ -65,6 +69,8 @@ pub enum RegionInput<N> {
     },
     /// Sets the node's capacity relative to other nodes, which determines its share of the shards.
     SetWeight(u32),
+    /// Sets the node's health. The shards of an impaired node move to healthy ones.
+    SetHealth(Health),
 }
 
 /// An output of [`ShardRegion`].
@@ -93,6 +99,8 @@ impl<N: Clone + Ord> ShardRegion<N> {
         let mut region = Self {
             local_id,
             owners: BTreeMap::new(),
+            lease_duration: config.lease_duration,
+            has_healthy_node: false,
             config,
             lease_expiry: Duration::ZERO,
             holds_lease: false,
@@ -138,7 +146,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
 
     /// Returns the [live nodes](LeaseGrant::live_nodes) of the latest grant that changed owners.
     #[must_use]
-    pub fn live_nodes(&self) -> &[N] {
+    pub fn live_nodes(&self) -> &[(N, bool)] {
         &self.live_nodes
     }
 
@@ -164,6 +172,24 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.lease_expiry
     }
 
+    /// Returns the duration of the latest lease, or the configured one before the first.
+    #[must_use]
+    pub const fn lease_duration(&self) -> Duration {
+        self.lease_duration
+    }
+
+    /// Returns whether any node was healthy, as of the latest grant.
+    #[must_use]
+    pub const fn has_healthy_node(&self) -> bool {
+        self.has_healthy_node
+    }
+
+    /// Returns whether the last known owner of any shard satisfies `condition`.
+    pub fn has_owner(&self, mut condition: impl FnMut(&N) -> bool) -> bool {
+        let mut owners = self.owners.values().flatten().flatten();
+        owners.any(|owner| condition(&owner.node))
+    }
+
     /// Returns the epoch in which this node owns `shard`, unless it has released the shard.
     fn unreleased_epoch(&self, entity_type: &str, shard: u32) -> Option<u64> {
         let Owner { node, epoch } = self.last_owner(entity_type, shard)?;
@@ -181,12 +207,12 @@ impl<N: Clone + Ord> ShardRegion<N> {
     }
 
     fn renew(&mut self, now: Duration) {
-        let lease = self.config.local_lease_duration();
+        let lease = local_lease_duration(self.config.lease_duration);
         self.unanswered
             .retain(|(_, sent_at)| now < *sent_at + lease);
         self.last_seq += 1;
         self.unanswered.push((self.last_seq, now));
-        self.next_renewal = now + self.config.renewal_timeout();
+        self.next_renewal = now + renewal_timeout(self.lease_duration);
         let renew = RegionOutput::RenewLease(self.last_seq, self.renewal.clone());
         self.outputs.push_back(renew);
     }
@@ -207,7 +233,9 @@ impl<N: Clone + Ord> ShardRegion<N> {
             || grant.unhosted_types != self.unhosted_types
             || !grant.owners.is_empty()
             || now >= self.lease_expiry;
-        self.lease_expiry = sent_at + self.config.local_lease_duration();
+        self.lease_duration = self.config.lease_duration.min(grant.lease_duration);
+        self.lease_expiry = sent_at + local_lease_duration(self.lease_duration);
+        self.has_healthy_node = grant.has_healthy_node;
         self.holds_lease = true;
         (self.renewal.version, self.renewal.seen_digest) = (grant.version, grant.digest);
         (self.moves, self.unhosted_types) = (grant.moves, grant.unhosted_types);
@@ -267,7 +295,7 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
             RegionInput::NotLeader(seq) if seq == self.last_seq => {
                 self.next_renewal = self
                     .next_renewal
-                    .min(now + self.config.rebalance_delay() / 2);
+                    .min(now + long_poll_timeout(self.lease_duration) / 2);
             }
             RegionInput::Host(entity_type) => {
                 self.renewal.entity_types.insert(entity_type);
@@ -280,6 +308,10 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
             } => self.handle_released(now, entity_type, shard, epoch),
             RegionInput::SetWeight(weight) => {
                 self.renewal.weight = weight;
+                self.renew(now);
+            }
+            RegionInput::SetHealth(health) => {
+                self.renewal.health = health;
                 self.renew(now);
             }
             RegionInput::NotLeader(_) => {}

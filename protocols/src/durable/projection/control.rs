@@ -215,7 +215,7 @@ impl EntityRuntime {
             CommandError::Invalid(CodecError::new(text))
         })?;
         // The user's database may have a generation that a restore has made the shards forget.
-        let generation = unix_millis(self.0.system.wall_time()).max(generation + 1);
+        let generation = unix_millis(self.0.sharding.wall_time()).max(generation + 1);
         let controls = match action {
             ProjectionAction::Pause => vec![Control::Pause],
             ProjectionAction::Resume => vec![Control::Resume],
@@ -334,7 +334,7 @@ impl EntityRuntime {
                 shards: self.0.sharding.shard_count(),
                 ..ProjectionStatus::default()
             };
-            let now = unix_millis(self.0.system.wall_time());
+            let now = unix_millis(self.0.sharding.wall_time());
             for (shard, next) in shards.iter().zip(next_rows) {
                 status
                     .add(shard, next.first(), now)

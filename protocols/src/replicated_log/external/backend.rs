@@ -16,6 +16,7 @@ use super::replica::{LocalRead, MAX_BATCH_SIZE, Replica, Reply, Request};
 use super::store::LogStore;
 use crate::replicated_log::any_backend::AnyBackend;
 use crate::replicated_log::any_state::{AnyRead, AnyValue, StateType};
+use crate::replicated_log::resignation::resign_on_shutdown;
 use crate::replicated_log::{
     LeaderInfo, LeaderLease, MemberKind, NodeName, ProposeError, ReplicatedLog, StateMachine,
 };
@@ -32,6 +33,16 @@ pub trait Election: Debug + Send + Sync + 'static {
 
     /// Returns the leader as last known to this node.
     fn leader(&self) -> Option<LeaderInfo>;
+
+    /// Called when the [health](LeaderLease::health) of this node may have changed. Default: does
+    /// nothing, so the leadership does not follow it.
+    fn health_changed(&self) {}
+
+    /// Returns whether another node would take over if this leader were withdrawn. A shutdown then
+    /// waits for that. Default: `false`.
+    fn has_successor(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(false))
+    }
 }
 
 struct Backend {
@@ -68,7 +79,9 @@ impl<A: StateMachine> ReplicatedLog<A> {
         let (store, election) = (Arc::new(store), Box::new(election));
         let state_type = StateType::of::<A>();
         let backend = Backend::start(system, name, store, election, token_floor, state_type);
-        Self::new(Arc::new(backend))
+        let backend: Arc<dyn AnyBackend> = Arc::new(backend);
+        resign_on_shutdown(system, &backend);
+        Self::new(backend)
     }
 }
 
@@ -161,6 +174,14 @@ impl AnyBackend for Backend {
 
     fn lease(&self) -> &Arc<LeaderLease> {
         self.election.lease()
+    }
+
+    fn health_changed(&self) {
+        self.election.health_changed();
+    }
+
+    fn has_successor(&self) -> BoxFuture<'_, bool> {
+        self.election.has_successor()
     }
 
     fn change_membership(

@@ -307,11 +307,13 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
         // This node does not run these components. Their own tests check their metrics.
         let elsewhere = [
             "cache",
+            "clock_",
             "consistency",
             "crdt",
             "entity_",
             "global_rate_limit",
             "log_proxy",
+            "node_",
             "paxos",
             "pbft",
             "postgres_",

@@ -374,7 +374,7 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
 }
 
 #[test]
-fn replica_with_mismatched_election_timeout_is_excluded() {
+fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Registers> = TestReplicas::default();
         let kinds: Vec<_> = NODES
@@ -382,20 +382,30 @@ fn replica_with_mismatched_election_timeout_is_excluded() {
             .map(|name| (name, MemberKind::Voter))
             .collect();
         let start = NODES.map(|name| {
+            // The heartbeats of the others are too rare for cal, unless they adapt.
+            let factor = if name == "cal" { 1 } else { 20 };
             let config = RaftConfig {
-                // With a shorter timeout, cal could elect a new leader while the old leader's lease
-                // is still valid.
-                election_timeout_min: ms(if name == "cal" { 200 } else { 500 }),
+                heartbeat_interval: ms(50 * factor),
+                election_timeout_min: ms(500 * factor),
+                election_timeout_max: ms(1_000 * factor),
                 ..RaftConfig::default()
             };
             replicas.add_with_disk(cluster, name, kinds.clone(), MemoryDisk::default(), config)
         });
         join_all(start).await;
         let (ann, cal) = (replicas.log("ann"), replicas.log("cal"));
-        assert_eq!(ann.propose(&Command::Add(1, 1)).await, Ok(1));
-        let read = timeout(ms(20_000), cal.read(|state| state.value(1))).await;
-        assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
-        assert!(cal.leadership().is_none());
-        assert_eq!(ann.propose(&Command::Add(1, 1)).await, Ok(2));
+        replicas.wait_for_leader().await;
+        for name in ["cal", NODES[1]] {
+            replicas.log(name).resign().await;
+        }
+        let leadership = ann.wait_for_leadership().await.unwrap();
+        assert_eq!(cal.propose(&Command::Add(1, 1)).await, Ok(1));
+        assert!(timeout(ms(30_000), leadership.lost()).await.is_err());
+        assert_eq!(cal.read(|state| state.value(1)).await, Ok(1));
+        // The lease is no longer than cal's timeout.
+        NODES[1..]
+            .iter()
+            .for_each(|it| cluster.partition("ann", it));
+        assert!(timeout(ms(500), leadership.lost()).await.is_ok());
     });
 }

@@ -83,10 +83,12 @@ fn any_immediate_message() -> impl Strategy<Value = ImmediateMessage<char>> {
                 })
             }
         ),
-        (any_number(), any_number()).prop_map(|(round, received_index)| {
+        [any_number(), any_number(), any_number()].prop_map(|[round, received_index, time]| {
             ImmediateMessage::HeartbeatResponse {
                 round,
                 received_index,
+                health: Health::Healthy,
+                election_timeout: Duration::from_secs(time),
             }
         }),
         any_chunk().prop_map(ImmediateMessage::InstallSnapshot),

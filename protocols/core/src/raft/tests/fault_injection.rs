@@ -111,7 +111,15 @@ fn committed_entries_are_never_lost_under_random_faults() {
             };
             // Leases are not guaranteed when clocks jump.
             cluster.leases = None;
-            run_with_faults(seed, faults, cluster, |_, _| {})
+            // A fifth of the seeds keep changing the health of the nodes.
+            run_with_faults(seed, faults, cluster, |cluster, round| {
+                let healths = [Health::Withdrawn, Health::Impaired, Health::Healthy];
+                if seed % 5 == 4 && round % 7 == 0 {
+                    let node = NodeId(((seed + round) % u64::from(voters)) as u32);
+                    let health = healths[(round / 21 + round / 7) as usize % healths.len()];
+                    cluster.input(node, Input::SetHealth(health));
+                }
+            })
         });
         let runs = coverage["run"];
         coverage.require([

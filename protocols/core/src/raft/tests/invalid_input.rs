@@ -171,16 +171,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
     // The followers keep acknowledging heartbeats, so the leader does not step down.
     let deadline = leader.now + RaftConfig::default().election_timeout_max;
     for round in 1.. {
-        (1..3).for_each(|from| {
-            leader.receive_immediate(
-                from,
-                1,
-                ImmediateMessage::HeartbeatResponse {
-                    round,
-                    received_index: 0,
-                },
-            )
-        });
+        (1..3).for_each(|from| leader.receive_immediate(from, 1, heartbeat_response(round, 0)));
         if leader.now >= deadline {
             break;
         }

@@ -39,14 +39,7 @@ fn lease_is_measured_from_heartbeat_send_time() {
     let expiry = leader.now + RaftConfig::default().lease_duration();
     leader.now += ms(200);
     let (round, received_index) = (1, 0);
-    leader.receive_immediate(
-        1,
-        1,
-        ImmediateMessage::HeartbeatResponse {
-            round,
-            received_index,
-        },
-    );
+    leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
     let extended = Output::Event(Event::LeaseExtended(expiry));
     assert!(leader.take_outputs().contains(&extended));
 }
@@ -58,17 +51,51 @@ fn lease_read_does_not_wait_for_heartbeat_round() {
         leader.raft.config.lease_reads = lease_reads;
         leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
         let (round, received_index) = (1, 1);
-        leader.receive_immediate(
-            1,
-            1,
-            ImmediateMessage::HeartbeatResponse {
-                round,
-                received_index,
-            },
-        );
+        leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
         leader.take_outputs();
         leader.input(Input::Read(9));
         let ready = Output::ReadsReady(vec![9]);
         assert_eq!(leader.take_outputs().contains(&ready), lease_reads);
     }
+}
+
+#[test]
+fn lease_and_heartbeats_follow_the_shortest_election_timeout() {
+    let mut leader = TestNode::leader(3);
+    let response = ImmediateMessage::HeartbeatResponse {
+        round: 1,
+        received_index: 0,
+        health: Health::Healthy,
+        election_timeout: ms(100),
+    };
+    leader.receive_immediate(1, 1, response);
+    let expiry = leader.now + leader.raft.config.lease_for(ms(100));
+    let extended = Output::Event(Event::LeaseExtended(expiry));
+    assert!(leader.take_outputs().contains(&extended));
+    for _ in 0..2 {
+        assert_eq!(leader.raft.poll_timeout(), Some(leader.now + ms(10)));
+        leader.fire_timeout();
+    }
+}
+
+#[test]
+fn restarted_replica_keeps_the_promise_of_its_previous_timeout() {
+    let mut node = TestNode::follower(3);
+    node.raft.extend_startup_grace(ms(0), ms(10_000));
+    node.receive_append(1, 1, EntryId::default(), "a");
+    let last_entry = node.raft.last_entry_id();
+    for (now, is_granted) in [(9_999, false), (10_000, true)] {
+        node.now = ms(now);
+        node.take_outputs();
+        node.receive_immediate(
+            2,
+            1,
+            ImmediateMessage::PreVote {
+                round: 1,
+                last_entry,
+            },
+        );
+        assert_eq!(!node.take_sent().is_empty(), is_granted, "{now}");
+    }
+    assert_eq!(node.raft.poll_timeout(), Some(ms(10_000)));
 }

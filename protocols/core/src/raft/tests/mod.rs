@@ -7,6 +7,7 @@ use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, 
 
 use self::cluster::Cluster;
 use super::*;
+use crate::Health;
 use crate::test_support::ms;
 
 mod arbitrary_messages;
@@ -14,6 +15,7 @@ mod cluster;
 mod connections;
 mod disk;
 mod fault_injection;
+mod handover;
 mod invalid_input;
 mod invariants;
 mod leases;
@@ -32,5 +34,15 @@ fn replica(node: u32, journal_id: u32) -> ReplicaId {
     ReplicaId {
         node: format!("n{node}").parse().expect("valid node name"),
         journal_id: journal_id.into(),
+    }
+}
+
+/// Returns the response of a healthy follower with the default timeouts.
+fn heartbeat_response<C>(round: u64, received_index: u64) -> ImmediateMessage<C> {
+    ImmediateMessage::HeartbeatResponse {
+        round,
+        received_index,
+        health: Health::Healthy,
+        election_timeout: RaftConfig::default().election_timeout_min,
     }
 }

@@ -69,14 +69,7 @@ fn follower_behind_compaction_point_gets_snapshot() {
     // Replica 2 has received nothing, which the leader detects after 500 ms.
     for round in 1..12 {
         let received_index = 4;
-        leader.receive_immediate(
-            1,
-            1,
-            ImmediateMessage::HeartbeatResponse {
-                round,
-                received_index,
-            },
-        );
+        leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
         leader.fire_timeout();
     }
     let requested = leader

@@ -98,14 +98,7 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
     // Replica 2 needs compacted entries, which the leader detects after 500 ms.
     for round in 1..12 {
         let received_index = 3;
-        leader.receive_immediate(
-            1,
-            1,
-            ImmediateMessage::HeartbeatResponse {
-                round,
-                received_index,
-            },
-        );
+        leader.receive_immediate(1, 1, heartbeat_response(round, received_index));
         leader.fire_timeout();
     }
     assert_eq!(leader.load_chunks(), [0], "expected a single probe chunk");
@@ -207,10 +200,7 @@ fn log_is_kept_for_a_stalled_follower_until_it_stops_answering_heartbeats() {
             for &from in responders {
                 // The leader caps the round at its latest one.
                 let (round, received_index) = (u64::MAX, 1);
-                let response = ImmediateMessage::HeartbeatResponse {
-                    round,
-                    received_index,
-                };
+                let response = heartbeat_response(round, received_index);
                 leader.receive_immediate(from, 1, response);
             }
             leader.fire_timeout();

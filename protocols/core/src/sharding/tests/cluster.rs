@@ -178,7 +178,7 @@ impl Cluster {
         }
     }
 
-    /// Clears all faults and packet loss, and resets every weight to 1.
+    /// Clears all faults and packet loss, and resets every weight and health.
     pub(super) fn heal(&mut self) {
         self.world.heal();
         let nodes: Vec<_> = self.world.nodes().map(|(node, _)| node).collect();
@@ -188,6 +188,8 @@ impl Cluster {
         {
             self.world.set_link(from, to, Link::datagram(ms(1)..ms(20)));
             self.world.input(from, PeerInput::SetWeight(1));
+            self.world
+                .input(from, PeerInput::SetHealth(Health::Healthy));
         }
     }
 

@@ -21,6 +21,12 @@ fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
             let weight = (round / 8 % 3) as u32;
             cluster.world.input(node, PeerInput::SetWeight(weight));
         }
+        if round % 4 == 1 {
+            let healths = [Health::Impaired, Health::Suspect, Health::Healthy];
+            let health = healths[(seed / 5 + round) as usize % 3];
+            let node = NodeId((seed + round / 4) as u32 % 5);
+            cluster.world.input(node, PeerInput::SetHealth(health));
+        }
         cluster.run(ms(500), term_length(seed));
     }
     cluster.heal();
@@ -47,6 +53,9 @@ fn run_with_mixed_leases(seed: u64, faults: &Schedule) -> Coverage {
         cluster.restart_with_lease(node, durations[rng.random_below(2) as usize]);
     }
     cluster.heal();
+    // Nodes with different durations serve together.
+    cluster.run(ms(45_000), ms(60_000));
+    cluster.expect_balanced();
     let duration = durations[seed as usize % 2];
     (0..5).for_each(|node| cluster.restart_with_lease(NodeId(node), duration));
     cluster.run(ms(45_000), ms(60_000));

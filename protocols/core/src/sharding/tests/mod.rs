@@ -6,6 +6,7 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 
 use super::*;
+use crate::Health;
 use crate::test_support::ms;
 
 mod assignment;

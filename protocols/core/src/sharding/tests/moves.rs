@@ -130,7 +130,10 @@ fn type_is_placed_only_on_its_hosts() {
     assert_eq!(counts(&group, CART), [12, 0, 0]);
     assert_eq!(counts(&group, USER), [0, 12, 0]);
     assert!(group.regions[2].entity_types().eq([CART, USER]));
-    assert_eq!(group.regions[2].live_nodes(), [0, 1, 2]);
+    assert_eq!(
+        group.regions[2].live_nodes(),
+        [0, 1, 2].map(|it| (it, false))
+    );
 
     // A new type waits for further hosts.
     group.input(2, RegionInput::Host("order".to_owned()));
@@ -177,12 +180,10 @@ fn release_survives_a_coordinator_change() {
     group.regions[0].handle_timeout(group.now + ms(1));
     while group.regions[0].poll_output().is_some() {}
     group.replace_coordinator();
-    // The released shard need not wait for the previous leases, but further moves do.
+    // Once the owner has renewed, nothing waits for the previous leases.
     group.run(ms(1_500));
     assert_eq!(group.owned(1, CART), [shard]);
     assert!(group.epoch(0, CART, shard).is_none());
-    assert!(group.moving(0, CART).is_empty());
-    group.run(ms(1_510));
     assert!(!group.moving(0, CART).is_empty());
 }
 

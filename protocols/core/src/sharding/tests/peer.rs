@@ -36,6 +36,7 @@ pub(super) enum PeerInput {
     /// The lease duration proposed in this coordinator epoch has been committed.
     LeaseRecorded(u64),
     SetWeight(u32),
+    SetHealth(Health),
     Sim(Received<PeerMessage>),
 }
 
@@ -195,6 +196,7 @@ impl Machine for Peer {
             PeerInput::Assigned(epoch) => self.handle_committed(epoch, Input::Assigned),
             PeerInput::LeaseRecorded(epoch) => self.handle_committed(epoch, Input::LeaseRecorded),
             PeerInput::SetWeight(weight) => self.region.handle(now, RegionInput::SetWeight(weight)),
+            PeerInput::SetHealth(health) => self.region.handle(now, RegionInput::SetHealth(health)),
             PeerInput::Sim(Received::Message { from, message }) => {
                 self.handle_message(from, message)
             }

@@ -173,3 +173,39 @@ fn partitioned_nodes_lose_their_shards_to_the_majority() {
     cluster.run(ms(10_000), ms(60_000));
     cluster.expect_balanced();
 }
+
+#[test]
+fn shards_move_only_from_impaired_nodes_to_healthy_ones() {
+    use crate::Health::{Healthy, Impaired, Suspect, Withdrawn};
+
+    // Nodes 0 and 1 own the shards, and node 2 has none. The result is who must release some.
+    for (healths, expected) in [
+        ([Healthy, Healthy, Suspect], [false, false]),
+        ([Healthy, Healthy, Healthy], [true, true]),
+        ([Suspect, Healthy, Impaired], [false, false]),
+        ([Impaired, Healthy, Impaired], [true, false]),
+        ([Impaired, Suspect, Suspect], [false, false]),
+        ([Impaired, Impaired, Impaired], [false, false]),
+        ([Withdrawn, Impaired, Impaired], [true, false]),
+    ] {
+        let mut coordinator = TestCoordinator::new(assigned_map(|shard| shard % 2));
+        let renewal = |(node, health)| {
+            (
+                node,
+                LeaseRenewal {
+                    health,
+                    ..renewal(1)
+                },
+            )
+        };
+        let renewals: Vec<_> = (0..).zip(healths).map(renewal).collect();
+        // Less than a lease, which the coordinator need not wait for once all owners have renewed.
+        let outputs = coordinator.renew_for(ms(1_000), &renewals);
+        let is_moving = |node| {
+            let moves =
+                |it: &_| matches!(it, Output::Grant(to, it) if *to == node && !it.moves.is_empty());
+            outputs.iter().any(moves)
+        };
+        assert_eq!([0, 1].map(is_moving), expected, "{healths:?}");
+    }
+}

@@ -1,0 +1,127 @@
+//! The health checks of a node's disks and of the entity store in its logs.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use greenroom_protocols::durable::store::{
+    EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
+};
+use greenroom_protocols::host::are_descriptors_exhausted;
+use greenroom_protocols::journal::JournalStore;
+use tokio::time::timeout;
+
+use super::handle::Backend;
+use super::providers::Data;
+use crate::node::Check;
+
+impl Backend {
+    pub(super) fn add_local_checks(&self) {
+        let (health, stores) = (
+            &self.providers.local.registry.health,
+            &self.providers.stores,
+        );
+        for (name, store) in [("replicated", &stores.replicated), ("local", &stores.local)] {
+            health.add_check(disk_check(name, store, health.config.max_disk_latency));
+        }
+        let problem = "the process has no free file descriptor; close connections, or raise the \
+                       limit with `ulimit -n` or `LimitNOFILE`";
+        let check = || ready(are_descriptors_exhausted().then(|| problem.to_owned())).boxed();
+        health.add_check(Arc::new(check));
+    }
+
+    /// Returns `store` with a health check, unless the databases have their own.
+    pub(crate) fn check_health_of(&self, store: Arc<dyn EntityStore>) -> Arc<dyn EntityStore> {
+        if !matches!(self.providers.data, Data::Embedded) {
+            return store;
+        }
+        let needs_check = AtomicBool::new(false);
+        let store = Arc::new(CheckedStore { store, needs_check });
+        let (health, checked) = (&self.providers.local.registry.health, Arc::clone(&store));
+        let limit = health.config.timeout;
+        health.add_check(Arc::new(move || Arc::clone(&checked).check(limit).boxed()));
+        store
+    }
+}
+
+fn disk_check(name: &'static str, store: &JournalStore, limit: Duration) -> Check {
+    let store = store.clone();
+    Arc::new(move || {
+        let latency = store.write_latency();
+        let problem = (latency > limit).then(|| {
+            // A node that has given up its work may write nothing that shows a recovery.
+            store.probe();
+            format!(
+                "a write to the {name} journals takes {} ms, which is above \
+                 `health.max_disk_latency`",
+                latency.as_millis()
+            )
+        });
+        ready(problem).boxed()
+    })
+}
+
+/// A store that is checked only while it is in use or failing, so an idle cluster sends nothing.
+#[derive(Debug)]
+struct CheckedStore {
+    store: Arc<dyn EntityStore>,
+    needs_check: AtomicBool,
+}
+
+impl CheckedStore {
+    async fn check(self: Arc<Self>, limit: Duration) -> Option<String> {
+        if !self.needs_check.swap(false, Ordering::Relaxed) {
+            return None;
+        }
+        let scan = Scan {
+            shard: 0,
+            keys: vec![]..vec![],
+            limit: 1,
+            sequence: None,
+        };
+        let problem = match timeout(limit, self.store.read("greenroom.health", &[scan])).await {
+            Ok(result) => format!("failed: {}", result.err()?),
+            Err(_) => "does not respond".to_owned(),
+        };
+        self.needs_check.store(true, Ordering::Relaxed);
+        Some(format!("the entity store {problem}"))
+    }
+
+    fn used(&self) -> &dyn EntityStore {
+        self.needs_check.store(true, Ordering::Relaxed);
+        &*self.store
+    }
+}
+
+impl EntityStore for CheckedStore {
+    fn max_write_size(&self) -> usize {
+        self.store.max_write_size()
+    }
+
+    fn partition_of(&self, shard: u32) -> usize {
+        self.store.partition_of(shard)
+    }
+
+    fn claim<'a>(
+        &'a self,
+        entity_type: &'a str,
+        shard_count: u32,
+        claims: &'a [(u32, Owner)],
+    ) -> StoreFuture<'a, Result<u64, Rejection>> {
+        self.used().claim(entity_type, shard_count, claims)
+    }
+
+    fn write<'a>(
+        &'a self,
+        entity_type: &'a str,
+        writes: &'a [Arc<ShardWrite>],
+    ) -> StoreFuture<'a, Result<(), Rejection>> {
+        self.used().write(entity_type, writes)
+    }
+
+    fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+        self.used().read(entity_type, scans)
+    }
+}

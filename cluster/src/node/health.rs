@@ -1,0 +1,123 @@
+//! [`NodeHealth`]: the one state from which a node's readiness, leaderships and shards follow.
+//!
+//! # Design
+//!
+//! A node judges only itself. Its logs and its shard region pass the result on to the leaders,
+//! which compare it with that of the other nodes. So no node needs a view of all others, and a
+//! problem that all nodes have moves nothing.
+
+use std::collections::BTreeMap;
+
+use greenroom_protocols::Health;
+use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::registry::Check;
+use crate::config::HealthConfig;
+
+pub(crate) struct NodeHealth {
+    pub(crate) config: HealthConfig,
+    checks: Mutex<Vec<Check>>,
+    state: Mutex<State>,
+    /// Notified when the status may have changed.
+    pub(crate) changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    status: HealthStatus,
+    /// Passes the health to each log, by its name.
+    logs: BTreeMap<String, Box<dyn Fn(Health) + Send>>,
+}
+
+/// The result of the last checks, and what the operator and the application have asked for.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct HealthStatus {
+    pub(crate) checked: Health,
+    pub(crate) problems: Vec<String>,
+    /// Whether the only problem is the lack of a shard lease.
+    pub(crate) lacks_only_lease: bool,
+    /// How often the node has become impaired or isolated.
+    pub(crate) impairments: u64,
+    pub(crate) is_drained: bool,
+    pub(crate) hosts_entities: bool,
+}
+
+impl HealthStatus {
+    pub(crate) const fn for_leadership(&self) -> Health {
+        match self.is_drained {
+            true => Health::Withdrawn,
+            false => self.checked,
+        }
+    }
+
+    /// A coordinator hears of a missing lease only once it has ended. Moving the shards then would
+    /// add a second outage to each change of the coordinator that takes long.
+    pub(crate) fn for_shards(&self) -> Health {
+        match self.for_leadership() {
+            Health::Impaired if self.lacks_only_lease => Health::Suspect,
+            health => health,
+        }
+    }
+
+    pub(crate) const fn takes_shards(&self) -> bool {
+        self.hosts_entities && !self.is_drained
+    }
+}
+
+impl NodeHealth {
+    pub(super) fn new(config: HealthConfig) -> Self {
+        Self {
+            config,
+            checks: Mutex::default(),
+            state: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Adds a check that runs in each `health.interval`, and that another node may pass when this
+    /// one does not. It must end within `health.timeout`.
+    pub(crate) fn add_check(&self, check: Check) {
+        self.checks.lock().push(check);
+    }
+
+    pub(crate) fn checks(&self) -> Vec<Check> {
+        self.checks.lock().clone()
+    }
+
+    /// Makes the leadership of `log` follow the health.
+    pub(crate) fn add_log<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
+        let (mut state, log) = (self.state.lock(), log.clone());
+        log.set_health(state.status.for_leadership());
+        let set_health = Box::new(move |health| log.set_health(health));
+        state.logs.insert(name.to_owned(), set_health);
+    }
+
+    pub(crate) fn remove_log(&self, name: &str) {
+        let _removed = self.state.lock().logs.remove(name);
+    }
+
+    pub(crate) fn status(&self) -> HealthStatus {
+        self.state.lock().status.clone()
+    }
+
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut HealthStatus) -> T) -> T {
+        let mut state = self.state.lock();
+        let decisions =
+            |it: &HealthStatus| (it.for_leadership(), it.for_shards(), it.takes_shards());
+        let before = decisions(&state.status);
+        let result = change(&mut state.status);
+        let after = decisions(&state.status);
+        if before.0 != after.0 {
+            state
+                .logs
+                .values()
+                .for_each(|set_health| set_health(after.0));
+        }
+        if before != after {
+            self.changed.notify_one();
+        }
+        result
+    }
+}

@@ -1,0 +1,78 @@
+//! [`Links`]: finds that this node is cut off from others, without sending anything.
+//!
+//! # Design
+//!
+//! Every node renews its shard lease several times per second. So a node knows whether it reaches
+//! the coordinator, and the coordinator knows who reaches it. A broken link between two other nodes
+//! shows only once their connection has timed out, and then one of them must give way.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use greenroom_protocols::sharding::Sharding;
+use tokio::time::Instant;
+
+pub(super) const NO_LEASE: &str = "the node has no lease from the shard coordinator";
+
+#[derive(Default)]
+pub(super) struct Links {
+    /// The last time at which the coordinator ran on this node.
+    coordinated_at: Option<Instant>,
+    /// The nodes that did not reach it then, if they were the majority.
+    isolated_from: Option<Vec<String>>,
+    /// The shard owners that this node cannot reach, each with the time since when.
+    unreachable: BTreeMap<String, Instant>,
+}
+
+impl Links {
+    /// Returns why this node must not lead, if most of the running `peers` cannot reach it.
+    pub(super) fn check_isolation(
+        &mut self,
+        sharding: &Sharding,
+        peers: Vec<(String, Duration)>,
+    ) -> Option<String> {
+        let lease = sharding.granted_lease()?;
+        if sharding.is_coordinator() {
+            // Before their leases run out, and this coordinator takes their shards.
+            let is_silent = |(name, registered): &(String, Duration)| {
+                sharding
+                    .silence_of(name)
+                    .unwrap_or_default()
+                    .min(*registered)
+                    > lease * 2 / 3
+            };
+            let members = peers.len() + 1;
+            let silent: Vec<_> = peers.into_iter().filter(is_silent).map(|it| it.0).collect();
+            self.isolated_from = (silent.len() * 2 > members).then_some(silent);
+            self.coordinated_at = Some(Instant::now());
+        } else if sharding.has_lease() && self.coordinated_at.is_some_and(|it| it.elapsed() > lease)
+        {
+            // The lease is from another node.
+            self.isolated_from = None;
+        }
+        let names = self.isolated_from.as_ref()?.join(", ");
+        Some(format!(
+            "the node is isolated: {names} run, but cannot reach it"
+        ))
+    }
+
+    /// Returns why the node `own` should give up its shards, if it cannot reach another owner.
+    pub(super) fn check_owners(&mut self, sharding: &Sharding, own: &str) -> Option<String> {
+        let lease = sharding.granted_lease()?;
+        let mut owners = sharding.unreachable_owners();
+        owners.retain(|_| sharding.has_lease());
+        self.unreachable.retain(|name, _| owners.contains(name));
+        for name in owners {
+            self.unreachable.entry(name).or_insert_with(Instant::now);
+        }
+        // An owner that is down loses its shards sooner. Of two that cannot reach each other, the
+        // one with the lower name waits longer, and is fine once the other has no shards.
+        let is_alone = self.unreachable.len() == 1;
+        let leases = |name: &str| if is_alone && own < name { 6 } else { 2 };
+        let names = self.unreachable.iter();
+        let names = names.filter(|(name, since)| since.elapsed() > lease * leases(name));
+        let names: Vec<_> = names.map(|(name, _)| name.as_str()).collect();
+        let problem = || format!("the node cannot reach the shards on {}", names.join(", "));
+        (!names.is_empty()).then(problem)
+    }
+}

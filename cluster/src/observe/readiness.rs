@@ -1,0 +1,173 @@
+//! Liveness and readiness, and the HTTP routes that report them.
+
+#[cfg(feature = "axum")]
+use futures::FutureExt;
+use futures::future::{join, join_all};
+use greenroom_protocols::Health;
+use thiserror::Error;
+use tokio::time::timeout;
+
+use super::links::NO_LEASE;
+use crate::cluster::Cluster;
+
+/// The error of [`Cluster::readiness`].
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("the node is not ready: {}", .reasons.join("; "))]
+#[non_exhaustive]
+pub struct NotReady {
+    /// What keeps the node from serving, such as `log "stock" has no leader`. Never empty.
+    pub reasons: Vec<String>,
+}
+
+impl Cluster {
+    /// Checks whether this node can serve requests. Takes at most `health.timeout`, 0.8 s by
+    /// default.
+    ///
+    /// A node is ready if it is not shutting down or drained, is a member of the cluster, has no
+    /// component that is still starting, and can make a linearizable read from each of its logs. A
+    /// node that joins as a voter must have been promoted in each of them; a learner does not wait
+    /// for that, but must reach the stores of entities and sagas through a voter. If the node has
+    /// entities, it needs a shard lease, and shards must have been assigned. If it uses PostgreSQL,
+    /// at least one of its databases must respond and accept writes. A node that is
+    /// [impaired](crate#health-and-inspection) is not ready while another one is healthy.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NotReady`] with the conditions that are not met.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn readiness(&self) -> Result<(), NotReady> {
+        if self.is_shutting_down() {
+            let reasons = vec!["the node is shutting down".to_owned()];
+            return Err(NotReady { reasons });
+        }
+        let starting = self.registry().starting().into_iter();
+        let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
+        let has_services = self.backend().has_services();
+        if reasons.is_empty() && !has_services && self.backend().has_logs() {
+            reasons.push("the built-in logs have not started".to_owned());
+        }
+        let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
+        let (membership, checks) = join(self.check_membership(), checks).await;
+        let checks: Vec<_> = checks.into_iter().flatten().collect();
+        // The logs may have other voters than the configuration, and only those matter.
+        let has_quorum = has_services && checks.is_empty();
+        reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
+        reasons.extend(checks);
+        for problem in self.problems() {
+            if !reasons.contains(&problem) {
+                reasons.push(problem);
+            }
+        }
+        match reasons.is_empty() {
+            true => Ok(()),
+            false => Err(NotReady { reasons }),
+        }
+    }
+
+    /// Returns what the health and the shards of the node say against its readiness.
+    fn problems(&self) -> Vec<String> {
+        let (status, sharding) = (self.registry().health.status(), self.backend().sharding());
+        let best = match sharding.is_some_and(|it| it.has_healthy_node()) {
+            true => Health::Healthy,
+            false => Health::Impaired,
+        };
+        let mut problems = status.problems;
+        problems.retain(|_| status.checked.yields_to(best));
+        if sharding.is_some_and(|it| !it.has_lease() && !it.entity_types().is_empty()) {
+            problems.push(NO_LEASE.to_owned());
+        }
+        let runtime = self.started_entity_runtime();
+        problems.extend(runtime.iter().flat_map(|it| it.unusable_types()));
+        problems.extend(status.is_drained.then(|| "the node is drained".to_owned()));
+        problems
+    }
+
+    /// Returns a message that lists the missing voters, if more are missing than can be tolerated.
+    async fn check_membership(&self) -> Result<Option<String>, String> {
+        let limit = self.0.config.health.timeout;
+        let members = match timeout(limit, self.membership().members()).await {
+            Ok(Ok(members)) => members,
+            Ok(Err(error)) => return Err(error.to_string()),
+            Err(_) => return Err("membership does not respond".to_owned()),
+        };
+        let voters = self.backend().voters();
+        let missing: Vec<_> = voters
+            .iter()
+            .filter(|(name, _)| members.iter().all(|member| member.id.name != **name))
+            .map(|(name, address)| format!("{name} at {address}"))
+            .collect();
+        // The first start needs all voters, and afterwards a majority suffices.
+        let is_starting = self.backend().is_starting();
+        let tolerated = if is_starting { 0 } else { voters.len() / 2 };
+        let reason = || format!("voters are missing: {}", missing.join(", "));
+        Ok((missing.len() > tolerated).then(reason))
+    }
+
+    /// Returns a router with the [health probes](Self::health_routes) and the routes below. They
+    /// have no authentication, and show the names of nodes, components and actors, but no keys of
+    /// entities or IDs of sagas. They also cover components that start later.
+    ///
+    /// | Route | Response |
+    /// | --- | --- |
+    /// | `GET /cluster` | The result of [`inspect`](Self::inspect), as JSON |
+    /// | `GET /actors` | The supervision tree and dead letter counts, as JSON |
+    #[cfg(feature = "axum")]
+    pub fn routes(&self) -> axum::Router {
+        let cluster = self.clone();
+        let inspect = async move || axum::Json(cluster.inspect().await.redacted());
+        let routes = self.health_routes().merge(self.system().routes());
+        routes.route("/cluster", axum::routing::get(inspect))
+    }
+
+    /// Returns a router with only the health probes.
+    ///
+    /// | Route | Response |
+    /// | --- | --- |
+    /// | `GET /healthz` | 200, or 503 after a fatal error or once the system has stopped |
+    /// | `GET /readyz` | 200 if [ready](Self::readiness), or 503 with one reason per line |
+    ///
+    /// `/healthz` does not depend on other nodes, because a restart would not restore a quorum.
+    ///
+    /// ```
+    /// # fn routes(api: axum::Router, cluster: &greenroom::cluster::Cluster) -> axum::Router {
+    /// api.merge(cluster.health_routes())
+    /// # }
+    /// ```
+    #[cfg(feature = "axum")]
+    pub fn health_routes(&self) -> axum::Router {
+        use axum::http::StatusCode;
+        use axum::routing::get;
+
+        let respond = |problem: Option<String>| match problem {
+            None => (StatusCode::OK, "ok\n".to_owned()),
+            Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
+        };
+        let cluster = self.clone();
+        let healthz = async move || respond(cluster.check_liveness());
+        let cluster = self.clone();
+        let readyz = async move || {
+            respond(
+                cluster
+                    .readiness()
+                    .await
+                    .err()
+                    .map(|error| error.reasons.join("\n")),
+            )
+        };
+        axum::Router::new()
+            .route("/healthz", get(healthz))
+            .route("/readyz", get(readyz))
+    }
+
+    #[cfg(feature = "axum")]
+    fn check_liveness(&self) -> Option<String> {
+        if let Some(failure) = self.system().failed().now_or_never() {
+            return Some(format!("fatal error: {failure}"));
+        }
+        let terminated = self.system().terminated().now_or_never();
+        terminated.map(|_| "the actor system has stopped".to_owned())
+    }
+}

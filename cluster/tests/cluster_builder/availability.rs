@@ -1,0 +1,439 @@
+//! Requests under a steady load while a node is slow, half connected or being changed, with the
+//! default timeouts, in virtual time.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::{join, join_all, ready};
+use greenroom::StopReason;
+use greenroom::prelude::*;
+use greenroom::replicated_log::{KeyValue, KvCommand, Leadership, ReplicatedLog};
+use greenroom::testkit::ClusterFault::{
+    ClockAhead, Crash, LongerTimeouts, PartialPartition, Partition, SlowDisk, Stop,
+    StoreUnreachable,
+};
+use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::shop::{
+    CounterCalls as _, Counters, add, assert_contains, counters, eventually, number, simulation,
+};
+
+const KEYS: u64 = 16;
+const SECOND: Duration = Duration::from_secs(1);
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+struct Member {
+    counters: Counters,
+    store: ReplicatedLog<KeyValue>,
+}
+
+type Nodes = SimulatedCluster<Member>;
+
+/// Keeps its node running after the other actors that were started later have stopped.
+struct SlowToStop;
+
+impl Actor for SlowToStop {
+    type Msg = ();
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+        Ok(())
+    }
+
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+        sleep(2 * SECOND).await;
+        Ok(())
+    }
+}
+
+fn three_nodes() -> Simulation<Member> {
+    let start = async |cluster: Cluster| {
+        let store = cluster.log("kv").await.expect("start the log");
+        let counters = counters(&cluster).await;
+        let slow = cluster.system().spawn("slow", || SlowToStop);
+        slow.await.expect("spawn the actor");
+        Member { counters, store }
+    };
+    simulation(3, start).configure(|_, builder| builder.toml("sharding.shard_count = 12"))
+}
+
+/// An open-loop load, behind a load balancer that leaves out one node.
+#[derive(Default)]
+struct Load {
+    excluded: Cell<Option<usize>>,
+    /// Whether each request also writes to the log, which does not repeat a command by itself.
+    uses_log: bool,
+    /// The start of each request, and its latency or its error.
+    results: RefCell<Vec<(Instant, Result<Duration, String>)>>,
+}
+
+impl Load {
+    /// Sends 25 requests per second during `scenario`, and checks that none had its effect twice.
+    async fn during(&self, sim: &Nodes, scenario: impl Future<Output = ()>) {
+        let (is_done, before) = (Cell::new(false), total(sim).await);
+        let numbers = futures::stream::iter(0..).then(async |number| {
+            sleep(ms(40)).await;
+            number
+        });
+        let numbers = numbers.take_while(|_| ready(!is_done.get()));
+        let requests = numbers.for_each_concurrent(None, |number| self.request(sim, number));
+        join(requests, async {
+            scenario.await;
+            is_done.set(true);
+        })
+        .await;
+        sim.settle().await;
+        let (added, results) = (total(sim).await - before, self.results.borrow());
+        let acknowledged = results.iter().filter(|(_, result)| result.is_ok()).count();
+        assert!((acknowledged..=results.len()).contains(&(added as usize)));
+    }
+
+    async fn request(&self, sim: &Nodes, number: u64) {
+        let mut nodes = (number as usize..).map(|node| node % 3);
+        let node = nodes.find(|node| self.excluded.get() != Some(*node));
+        let (key, start) = ((number % KEYS).to_string(), Instant::now());
+        let request = async |member: &Member| {
+            if self.uses_log {
+                let put = KvCommand::Put(key.clone(), Vec::new());
+                let put = member.store.propose(&put).await;
+                put.map_err(|error| error.to_string())?
+                    .expect("no conflict");
+            }
+            let added = member.counters.get(&key).add(1).await;
+            added.map(|_| start.elapsed()).map_err(|it| it.to_string())
+        };
+        let result = sim.call(node.expect("a node is left"), request).await;
+        let result = result.unwrap_or_else(|| Err("the node is down".to_owned()));
+        self.results.borrow_mut().push((start, result));
+    }
+
+    /// Leaves `node` out, and lets its requests finish.
+    async fn exclude(&self, node: usize) {
+        self.excluded.set(Some(node));
+        sleep(ms(500)).await;
+    }
+
+    /// Returns the sorted latencies of the requests that began in `period`. None may have failed.
+    fn latencies(&self, period: impl std::ops::RangeBounds<Instant>) -> Vec<Duration> {
+        let results = self.results.borrow();
+        let results = results.iter().filter(|(start, _)| period.contains(start));
+        let latencies = results.map(|(_, result)| result.clone().expect("the request succeeds"));
+        let mut latencies: Vec<_> = latencies.collect();
+        latencies.sort_unstable();
+        latencies
+    }
+}
+
+async fn total(sim: &Nodes) -> u64 {
+    let member = sim.node(0).await;
+    let count = async |key: u64| add(&member.counters, &key.to_string(), 0).await;
+    join_all((0..KEYS).map(count)).await.into_iter().sum()
+}
+
+async fn leader<T: 'static>(sim: &SimulatedCluster<T>, log: &str) -> usize {
+    let logs = sim.cluster(0).await.inspect().await.logs;
+    number(&logs[log].as_ref().expect("a leader").node)
+}
+
+async fn shards(sim: &Nodes, node: usize) -> usize {
+    sim.cluster(node).await.inspect().await.local_shards["counters"]
+}
+
+async fn wait_until_balanced(sim: &Nodes) {
+    let counts = async || join_all((0..3).map(|node| shards(sim, node))).await;
+    eventually("all have shards", async || {
+        counts().await.iter().all(|it| *it >= 3)
+    })
+    .await;
+}
+
+async fn wait_until_ready(sim: &Nodes, node: usize) {
+    let is_ready = async || sim.cluster(node).await.readiness().await.is_ok();
+    eventually("the node is ready", is_ready).await;
+}
+
+#[test]
+fn graceful_stops_and_rolling_changes_fail_no_request_and_cause_no_pause() {
+    three_nodes().run(0..1, async |sim| {
+        let load = Load {
+            uses_log: true,
+            ..Load::default()
+        };
+        let scenario = async {
+            // The second coordinator is younger than the slow actor, so it would stop before it.
+            for _ in 0..2 {
+                let node = leader(sim, "greenroom.shards").await;
+                load.exclude(node).await;
+                sim.inject_for(Stop(node), Duration::ZERO).await;
+                wait_until_ready(sim, node).await;
+            }
+            for step in 0..6 {
+                let (node, change) = (step % 3, LongerTimeouts(step % 3, 6));
+                load.exclude(node).await;
+                match step < 3 {
+                    true => sim.inject(change),
+                    false => sim.heal(&change),
+                }
+                wait_until_ready(sim, node).await;
+            }
+        };
+        load.during(sim, scenario).await;
+        let slowest = load.latencies(..).pop().unwrap();
+        assert!(slowest <= ms(300), "{slowest:?}");
+    });
+}
+
+#[test]
+fn crash_of_any_node_fails_no_request_with_the_default_timeout() {
+    three_nodes().run(0..1, async |sim| {
+        let load = Load::default();
+        let scenario = async {
+            for node in 0..3 {
+                wait_until_balanced(sim).await;
+                load.exclude(node).await;
+                sim.inject_for(Crash(node), 3 * SECOND).await;
+                wait_until_ready(sim, node).await;
+            }
+        };
+        load.during(sim, scenario).await;
+        assert!(load.latencies(..).pop().unwrap() > SECOND);
+    });
+}
+
+async fn metric(cluster: &Cluster, name: &str) -> u64 {
+    let samples = &cluster.inspect().await.statistics["health"]["node"];
+    let sample = samples.iter().find(|it| it.name == name);
+    sample.expect("the metric is reported").value
+}
+
+/// Injects `fault` into the leader of `log`, or the node `offset` after it. Checks that the others
+/// take over within 5 s, that it says `why`, and that it gets its shards back.
+async fn check_gray_failure(
+    sim: &Nodes,
+    (log, offset): (&str, usize),
+    fault: impl Fn(usize) -> ClusterFault,
+    why: &str,
+) {
+    wait_until_balanced(sim).await;
+    let (node, load) = ((leader(sim, log).await + offset) % 3, Load::default());
+    let start = Cell::new(Instant::now());
+    let scenario = async {
+        load.exclude(node).await;
+        sleep(SECOND).await;
+        start.set(Instant::now());
+        sim.inject(fault(node));
+        sleep(7 * SECOND).await;
+        let cluster = sim.cluster(node).await;
+        let error = cluster.readiness().await.expect_err("the node is ready");
+        assert_contains(&error.to_string(), &[why]);
+        let info = cluster.inspect().await;
+        assert_eq!(info.local_shards["counters"], 0, "{}", fault(node));
+        assert!(info.replicas.values().all(|it| !it.is_leader), "{info:?}");
+        assert_eq!(metric(&cluster, "greenroom_node_impaired").await, 1);
+        assert!(metric(&cluster, "greenroom_node_impairments_total").await > 0);
+        for other in [1, 2] {
+            let other = sim.cluster((node + other) % 3).await;
+            assert_eq!(metric(&other, "greenroom_node_impaired").await, 0);
+            assert_eq!(other.readiness().await, Ok(()), "{}", fault(node));
+        }
+    };
+    load.during(sim, scenario).await;
+    // Requests succeed even while the work moves.
+    load.latencies(..);
+    let median = |latencies: Vec<Duration>| latencies[latencies.len() / 2];
+    let before = median(load.latencies(..start.get() - ms(100)));
+    let after = load.latencies(start.get() + 5 * SECOND..);
+    assert!(after[after.len() - 1] < ms(300), "{}", fault(node));
+    assert!(median(after) <= 2 * before, "{}", fault(node));
+    wait_until_balanced(sim).await;
+}
+
+#[test]
+fn node_with_a_slow_disk_hands_its_work_over_and_takes_it_back() {
+    three_nodes().run(0..1, async |sim| {
+        for (offset, latency) in [(0, 300), (0, 1_000), (1, 300)] {
+            let (target, fault) = (("greenroom.events", offset), |it| SlowDisk(it, ms(latency)));
+            check_gray_failure(sim, target, fault, "`health.max_disk_latency`").await;
+        }
+    });
+}
+
+#[test]
+fn node_without_its_store_or_its_links_hands_its_work_over_and_takes_it_back() {
+    three_nodes().run(0..1, async |sim| {
+        let target = ("greenroom.shards", 0);
+        check_gray_failure(sim, target, StoreUnreachable, "the entity store").await;
+        check_gray_failure(sim, target, |it| Partition(vec![it]), "no lease").await;
+    });
+}
+
+#[test]
+fn one_end_of_a_broken_link_gives_way() {
+    three_nodes().run(0..2, async |sim| {
+        wait_until_balanced(sim).await;
+        // The first seed cuts the link between the nodes that do not lead the entities' log.
+        let events = leader(sim, "greenroom.events").await;
+        let ends = [1, 2 + sim.seed() as usize].map(|offset| (events + offset) % 3);
+        let load = Load::default();
+        let scenario = async {
+            sim.inject(PartialPartition(ends[0], ends[1]));
+            sleep(20 * SECOND).await;
+            let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
+            let are_ready = join_all(ends.map(is_ready)).await;
+            assert_ne!(are_ready, [true; 2]);
+            // Ready means that requests succeed.
+            let serving = ends.into_iter().zip(&are_ready).filter(|it| *it.1);
+            for node in serving.map(|it| it.0).chain([3 - ends[0] - ends[1]]) {
+                let member = sim.node(node).await;
+                for key in 0..KEYS {
+                    let call = member.counters.get(&key.to_string()).add(0);
+                    assert!(call.timeout(ms(300)).await.is_ok(), "n{node} {are_ready:?}");
+                }
+            }
+            assert!(is_ready(3 - ends[0] - ends[1]).await);
+        };
+        load.during(sim, scenario).await;
+    });
+}
+
+/// Returns the owners of the shards, and the leaders with their terms.
+async fn assignment(sim: &Nodes) -> String {
+    let info = sim.cluster(0).await.inspect().await;
+    format!("{:?} {:?}", info.shards, info.logs)
+}
+
+#[test]
+fn problem_of_all_nodes_moves_nothing() {
+    three_nodes().run(0..1, async |sim| {
+        let faults: [fn(usize) -> ClusterFault; 2] =
+            [|node| SlowDisk(node, ms(300)), StoreUnreachable];
+        wait_until_balanced(sim).await;
+        for fault in faults {
+            let before = assignment(sim).await;
+            let scenario = async {
+                let inject = async |node: usize| {
+                    // The nodes notice neither the start nor the end at the same time.
+                    sleep(ms(150 * node as u64)).await;
+                    sim.inject_for(fault(node), ms(5_000 + 700 * node as u64))
+                        .await;
+                };
+                join_all((0..3).map(inject)).await;
+                sleep(7 * SECOND).await;
+            };
+            Load::default().during(sim, scenario).await;
+            assert_eq!(assignment(sim).await, before, "{}", fault(0));
+        }
+    });
+}
+
+#[test]
+fn node_whose_disk_keeps_relapsing_gets_its_shards_back_ever_later() {
+    three_nodes().run(0..1, async |sim| {
+        let member = sim.node(0).await;
+        let mut waits = Vec::new();
+        wait_until_balanced(sim).await;
+        for _ in 0..3 {
+            sim.inject(SlowDisk(1, ms(300)));
+            add(&member.counters, "a", 1).await;
+            eventually("n1 has no shards", async || shards(sim, 1).await == 0).await;
+            sim.heal(&SlowDisk(1, ms(300)));
+            let healed_at = Instant::now();
+            wait_until_balanced(sim).await;
+            waits.push(healed_at.elapsed().as_secs());
+        }
+        assert_eq!(waits, [5, 10, 20]);
+    });
+}
+
+#[test]
+fn clock_that_jumps_ahead_is_reported_and_fires_no_timer() {
+    three_nodes().run(0..1, async |sim| {
+        wait_until_balanced(sim).await;
+        let (member, day) = (sim.node(0).await, Duration::from_hours(24));
+        for key in 0..KEYS {
+            let counter = member.counters.get(&key.to_string());
+            counter.add_after(Duration::from_hours(1), 1).await.unwrap();
+        }
+        // One of the nodes is the coordinator.
+        for node in 0..3 {
+            sim.inject(ClockAhead(node, day));
+            sleep(2 * SECOND).await;
+            assert_eq!(total(sim).await, 0);
+            for other in 0..3 {
+                let cluster = sim.cluster(other).await;
+                let offset = metric(&cluster, "greenroom_clock_offset_seconds");
+                assert_eq!(offset.await, if other == node { 86_399 } else { 0 });
+            }
+            sim.heal(&ClockAhead(node, day));
+            sleep(SECOND).await;
+        }
+    });
+}
+
+#[test]
+fn log_in_the_background_blocks_neither_a_rollback_nor_the_next_rollout() {
+    let new_release = async |cluster: Cluster| {
+        drop(cluster.log_in_background::<KeyValue>("new"));
+        Ok::<_, String>(())
+    };
+    simulation(3, async |_| ()).run(0..1, async |sim| {
+        for _ in 0..2 {
+            let rollout = tokio::time::timeout(20 * SECOND, sim.rolling_restart(new_release));
+            rollout.await.expect("each node becomes ready");
+            let has_leader = async || {
+                let logs = sim.cluster(0).await.inspect().await.logs;
+                logs.get("new").is_some_and(Option::is_some)
+            };
+            eventually("the log has a leader", has_leader).await;
+            sim.rolling_restart(async |_| Ok::<_, String>(())).await;
+        }
+    });
+}
+
+/// Records its start and its stop, each with whether it has the leadership.
+struct Singleton(Leadership, Arc<Mutex<Vec<(&'static str, bool)>>>);
+
+impl Actor for Singleton {
+    type Msg = ();
+
+    async fn started(&mut self, _: &mut Context<Self>) -> ActorResult {
+        self.1.lock().push(("started", self.0.epoch().is_some()));
+        Ok(())
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+        Ok(())
+    }
+
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+        sleep(ms(100)).await;
+        self.1.lock().push(("stopped", self.0.epoch().is_some()));
+        Ok(())
+    }
+}
+
+#[test]
+fn singleton_stops_gracefully_and_starts_elsewhere_before_its_node_exits() {
+    let events = Rc::new(Arc::<Mutex<Vec<_>>>::default());
+    let recorded = Rc::clone(&events);
+    let start = async move |cluster: Cluster| {
+        let events = Arc::clone(&recorded);
+        let singleton = move |leadership| Singleton(leadership, Arc::clone(&events));
+        cluster.singleton("only", singleton).await.unwrap();
+        cluster.system().spawn("slow", || SlowToStop).await.unwrap();
+    };
+    simulation(3, start).run(0..1, async |sim| {
+        sleep(SECOND).await;
+        events.lock().clear();
+        sim.inject(Stop(leader(sim, "greenroom.locks").await));
+        sleep(ms(300)).await;
+        assert_eq!(*events.lock(), [("stopped", true), ("started", true)]);
+    });
+}

@@ -1,0 +1,122 @@
+//! What [`Sharding`] does with the health of a node, and what it knows about links and clocks.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use greenroom::System;
+use greenroom::remote::PeerState;
+use greenroom_protocols_core::Health;
+use greenroom_protocols_core::sharding::RegionInput;
+
+use super::handle::Sharding;
+use super::routing::RoutingTable;
+use crate::host::DriverMsg;
+
+impl Sharding {
+    /// Sets this node's health. The shards of an impaired node move to healthy nodes, if there are
+    /// any, within the [`impaired_handoff_timeout`]. A `Cluster` calls this.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the coordinator may not learn of the change. Call it again.
+    ///
+    /// [`impaired_handoff_timeout`]: super::ShardingConfig::impaired_handoff_timeout
+    pub async fn set_health(&self, health: Health) {
+        let routing = &self.routing;
+        (routing.is_impaired).store(health == Health::Impaired, Ordering::Relaxed);
+        for (_, router) in routing.routers() {
+            router.force_handoffs(routing.forced_handoff_limit());
+        }
+        let input = DriverMsg::Input(RegionInput::SetHealth(health));
+        // A stopped region hosts no shards.
+        let _ = self.region.tell(input).timeout(Duration::MAX).await;
+    }
+
+    /// Returns whether the coordinator knew a healthy node at this node's last renewal.
+    #[must_use]
+    pub fn has_healthy_node(&self) -> bool {
+        self.routing.region.lock().has_healthy_node()
+    }
+
+    /// Returns the duration of this node's latest lease, or `None` if it has never had one.
+    #[must_use]
+    pub fn granted_lease(&self) -> Option<Duration> {
+        let region = self.routing.region.lock();
+        (!region.lease_expiry().is_zero()).then(|| region.lease_duration())
+    }
+
+    /// Returns whether the coordinator runs on this node.
+    #[must_use]
+    pub fn is_coordinator(&self) -> bool {
+        self.routing.reports.lock().is_some()
+    }
+
+    /// Returns for how long the coordinator has had no renewal from `node`, or `None` unless the
+    /// coordinator runs on this node.
+    #[must_use]
+    pub fn silence_of(&self, node: &str) -> Option<Duration> {
+        Some(self.routing.reports.lock().as_ref()?.silence(node))
+    }
+
+    /// Returns the names of the nodes that own shards, and to which this node has lost its
+    /// connection or cannot make one.
+    #[must_use]
+    pub fn unreachable_owners(&self) -> Vec<String> {
+        let peers = self.routing.node.peers();
+        let is_cut = |state| matches!(state, PeerState::Connecting | PeerState::Disconnected);
+        let cut = peers.iter().filter(|peer| is_cut(peer.state()));
+        let mut names: Vec<_> = cut.map(|peer| peer.name().to_owned()).collect();
+        let region = self.routing.region.lock();
+        names.retain(|name| region.has_owner(|owner| owner.name() == name));
+        names
+    }
+
+    /// Returns how far this node's wall clock is at least from that of most nodes, in either
+    /// direction. Zero until a majority of the nodes has agreed on the time.
+    #[must_use]
+    pub fn clock_offset(&self) -> Duration {
+        let offset = self.routing.clock_offset(self.system.wall_time());
+        Duration::from_millis(offset.unsigned_abs())
+    }
+
+    /// Returns the time of this node's wall clock, or that of most nodes if it is further from them
+    /// than [`max_clock_offset`](super::ShardingConfig::max_clock_offset).
+    #[must_use]
+    pub fn wall_time(&self) -> SystemTime {
+        self.routing.wall_time(&self.system)
+    }
+}
+
+impl RoutingTable {
+    fn clock_offset(&self, local: SystemTime) -> i64 {
+        self.cluster_time.lock().map_or(0, |it| it.offset(local))
+    }
+
+    /// Returns [`Sharding::wall_time`], and logs the start and the end of a skew.
+    pub(super) fn wall_time(&self, system: &System) -> SystemTime {
+        let local = system.wall_time();
+        let offset = self.clock_offset(local);
+        let (by, is_ahead) = (Duration::from_millis(offset.unsigned_abs()), offset > 0);
+        let is_skewed = by > self.config.max_clock_offset;
+        let was_skewed = &self.is_clock_skewed;
+        // The load keeps the usual case from writing to shared memory.
+        if was_skewed.load(Ordering::Relaxed) != is_skewed
+            && was_skewed.swap(is_skewed, Ordering::Relaxed) != is_skewed
+        {
+            let node = self.node.name();
+            match is_skewed {
+                true => tracing::warn!(
+                    node, offset = ?by, is_ahead,
+                    "this node's wall clock differs from that of most nodes, so its timers follow \
+                     theirs; synchronize the clock"
+                ),
+                false => tracing::info!(node, "this node's wall clock agrees with most nodes"),
+            }
+        }
+        match (is_skewed, is_ahead) {
+            (false, _) => local,
+            (true, true) => local.checked_sub(by).unwrap_or(local),
+            (true, false) => local.checked_add(by).unwrap_or(local),
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Compares the wall clocks of the nodes, through their lease renewals.
+//!
+//! # Design
+//!
+//! The coordinator keeps the offset of each node's clock from its own. Each grant has the median
+//! time, if most nodes agree on it. A node then continues that time with its monotonic clock, so it
+//! notices a step of its wall clock at the first reading, before a timer can fire.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
+/// How long the coordinator reuses the median, which takes a sort of all nodes.
+const MEDIAN_LIFETIME: Duration = Duration::from_millis(50);
+
+/// Returns the milliseconds since the Unix epoch.
+pub(super) fn to_millis(time: SystemTime) -> i64 {
+    match time.duration_since(UNIX_EPOCH) {
+        Ok(since) => millis(since),
+        Err(before) => -millis(before.duration()),
+    }
+}
+
+fn millis(duration: Duration) -> i64 {
+    duration.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+/// What a coordinator has heard from the nodes.
+#[derive(Debug)]
+pub(super) struct Reports {
+    started_at: Instant,
+    /// The time of each node's last renewal, and how far its clock was ahead, in milliseconds.
+    nodes: BTreeMap<String, (Instant, i64)>,
+    median: Option<(Instant, Option<i64>)>,
+}
+
+impl Reports {
+    pub(super) fn new() -> Self {
+        Self {
+            started_at: Instant::now(),
+            nodes: BTreeMap::new(),
+            median: None,
+        }
+    }
+
+    pub(super) fn record(&mut self, node: &str, offset: i64) {
+        self.nodes.insert(node.to_owned(), (Instant::now(), offset));
+    }
+
+    /// Returns for how long the coordinator has had no renewal from `node`.
+    pub(super) fn silence(&self, node: &str) -> Duration {
+        let report = self.nodes.get(node);
+        report.map_or(self.started_at, |(at, _)| *at).elapsed()
+    }
+
+    /// Returns the median offset, if most of `node_count` nodes are within `limit` of it. Forgets
+    /// the nodes that have been silent for a `lease`.
+    pub(super) fn median(
+        &mut self,
+        node_count: usize,
+        limit: Duration,
+        lease: Duration,
+    ) -> Option<i64> {
+        if let Some((_, median)) = self.median.filter(|it| it.0.elapsed() < MEDIAN_LIFETIME) {
+            return median;
+        }
+        self.nodes.retain(|_, (at, _)| at.elapsed() < lease);
+        let mut offsets: Vec<_> = self.nodes.values().map(|(_, offset)| *offset).collect();
+        offsets.sort_unstable();
+        let median = offsets.get(offsets.len() / 2).copied().filter(|median| {
+            let agrees = |it: &&i64| u128::from(it.abs_diff(*median)) <= limit.as_millis();
+            offsets.iter().filter(agrees).count() * 2 > node_count.max(offsets.len())
+        });
+        self.median = Some((Instant::now(), median));
+        median
+    }
+
+    /// Returns the difference between the earliest and the latest clock.
+    pub(super) fn spread(&self) -> Duration {
+        let offsets = || self.nodes.values().map(|(_, offset)| *offset);
+        let bounds = offsets().min().zip(offsets().max());
+        Duration::from_millis(bounds.map_or(0, |(min, max)| min.abs_diff(max)))
+    }
+}
+
+/// The time of most nodes, as a grant has reported it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ClusterTime {
+    pub(super) millis: i64,
+    pub(super) received_at: Instant,
+    /// The time since the renewal was sent. The grant can be that old.
+    pub(super) uncertainty: Duration,
+}
+
+impl ClusterTime {
+    /// Returns the milliseconds by which `local` is certainly ahead, or behind if negative.
+    pub(super) fn offset(&self, local: SystemTime) -> i64 {
+        let earliest = self
+            .millis
+            .saturating_add(millis(self.received_at.elapsed()));
+        let offset = to_millis(local).saturating_sub(earliest);
+        offset - offset.clamp(0, millis(self.uncertainty))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn median_needs_a_majority_of_all_nodes() {
+        for (offsets, node_count, expected) in [
+            (&[0, 10, 9_000][..], 3, Some(10)),
+            (&[0, -9_000, -9_010], 3, Some(-9_000)),
+            (&[0, 9_000], 2, None),
+            (&[0], 3, None),
+            (&[i64::MIN, 0, i64::MAX], 3, None),
+        ] {
+            let (mut reports, second) = (Reports::new(), Duration::from_secs(1));
+            for (node, offset) in offsets.iter().enumerate() {
+                reports.record(&node.to_string(), *offset);
+            }
+            assert_eq!(reports.median(node_count, second, 60 * second), expected);
+        }
+    }
+}
