@@ -9,6 +9,9 @@
 //! The fencing token is the resource version that the holder replaced. It is unique, and unlike
 //! `leaseTransitions` it keeps rising after the Lease is deleted. The holder recognizes its Lease
 //! by that token, so two processes with the same name still exclude each other.
+//!
+//! A holder that is not well writes its health into the Lease. A candidate that it yields to
+//! answers there, and only then does the holder release it.
 
 use std::future::ready;
 use std::pin::pin;
@@ -17,31 +20,42 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{Either, select};
-use greenroom::{Failure, System};
-use greenroom_protocols::Epoch;
+use greenroom::{Failure, ShutdownPhase, System};
 use greenroom_protocols::host::WarningLimiter;
 use greenroom_protocols::replicated_log::external::Election;
 use greenroom_protocols::replicated_log::{GroupId, LeaderElection, LeaderInfo, LeaderLease};
+use greenroom_protocols::{Epoch, Health};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, ResourceExt};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::config::KubernetesConfig;
 use crate::error::ClusterError;
-use crate::node::LocalNode;
+use crate::node::{LocalNode, Registry};
 
 /// The annotation with the fencing token of the latest holder.
 const TOKEN: &str = "greenroom/fencing-token";
+
+/// The annotation with the health of the holder, if it would hand over, and its values.
+const HOLDER_HEALTH: &str = "greenroom/holder-health";
+const UNWELL: [(Health, &str); 2] = [
+    (Health::Withdrawn, "withdrawn"),
+    (Health::Impaired, "impaired"),
+];
+
+/// The annotation with the name of a candidate that the holder yields to.
+const SUCCESSOR: &str = "greenroom/successor";
 
 /// The `leaseDurationSeconds` of a released Lease, as in client-go. It distinguishes a release from
 /// a Lease whose holder was removed by someone else, and may still be running.
 const RELEASED_SECONDS: i32 = 1;
 
-/// How long the release, and a request that is in flight before it, can each delay a shutdown.
+/// How long the singletons, a request in flight and the release can each delay a shutdown.
 const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What this node knows about the election.
@@ -62,6 +76,7 @@ struct Candidate {
     scope: GroupId,
     clock_origin: Instant,
     status: Status,
+    registry: Arc<Registry>,
     /// The latest version of the Lease, and when this node first saw it.
     observed: Option<(Lease, Instant)>,
     /// The fencing token of this node, while it is the holder of the observed version.
@@ -93,11 +108,19 @@ pub(super) fn start(
         scope: GroupId(crc32c::crc32c(path.as_bytes()).into()),
         clock_origin,
         status: status.clone(),
+        registry: Arc::clone(&local.registry),
         observed: None,
         token: None,
         highest_token: 0,
     };
-    let campaign = candidate.run(local.system.clone());
+    let (resigned, lease) = (Arc::new(Notify::new()), Arc::clone(&status.lease));
+    let campaign = candidate.run(local.system.clone(), Arc::clone(&resigned));
+    let resign = async move || {
+        _ = timeout(MAX_REQUEST_TIMEOUT, lease.stop_singletons()).await;
+        resigned.notify_one();
+    };
+    let limit = MAX_REQUEST_TIMEOUT * 2;
+    (local.system).on_shutdown(ShutdownPhase::Announce, "leadership", limit, resign);
     local
         .tasks
         .spawn_with_cleanup("lease", MAX_REQUEST_TIMEOUT * 3, campaign);
@@ -110,8 +133,8 @@ pub(super) fn start(
 }
 
 impl Candidate {
-    /// Campaigns until all actors have stopped, and then releases the Lease.
-    async fn run(mut self, system: System) {
+    /// Campaigns until the node has `resigned` or stopped, and then releases the Lease.
+    async fn run(mut self, system: System, resigned: Arc<Notify>) {
         let request_timeout = MAX_REQUEST_TIMEOUT.min(self.duration / 2);
         let mut warnings = WarningLimiter::default();
         loop {
@@ -120,7 +143,8 @@ impl Candidate {
             let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
             self.report(result.err().as_ref(), &mut warnings);
             let delay = pin!(sleep(self.duration / 8));
-            if let Either::Left(_) = select(pin!(system.terminated()), delay).await {
+            let (terminated, resigned) = (pin!(system.terminated()), pin!(resigned.notified()));
+            if let Either::Left(_) = select(select(terminated, resigned), delay).await {
                 break;
             }
         }
@@ -164,15 +188,42 @@ impl Candidate {
         if self.renew().await? {
             return Ok(());
         }
-        let lease = self.read().await?;
+        let mut lease = self.read().await?;
+        let has_successor = lease.annotations().contains_key(SUCCESSOR);
+        if self.token.is_some() && has_successor && self.health() < Health::Suspect {
+            return self.hand_over(lease).await;
+        }
         // The conflict can be with an edit of the metadata, or with a renewal that timed out.
         if self.renew().await? || self.token.is_some() {
             return Ok(());
         }
         let mut observed = self.observed.iter();
         let has_expired = observed.any(|(lease, since)| since.elapsed() >= self.duration_of(lease));
-        if has_expired || is_released(&lease) {
+        let is_preferred = holder_health(&lease).map(|it| it.yields_to(self.health()));
+        if has_expired || is_released(&lease) && is_preferred != Some(false) {
             self.acquire(lease).await?;
+        } else if is_preferred == Some(true) && !has_successor {
+            (lease.annotations_mut()).insert(SUCCESSOR.to_owned(), self.node.clone());
+            if let Some(written) = self.replace(&lease).await? {
+                self.observe(written);
+            }
+        }
+        Ok(())
+    }
+
+    fn health(&self) -> Health {
+        self.registry.health.status().for_leadership()
+    }
+
+    /// Releases the Lease with this node's health in it, so that only a healthier node takes it
+    /// before it has expired.
+    async fn hand_over(&mut self, lease: Lease) -> Result<(), Failure> {
+        let message = "leaving the Kubernetes Lease to a healthier node";
+        tracing::info!(lease = self.name, "{message}");
+        self.token = None;
+        self.status.lease.revoke();
+        if let Some(written) = self.replace(&released(lease)).await? {
+            self.observe(written);
         }
         Ok(())
     }
@@ -224,6 +275,12 @@ impl Candidate {
         let spec = lease.spec.get_or_insert_default();
         spec.lease_duration_seconds = Some(self.seconds());
         spec.renew_time = Some(MicroTime(Timestamp::now()));
+        let (health, annotations) = (self.health(), lease.annotations_mut());
+        annotations.remove(SUCCESSOR);
+        match UNWELL.iter().find(|it| it.0 == health) {
+            Some((_, value)) => annotations.insert(HOLDER_HEALTH.to_owned(), (*value).to_owned()),
+            None => annotations.remove(HOLDER_HEALTH),
+        };
         let sent_at = self.clock_origin.elapsed();
         let Some(written) = self.replace(&lease).await? else {
             return Ok(false);
@@ -248,9 +305,9 @@ impl Candidate {
         self.observe(lease.clone());
         self.status.leader.lock().take();
         if self.token.is_some() {
-            let spec = lease.spec.get_or_insert_default();
-            (spec.holder_identity, spec.lease_duration_seconds) = (None, Some(RELEASED_SECONDS));
-            self.replace(&lease).await?;
+            // Any node is better than one that has stopped.
+            lease.annotations_mut().remove(HOLDER_HEALTH);
+            self.replace(&released(lease)).await?;
         }
         Ok(())
     }
@@ -309,6 +366,17 @@ impl Candidate {
 fn holder(lease: &Lease) -> Option<&str> {
     let holder = lease.spec.as_ref()?.holder_identity.as_deref();
     holder.filter(|holder| !holder.is_empty())
+}
+
+fn holder_health(lease: &Lease) -> Option<Health> {
+    let value = lease.annotations().get(HOLDER_HEALTH)?;
+    UNWELL.iter().find(|it| it.1 == value).map(|it| it.0)
+}
+
+fn released(mut lease: Lease) -> Lease {
+    let spec = lease.spec.get_or_insert_default();
+    (spec.holder_identity, spec.lease_duration_seconds) = (None, Some(RELEASED_SECONDS));
+    lease
 }
 
 fn is_released(lease: &Lease) -> bool {

@@ -4,14 +4,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use greenroom::ShutdownPhase;
 use greenroom::cluster::{Cluster, ClusterBuilder, Election};
 use greenroom::journal::WriteBatch;
 use greenroom::replicated_log::{KeyValue, Leadership};
 use greenroom_support::kubernetes::Server;
+use reqwest::Method;
 use rustls::crypto::CryptoProvider;
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::admin::{call, with_admin_api};
 use crate::shop::{Counter, assert_contains, eventually, refusal, start, stop};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
@@ -70,6 +74,7 @@ async fn elections_on_a_real_api_server() {
     let server = Server::start().await;
     tokio::join!(
         Box::pin(shutdown_releases_the_lease(&server)),
+        Box::pin(drained_holder_hands_over_only_to_a_better_node(&server)),
         Box::pin(deleted_lease_expires_and_tokens_keep_rising(&server)),
         Box::pin(edits_are_not_overwritten(&server)),
         Box::pin(expiry_ignores_timestamps(&server)),
@@ -109,9 +114,38 @@ async fn shutdown_releases_the_lease(server: &Server) {
             read(server, "release").await["spec"]["holderIdentity"],
             name
         );
-        stop(&cluster).await;
+        // The actors stop only after this phase.
+        let (resume, resumed) = oneshot::channel::<()>();
+        let hook = async move || drop(resumed.await);
+        (cluster.system()).on_shutdown(ShutdownPhase::Drain, "requests", DEADLINE * 2, hook);
+        tokio::join!(stop(&cluster), async {
+            let is_free = async || read(server, "release").await["spec"]["holderIdentity"] != name;
+            eventually("the Lease is released", is_free).await;
+            drop(resume);
+        });
         assert_eq!(leadership.epoch(), None);
         assert!(election.wait_for_leadership().await.is_none());
+    }
+}
+
+async fn drained_holder_hands_over_only_to_a_better_node(server: &Server) {
+    let node = |name| builder(&server.kubeconfig(), "health", SECONDS).node_name(name);
+    let join_drained = async |name| {
+        let (cluster, election) = join(with_admin_api(node(name))).await;
+        assert_eq!(call(&cluster, Method::PUT, "drain").await.status(), 200);
+        (cluster, election)
+    };
+    let (first, holder) = join_drained("first").await;
+    let (leadership, token) = lead(&holder).await;
+    let (second, _) = join_drained("second").await;
+    sleep(DURATION).await;
+    assert_eq!(lead(&holder).await.1, token);
+
+    let (third, healthy) = join(node("third")).await;
+    assert!(lead(&healthy).await.1 > token);
+    assert_eq!(leadership.epoch(), None);
+    for cluster in [first, second, third] {
+        stop(&cluster).await;
     }
 }
 
