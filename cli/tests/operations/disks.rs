@@ -3,7 +3,6 @@
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 use std::fs;
-use std::process::Command;
 
 use crate::load::{Load, rig};
 use crate::recovery::wait_for_voters;
@@ -11,28 +10,10 @@ use crate::rig::{Rig, assert_contains, eventually};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-/// Preloads `faulty_disk.c` into the nodes. The files `NODE.full` and `NODE.stalled` control it.
-fn install_faulty_disks(rig: &mut Rig) {
-    let source = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/operations/faulty_disk.c"
-    );
-    let library = rig.dir.path().join("faulty_disk.so").display().to_string();
-    // Rust already requires `cc`, for linking.
-    let arguments = ["-shared", "-fPIC", source, "-o", &library, "-ldl"];
-    let status = Command::new("cc").args(arguments).status();
-    assert!(status.expect("run cc").success(), "cc failed");
-    rig.env.extend([
-        ("LD_PRELOAD", library),
-        ("DISK_FULL", "{node}.full".to_owned()),
-        ("DISK_STALLED", "{node}.stalled".to_owned()),
-    ]);
-}
-
 /// Breaks the disk of the leader under load, expects it to exit with `error`, and repairs it.
 async fn break_and_repair(fault: &str, error: &str) {
     let mut rig = rig(3, 3);
-    install_faulty_disks(&mut rig);
+    rig.install_faulty_hosts();
     rig.start(&NODES).await;
     let (mut load, cli) = (Load::start(&rig), rig.cli("n1"));
     let has_shards = async || cli.json("status").await["shards"] != 0;

@@ -111,7 +111,14 @@ pub(crate) struct Rig {
     pub(crate) settings: BTreeMap<&'static str, String>,
     /// Further environment variables for those nodes.
     pub(crate) env: BTreeMap<&'static str, String>,
+    /// Their program.
+    pub(crate) program: PathBuf,
     pub(crate) client: reqwest::Client,
+}
+
+/// Returns the path of the example `name`.
+pub(crate) fn program(name: &str) -> PathBuf {
+    example(name).get_program().into()
 }
 
 /// Returns a loopback address that no other rig uses, so that nothing takes the ports of a stopped
@@ -154,6 +161,7 @@ impl Rig {
             nodes: nodes.collect(),
             settings: settings.map(|(key, value)| (key, value.to_owned())).into(),
             env: BTreeMap::new(),
+            program: program("test_node"),
             client: client.timeout(DEADLINE).build().expect("an HTTP client"),
         };
         let voters: Vec<_> = (1..=voters).map(|number| format!("n{number}")).collect();
@@ -169,6 +177,27 @@ impl Rig {
             true => self.settings.remove("cluster.voters"),
             false => self.settings.insert("cluster.voters", voters.join(",")),
         };
+    }
+
+    /// Preloads `faulty_host.c` into the nodes. Files in the rig's directory control it.
+    pub(crate) fn install_faulty_hosts(&mut self) {
+        let source = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/operations/faulty_host.c"
+        );
+        let library = self.dir.path().join("faulty_host.so").display().to_string();
+        // Rust already requires `cc`, for linking.
+        let arguments = ["-shared", "-fPIC", source, "-o", &library, "-ldl"];
+        let status = std::process::Command::new("cc").args(arguments).status();
+        assert!(status.expect("run cc").success(), "cc failed");
+        let env = [("LD_PRELOAD", library), ("NODE", "{node}".to_owned())];
+        self.env.extend(env);
+    }
+
+    pub(crate) fn pid(&self, name: &str) -> Pid {
+        let id = self.nodes[name].process.as_ref().and_then(Child::id);
+        let pid = id.and_then(|id| Pid::from_raw(id.try_into().ok()?));
+        pid.expect("the node was started")
     }
 
     pub(crate) fn data_dir(&self, name: &str) -> PathBuf {
@@ -187,7 +216,7 @@ impl Rig {
         let log_start = self.log(name).len();
         let node = self.nodes.get_mut(name).expect("a known node");
         node.log_start = log_start;
-        let mut command = Command::from(example("test_node"));
+        let mut command = Command::new(&self.program);
         let own = [
             ("node.name", name.to_owned()),
             ("node.data_dir", name.to_owned()),
@@ -223,12 +252,9 @@ impl Rig {
 
     /// Sends `signal` to a node, and returns whether it then exits with 0.
     pub(crate) async fn stop(&mut self, name: &str, signal: Signal) -> bool {
+        kill_process(self.pid(name), signal).expect("send the signal");
         let node = self.nodes.get_mut(name).expect("a known node");
         let mut process = node.process.take().expect("the node was started");
-        let pid = process
-            .id()
-            .and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        kill_process(pid.expect("a process ID"), signal).expect("send the signal");
         let status = timeout(DEADLINE, process.wait()).await;
         status.expect("the node exits").expect("a status").success()
     }

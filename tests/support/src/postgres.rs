@@ -73,6 +73,21 @@ impl Server {
         )
     }
 
+    /// Returns the path of the Unix socket on which the server listens.
+    pub fn socket(&self) -> PathBuf {
+        self.dir.path().join(".s.PGSQL.5432")
+    }
+
+    /// Runs one SQL `command` as the superuser.
+    pub fn psql(&self, command: &str) {
+        let output = Command::new(self.bin_dir.join("psql"))
+            .args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "--command", command])
+            .arg(self.connection_string())
+            .output()
+            .expect("run psql");
+        assert!(output.status.success(), "{output:?}");
+    }
+
     /// Returns the ID of the postmaster, which is the parent of the server's other processes.
     pub fn process_id(&self) -> u32 {
         let file = fs::read_to_string(self.dir.path().join("data/postmaster.pid"));

@@ -1,0 +1,129 @@
+//! [`Network`]: proxies that hold up or delay the traffic of single nodes.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+/// The number of the database. The nodes are numbered from 0.
+pub(crate) const DATABASE: usize = usize::MAX;
+
+/// The most chunks in flight in one direction.
+const WINDOW: usize = 1_024;
+
+#[derive(Default)]
+pub(crate) struct Links {
+    /// The pairs between which nothing arrives, and no error tells so.
+    pub(crate) cut: BTreeSet<[usize; 2]>,
+    /// The delay in each direction between two nodes.
+    pub(crate) delay: Duration,
+}
+
+#[derive(Clone)]
+pub(crate) enum Upstream {
+    Tcp(SocketAddr),
+    Unix(PathBuf),
+}
+
+#[derive(Default)]
+pub(crate) struct Network {
+    pub(crate) links: watch::Sender<Links>,
+    proxies: JoinSet<()>,
+}
+
+impl Network {
+    /// Starts the proxy in front of the node or database `to`, and returns its address.
+    pub(crate) async fn proxy(&mut self, to: usize, upstream: Upstream) -> SocketAddr {
+        let address = match upstream {
+            // A node refuses to advertise a loopback address with another port than its own.
+            Upstream::Tcp(SocketAddr::V4(node)) => {
+                SocketAddr::from(((node.ip().to_bits() | 128).to_be_bytes(), node.port()))
+            }
+            _ => SocketAddr::from(([127, 0, 0, 1], 0)),
+        };
+        let listener = TcpListener::bind(address).await.expect("a free port");
+        let (address, links) = (listener.local_addr(), self.links.subscribe());
+        self.proxies.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((client, source)) = listener.accept().await {
+                while connections.try_join_next().is_some() {}
+                let IpAddr::V4(source) = source.ip() else {
+                    continue;
+                };
+                let link = Link {
+                    ends: [usize::from(source.octets()[3]) - 1, to],
+                    links: links.clone(),
+                };
+                connections.spawn(link.serve(client, upstream.clone()));
+            }
+        });
+        address.expect("a bound address")
+    }
+}
+
+struct Link {
+    ends: [usize; 2],
+    links: watch::Receiver<Links>,
+}
+
+impl Link {
+    async fn wait_while_cut(&self) {
+        let ([a, b], mut links) = (self.ends, self.links.clone());
+        let is_up = |links: &Links| !links.cut.contains(&[a, b]) && !links.cut.contains(&[b, a]);
+        _ = links.wait_for(is_up).await;
+    }
+
+    async fn serve(self, client: TcpStream, upstream: Upstream) -> io::Result<()> {
+        self.wait_while_cut().await;
+        client.set_nodelay(true)?;
+        match upstream {
+            Upstream::Unix(path) => self.join(client, UnixStream::connect(path).await?).await,
+            Upstream::Tcp(address) => {
+                let server = TcpStream::connect(address).await?;
+                server.set_nodelay(true)?;
+                self.join(client, server).await
+            }
+        }
+    }
+
+    async fn join(&self, client: TcpStream, server: impl AsyncRead + AsyncWrite) -> io::Result<()> {
+        let (client, server) = (io::split(client), io::split(server));
+        let up = self.forward(client.0, server.1);
+        tokio::try_join!(up, self.forward(server.0, client.1)).map(drop)
+    }
+
+    async fn forward(
+        &self,
+        mut from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
+    ) -> io::Result<()> {
+        let (sender, mut in_flight) = mpsc::channel(WINDOW);
+        let read = async move {
+            let mut buffer = vec![0; 64 << 10];
+            while let Ok(len @ 1..) = from.read(&mut buffer).await {
+                let delay = self.links.borrow().delay * u32::from(self.ends[1] != DATABASE);
+                let due = (!delay.is_zero()).then(|| Instant::now() + delay);
+                _ = sender.send((due, buffer[..len].to_vec())).await;
+            }
+            Ok(())
+        };
+        let write = async {
+            while let Some((due, chunk)) = in_flight.recv().await {
+                if let Some(due) = due {
+                    sleep_until(due).await;
+                }
+                self.wait_while_cut().await;
+                to.write_all(&chunk).await?;
+            }
+            self.wait_while_cut().await;
+            to.shutdown().await
+        };
+        tokio::try_join!(read, write).map(drop)
+    }
+}
