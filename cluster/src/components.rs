@@ -752,6 +752,8 @@ fn first_shard_check(sharding: Sharding, entity_type: &str, takes_shards: bool) 
         }
         let problem = if sharding.owners(&entity_type).iter().all(Option::is_none) {
             Some("no shard has an owner for")
+        } else if sharding.is_unhosted(&entity_type) {
+            Some("no running node takes the shards of")
         } else {
             let lease = sharding.granted_lease().unwrap_or_default();
             let is_waiting = now < *served_at.get_or_insert(now + lease);

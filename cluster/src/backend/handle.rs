@@ -103,6 +103,11 @@ impl Backend {
         }
     }
 
+    /// Returns how long a write to the replicas of the logs takes.
+    pub(crate) fn log_write_latency(&self) -> Duration {
+        self.providers.stores.replicated.write_latency()
+    }
+
     /// Starts this node's replica of the application's log `name`.
     pub(crate) async fn start_log<A: StateMachine>(
         &self,

@@ -25,7 +25,7 @@ async fn run_checks(cluster: Cluster) {
     let config = health.config;
     let mut tracker = HealthTracker::new(config.failure_duration, config.recovery_duration);
     let (mut links, mut checked_at) = (Links::default(), Instant::now());
-    let mut next = checked_at + config.interval;
+    let (mut next, mut slow_until) = (checked_at + config.interval, checked_at);
     loop {
         sleep_until(next).await;
         next = Instant::now() + config.interval;
@@ -50,6 +50,13 @@ async fn run_checks(cluster: Cluster) {
         let elapsed = checked_at.elapsed().min(config.interval + config.timeout);
         checked_at = Instant::now();
         let tracked = tracker.record(elapsed, problems.is_empty());
+        if cluster.backend().log_write_latency() > config.max_disk_latency {
+            // The disks of the other voters may recover later.
+            slow_until = checked_at + config.recovery_duration;
+        }
+        if let Some(sharding) = cluster.backend().sharding() {
+            sharding.set_log_slow(tracked != Health::Healthy && checked_at < slow_until);
+        }
         let checked = if is_isolated {
             Health::Withdrawn
         } else {

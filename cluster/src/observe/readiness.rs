@@ -27,8 +27,8 @@ impl Cluster {
     /// component that is still starting, and can make a linearizable read from each of its logs. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
-    /// entities, it needs a shard lease, and shards must have been assigned. If it uses PostgreSQL,
-    /// at least one of its databases must respond and accept writes. A node that is
+    /// entities, it needs a shard lease, and a running node must take their shards. If it uses
+    /// PostgreSQL, at least one of its databases must respond and accept writes. A node that is
     /// [impaired](crate#health-and-inspection) is not ready while another one is healthy.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{join, join_all, ready};
 use greenroom::StopReason;
+use greenroom::cluster::ClusterBuilder;
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, Leadership, ReplicatedLog};
 use greenroom::testkit::ClusterFault::{
@@ -334,6 +335,50 @@ fn problem_of_all_nodes_moves_nothing() {
 }
 
 #[test]
+fn slow_disks_of_all_voters_move_nothing_to_a_learner() {
+    let start = async |cluster: Cluster| {
+        let store = cluster.log("kv").await.expect("start the log");
+        let counters = counters(&cluster).await;
+        Member { counters, store }
+    };
+    let voters = [0, 1, 2].map(|node| (format!("n{node}"), format!("n{node}:7000")));
+    let configure = move |_, builder: ClusterBuilder| {
+        (builder.voters(voters.clone())).toml("sharding.shard_count = 12")
+    };
+    simulation(4, start)
+        .configure(configure)
+        .run(0..1, async |sim| {
+            eventually("the learner has shards", async || shards(sim, 3).await > 0).await;
+            sleep(3 * SECOND).await;
+            let before = assignment(sim).await;
+            let inject = (0..3).map(|node| sim.inject_for(SlowDisk(node, ms(250)), 6 * SECOND));
+            let scenario = async {
+                join_all(inject).await;
+                sleep(7 * SECOND).await;
+            };
+            Load::default().during(sim, scenario).await;
+            assert_eq!(assignment(sim).await, before);
+        });
+}
+
+#[test]
+fn nodes_without_shards_are_not_ready_while_no_other_takes_them() {
+    let weight = |node| format!("sharding.weight = {}", u32::from(node == 2));
+    let sim = simulation(3, async |cluster: Cluster| drop(counters(&cluster).await));
+    let sim = sim.configure(move |node, builder| builder.toml(&weight(node)));
+    sim.run(0..1, async |sim| {
+        let readiness = async || format!("{:?}", sim.cluster(0).await.readiness().await);
+        for fault in [Stop(2), Crash(2)] {
+            eventually("it is ready", async || readiness().await == "Ok(())").await;
+            sim.inject(fault.clone());
+            sleep(4 * SECOND).await;
+            assert_contains(&readiness().await, &["no running node takes the shards"]);
+            sim.heal(&fault);
+        }
+    });
+}
+
+#[test]
 fn node_whose_disk_keeps_relapsing_gets_its_shards_back_ever_later() {
     three_nodes().run(0..1, async |sim| {
         let member = sim.node(0).await;
@@ -364,13 +409,23 @@ fn clock_that_jumps_ahead_is_reported_and_fires_no_timer() {
         // One of the nodes is the coordinator.
         for node in 0..3 {
             sim.inject(ClockAhead(node, day));
-            sleep(2 * SECOND).await;
+            for _ in 0..100 {
+                let other = sim.cluster((node + 1) % 3).await;
+                assert_eq!(metric(&other, "greenroom_clock_offset_seconds").await, 0);
+                sleep(ms(5)).await;
+            }
+            sleep(SECOND).await;
             assert_eq!(total(sim).await, 0);
             for other in 0..3 {
                 let cluster = sim.cluster(other).await;
                 let offset = metric(&cluster, "greenroom_clock_offset_seconds");
                 assert_eq!(offset.await, if other == node { 86_399 } else { 0 });
             }
+            // It gets shards again while the lease of its previous run still counts.
+            sim.inject_for(Stop(node), Duration::ZERO).await;
+            wait_until_ready(sim, node).await;
+            wait_until_balanced(sim).await;
+            assert_eq!(total(sim).await, 0);
             sim.heal(&ClockAhead(node, day));
             sleep(SECOND).await;
         }

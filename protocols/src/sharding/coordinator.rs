@@ -1,14 +1,16 @@
 //! Runs the shard coordinator on the Raft leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::select;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
+use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::{
     Input, LeaseGrant, LeaseRenewal, Output, ShardCoordinator, ShardMap, ShardMapCommand,
     ShardMapError,
@@ -18,7 +20,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::routing::RoutingTable;
-use super::wall_clock::{Reports, to_millis};
+use super::wall_clock::Reports;
 use crate::actor_factory::once;
 use crate::host::{Driver, DriverMsg, Host, Retry, WarningLimiter};
 use crate::membership::MemberId;
@@ -67,8 +69,6 @@ struct CoordinatorHost {
     log: ReplicatedLog<ShardMap<MemberId>>,
     leadership: Leadership,
     pending_grants: BTreeMap<MemberId, Reply<Granted>>,
-    /// The number of nodes whose leases may still be valid.
-    node_count: usize,
     warnings: WarningLimiter<&'static str>,
 }
 
@@ -107,7 +107,6 @@ pub(super) async fn run_coordinator(
             log: log.clone(),
             leadership: leadership.clone(),
             pending_grants: BTreeMap::new(),
-            node_count: 0,
             warnings: WarningLimiter::default(),
         };
         let serve = async {
@@ -164,12 +163,23 @@ impl CoordinatorHost {
         Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))
     }
 
-    /// Returns the wall time on which most nodes agree, and warns if they do not.
-    fn cluster_time(&mut self, system: &System) -> Option<i64> {
+    /// Records the wall clock of `member`, and warns if most nodes do not agree on the time.
+    fn record_clock(
+        &mut self,
+        member: &MemberId,
+        wall_time: i64,
+        coordinator: &ShardCoordinator<MemberId>,
+    ) {
         let (config, mut reports) = (&self.routing.config, self.routing.reports.lock());
-        let (reports, limit) = (reports.as_mut()?, config.max_clock_offset);
-        let median = reports.median(self.node_count, limit, config.lease_duration);
-        if median.is_none()
+        let (Some(reports), limit) = (reports.as_mut(), config.max_clock_offset) else {
+            return;
+        };
+        reports.record(member.name(), wall_time);
+        // A node that has just restarted also has the lease of its previous run.
+        let names = || coordinator.live_nodes().map(MemberId::name);
+        let node_count = || names().collect::<BTreeSet<_>>().len();
+        if reports.update(node_count, limit, config.lease_duration)
+            && reports.time().is_none()
             && reports.spread() > limit
             && self.warnings.admit_key("clock").is_some()
         {
@@ -179,7 +189,6 @@ impl CoordinatorHost {
                  early or late; synchronize the clocks"
             );
         }
-        Some(to_millis(system.wall_time()).saturating_add(median?))
     }
 
     /// Proposes `command`, and passes `committed` to the state machine once it has been applied.
@@ -229,11 +238,11 @@ impl Host for CoordinatorHost {
         &mut self,
         message: CoordinatorMsg,
         coordinator: &ShardCoordinator<MemberId>,
-        ctx: &mut Context<Driver<Self>>,
+        _: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input<MemberId>>, Failure> {
         match message {
             CoordinatorMsg::RenewLease(request) => {
-                let (member, renewal) = (request.member, request.renewal);
+                let (member, mut renewal) = (request.member, request.renewal);
                 if !coordinator.accepts(&renewal) {
                     if self.warnings.admit_key("renewal").is_some() {
                         tracing::error!(
@@ -250,9 +259,9 @@ impl Host for CoordinatorHost {
                 if !is_known && coordinator.nodes().count() > Node::MAX_PEERS {
                     return Ok(None);
                 }
-                if let Some(reports) = &mut *self.routing.reports.lock() {
-                    let own = to_millis(ctx.system().wall_time());
-                    reports.record(member.name(), request.wall_time.saturating_sub(own));
+                self.record_clock(&member, request.wall_time, coordinator);
+                if self.routing.is_log_slow.load(Ordering::Relaxed) {
+                    renewal.health = renewal.health.min(Health::Suspect);
                 }
                 self.pending_grants.insert(member.clone(), request.reply);
                 Ok(Some(Input::RenewLease(member, renewal)))
@@ -261,10 +270,6 @@ impl Host for CoordinatorHost {
             // from the shard map in the log.
             CoordinatorMsg::ProposeFailed(error) => Err(error.into()),
         }
-    }
-
-    fn before_outputs(&mut self, coordinator: &ShardCoordinator<MemberId>) {
-        self.node_count = coordinator.node_count();
     }
 
     async fn handle_output(
@@ -283,7 +288,8 @@ impl Host for CoordinatorHost {
                 // Only a leader with a valid leader lease may grant shard leases.
                 let is_leader = self.leadership.epoch().is_some();
                 if let Some(reply) = reply.filter(|_| is_leader) {
-                    reply.send((grant, self.cluster_time(&ctx.system())));
+                    let time = self.routing.reports.lock().as_ref().and_then(Reports::time);
+                    reply.send((grant, time));
                 }
             }
         }

@@ -32,6 +32,22 @@ impl Sharding {
         let _ = self.region.tell(input).timeout(Duration::MAX).await;
     }
 
+    /// Sets whether this node's replica of the shard map has a slow disk. While it has, and the
+    /// coordinator runs here, no node counts as healthy. A `Cluster` calls this.
+    ///
+    /// The leadership moves if any voter is healthy. Otherwise every node waits for slow disks,
+    /// and all shards would move to a learner only because it writes too little to notice.
+    pub fn set_log_slow(&self, is_slow: bool) {
+        self.routing.is_log_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    /// Returns whether no running node could take the shards of `entity_type`, as of this node's
+    /// last renewal. Their [owners](Self::owners) have then left, or are leaving.
+    #[must_use]
+    pub fn is_unhosted(&self, entity_type: &str) -> bool {
+        self.routing.region.lock().is_unhosted(entity_type)
+    }
+
     /// Returns whether the coordinator knew a healthy node at this node's last renewal.
     #[must_use]
     pub fn has_healthy_node(&self) -> bool {

@@ -44,6 +44,8 @@ pub(super) struct RoutingTable {
     pub(super) is_clock_skewed: AtomicBool,
     /// Whether the node's shards move without waiting long for their entities.
     pub(super) is_impaired: AtomicBool,
+    /// See [`Sharding::set_log_slow`](super::Sharding::set_log_slow).
+    pub(super) is_log_slow: AtomicBool,
     /// The router of each entity type that this node has started. Weak, because the leases of the
     /// entities refer to this table.
     routers: Mutex<BTreeMap<String, Weak<dyn ShardRouter>>>,
@@ -69,6 +71,7 @@ impl RoutingTable {
             cluster_time: Mutex::default(),
             is_clock_skewed: AtomicBool::new(false),
             is_impaired: AtomicBool::new(false),
+            is_log_slow: AtomicBool::new(false),
             routers: Mutex::default(),
         }
     }

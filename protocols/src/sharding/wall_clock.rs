@@ -2,8 +2,8 @@
 //!
 //! # Design
 //!
-//! The coordinator keeps the offset of each node's clock from its own. Each grant has the median
-//! time, if most nodes agree on it. A node then continues that time with its monotonic clock, so it
+//! The coordinator continues the wall time of each node with its own monotonic clock. Each grant
+//! has the median time, if most nodes agree on it. A node continues that in the same way, so it
 //! notices a step of its wall clock at the first reading, before a timer can fire.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ fn millis(duration: Duration) -> i64 {
 #[derive(Debug)]
 pub(super) struct Reports {
     started_at: Instant,
-    /// The time of each node's last renewal, and how far its clock was ahead, in milliseconds.
+    /// The time of each node's last renewal, and what its wall clock implies for `started_at`.
     nodes: BTreeMap<String, (Instant, i64)>,
     median: Option<(Instant, Option<i64>)>,
 }
@@ -44,8 +44,11 @@ impl Reports {
         }
     }
 
-    pub(super) fn record(&mut self, node: &str, offset: i64) {
-        self.nodes.insert(node.to_owned(), (Instant::now(), offset));
+    pub(super) fn record(&mut self, node: &str, wall_time: i64) {
+        let origin = wall_time.saturating_sub(millis(self.started_at.elapsed()));
+        let previous = self.nodes.insert(node.to_owned(), (Instant::now(), origin));
+        // The first grant of a node may already give it shards with timers.
+        (self.median).take_if(|(_, median)| median.is_none() && previous.is_none());
     }
 
     /// Returns for how long the coordinator has had no renewal from `node`.
@@ -54,26 +57,32 @@ impl Reports {
         report.map_or(self.started_at, |(at, _)| *at).elapsed()
     }
 
-    /// Returns the median offset, if most of `node_count` nodes are within `limit` of it. Forgets
-    /// the nodes that have been silent for a `lease`.
-    pub(super) fn median(
+    /// Returns the median time, as of the last [`update`](Self::update).
+    pub(super) fn time(&self) -> Option<i64> {
+        let elapsed = millis(self.started_at.elapsed());
+        Some(self.median?.1?.saturating_add(elapsed))
+    }
+
+    /// Finds the median, if most of `node_count` nodes are within `limit` of it. Forgets the nodes
+    /// that have been silent for a `lease`. Returns `false` if the last result is still recent.
+    pub(super) fn update(
         &mut self,
-        node_count: usize,
+        node_count: impl FnOnce() -> usize,
         limit: Duration,
         lease: Duration,
-    ) -> Option<i64> {
-        if let Some((_, median)) = self.median.filter(|it| it.0.elapsed() < MEDIAN_LIFETIME) {
-            return median;
+    ) -> bool {
+        if (self.median).is_some_and(|(at, _)| at.elapsed() < MEDIAN_LIFETIME) {
+            return false;
         }
         self.nodes.retain(|_, (at, _)| at.elapsed() < lease);
         let mut offsets: Vec<_> = self.nodes.values().map(|(_, offset)| *offset).collect();
         offsets.sort_unstable();
         let median = offsets.get(offsets.len() / 2).copied().filter(|median| {
             let agrees = |it: &&i64| u128::from(it.abs_diff(*median)) <= limit.as_millis();
-            offsets.iter().filter(agrees).count() * 2 > node_count.max(offsets.len())
+            offsets.iter().filter(agrees).count() * 2 > node_count().max(offsets.len())
         });
         self.median = Some((Instant::now(), median));
-        median
+        true
     }
 
     /// Returns the difference between the earliest and the latest clock.
@@ -108,10 +117,10 @@ impl ClusterTime {
 mod tests {
     use super::*;
 
-    #[test]
-    fn median_needs_a_majority_of_all_nodes() {
+    #[tokio::test(start_paused = true)]
+    async fn median_needs_a_majority_of_all_nodes() {
         for (offsets, node_count, expected) in [
-            (&[0, 10, 9_000][..], 3, Some(10)),
+            (&[0, 9_000, 10][..], 3, Some(10)),
             (&[0, -9_000, -9_010], 3, Some(-9_000)),
             (&[0, 9_000], 2, None),
             (&[0], 3, None),
@@ -120,8 +129,9 @@ mod tests {
             let (mut reports, second) = (Reports::new(), Duration::from_secs(1));
             for (node, offset) in offsets.iter().enumerate() {
                 reports.record(&node.to_string(), *offset);
+                reports.update(|| node_count, second, 60 * second);
             }
-            assert_eq!(reports.median(node_count, second, 60 * second), expected);
+            assert_eq!(reports.time(), expected);
         }
     }
 }

@@ -216,10 +216,9 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         &self.config
     }
 
-    /// Returns the number of nodes whose leases may still be valid, from any coordinator.
-    #[must_use]
-    pub fn node_count(&self) -> usize {
-        self.nodes.len()
+    /// Returns the nodes whose leases may still be valid, from any coordinator.
+    pub fn live_nodes(&self) -> impl Iterator<Item = &N> {
+        self.nodes.keys()
     }
 
     /// Returns the nodes that hold a lease from this coordinator, with their weights.

@@ -155,6 +155,12 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.owners.keys().map(String::as_str)
     }
 
+    /// Returns whether no node could take the shards of `entity_type`, as of the latest grant.
+    #[must_use]
+    pub fn is_unhosted(&self, entity_type: &str) -> bool {
+        self.unhosted_types.contains(entity_type)
+    }
+
     /// Returns `true` if the node need not wait for a handoff before leaving: no node can take any
     /// shard that the map still gives it, released or not, or its lease has expired.
     #[must_use]
