@@ -15,6 +15,9 @@ use super::state_machine::StateMachine;
 /// milliseconds, and the node is no worse off than in a crash if it goes on without them.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long the node then stays for the election, which may need its vote.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The time between two checks that the successor is still there, which no event announces.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -38,8 +41,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Makes this node [withdrawn](Health::Withdrawn) for good. If it is the leader and another
     /// node can take over, this stops its singletons gracefully and waits until it has handed over,
-    /// for up to 10 s each. The replica keeps running. A system shutdown does this before it stops
-    /// any actor.
+    /// for up to 10 s each, and up to 3 s more until another node is elected. The replica keeps
+    /// running. A system shutdown does this before it stops any actor.
     ///
     /// # Cancel safety
     ///
@@ -52,7 +55,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
 async fn resign(log: &dyn AnyBackend) {
     let lease = log.lease();
     let must_hand_over = async || lease.is_elected() && log.has_successor().await;
-    if timeout(STEP_TIMEOUT, must_hand_over()).await == Ok(true) {
+    let had_successor = timeout(STEP_TIMEOUT, must_hand_over()).await == Ok(true);
+    if had_successor {
         _ = timeout(STEP_TIMEOUT, lease.stop_singletons()).await;
     }
     lease.resign();
@@ -69,6 +73,16 @@ async fn resign(log: &dyn AnyBackend) {
     if timeout(STEP_TIMEOUT, hand_over).await.is_err() {
         tracing::warn!(?log, "no other node has taken over the leadership");
     }
+    let election = async {
+        loop {
+            let changed = log.changed();
+            if !had_successor || !matches!(log.leader().await, Ok(None)) {
+                return;
+            }
+            _ = timeout(CHECK_INTERVAL, changed).await;
+        }
+    };
+    _ = timeout(ELECTION_TIMEOUT, election).await;
 }
 
 pub(super) fn resign_on_shutdown(system: &System, log: &Arc<dyn AnyBackend>) {
