@@ -220,16 +220,24 @@ async fn nodes_survive_a_wrong_clock_and_a_lack_of_file_descriptors() {
 async fn idle_connections_do_not_hold_up_the_admin_api() {
     let mut rig = Rig::new(1, 1);
     rig.start(&["n1"]).await;
-    let mut idle = Vec::new();
-    for _ in 0..200 {
-        idle.push(TcpStream::connect(rig.nodes["n1"].admin).await.unwrap());
+    // With the second limit, the descriptors run out before the node has its 64 connections.
+    let used = std::fs::read_dir(format!("/proc/{}/fd", rig.pid("n1").as_raw_nonzero()));
+    let used = used.unwrap().count() as u64;
+    for limit in [used + 500, used + 20] {
+        let (current, maximum) = (Some(limit), Some(limit));
+        let limit = Rlimit { current, maximum };
+        prlimit(Some(rig.pid("n1")), Resource::Nofile, limit).unwrap();
+        let mut idle = Vec::new();
+        for _ in 0..200 {
+            idle.push(TcpStream::connect(rig.nodes["n1"].admin).await.unwrap());
+        }
+        rig.cli("n1").ok("status").await;
+        // Otherwise, the request would have waited until all of them had timed out.
+        let mut buffer = [0];
+        let newest = timeout(Duration::from_millis(50), idle[199].read(&mut buffer)).await;
+        assert!(newest.is_err(), "{newest:?}");
+        assert_eq!(idle[0].read(&mut buffer).await.unwrap(), 0);
     }
-    rig.cli("n1").ok("status").await;
-    // Otherwise, the request would have waited until all of them had timed out.
-    let mut buffer = [0];
-    let newest = timeout(Duration::from_millis(50), idle[199].read(&mut buffer)).await;
-    assert!(newest.is_err(), "{newest:?}");
-    assert_eq!(idle[0].read(&mut buffer).await.unwrap(), 0);
 }
 
 /// Restarts n3 with TLS, expects its refusal with `remedy`, and starts it again as it was.

@@ -125,6 +125,9 @@ impl Server {
             let (stream, client) = match self.listener.accept().await {
                 Ok(connection) => connection,
                 Err(error) => {
+                    if connections.free_descriptor().await {
+                        continue;
+                    }
                     if warnings.admit().is_some() {
                         tracing::warn!(%error, "admin API failed to accept a connection");
                     }
@@ -178,14 +181,32 @@ impl Connections {
     }
 
     async fn make_room(&mut self) {
+        self.forget_finished().await;
+        if self.tasks.len() >= MAX_CONNECTIONS {
+            self.close_oldest().await;
+        }
+    }
+
+    /// Frees a descriptor if it can. The newest connection may be about to send the token.
+    async fn free_descriptor(&mut self) -> bool {
+        self.forget_finished().await;
+        let can_close = self.anonymous.len() > 1;
+        if can_close {
+            self.close_oldest().await;
+        }
+        can_close
+    }
+
+    async fn forget_finished(&mut self) {
         // A burst of connections must not replace a request that has arrived but was not read yet.
         tokio::task::yield_now().await;
         while self.tasks.try_join_next().is_some() {}
         (self.anonymous)
             .retain(|(it, task)| !it.has_token.load(Ordering::Relaxed) && !task.is_finished());
-        if self.tasks.len() < MAX_CONNECTIONS {
-            return;
-        }
+    }
+
+    /// Closes the oldest connection without the token, or else waits until any has ended.
+    async fn close_oldest(&mut self) {
         if let Some((caller, task)) = self.anonymous.pop_front() {
             task.abort();
             if self.warnings.admit().is_some() {
