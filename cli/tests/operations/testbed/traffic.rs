@@ -73,18 +73,30 @@ impl Traffic {
         self.balancer.is_stopped.store(true, SeqCst);
         let requests = self.task.await.expect("no panic");
         let mut values = vec![BTreeSet::new(); COUNTERS as usize];
+        let mut repeated = Vec::new();
         for Request { number, result, .. } in &requests {
             let (counter, key) = (number % COUNTERS, number.to_string());
             let value = match result {
                 Ok(value) => *value,
-                Err(_) => rig.increment("n1", &format!("c{counter}"), &key).await,
+                Err(error) => {
+                    let value = rig.increment("n1", &format!("c{counter}"), &key).await;
+                    repeated.push(format!(
+                        "request {number} ({error}) made c{counter} {value}"
+                    ));
+                    value
+                }
             };
             let is_new = values[counter as usize].insert(value);
             assert!(is_new, "two requests made c{counter} {value}");
         }
         for (counter, values) in values.iter().enumerate() {
             let next = rig.increment("n2", &format!("c{counter}"), "last").await;
-            assert_eq!(next, values.len() as u64 + 1, "the value of c{counter}");
+            let extra: Vec<_> = (1..next).filter(|it| !values.contains(it)).collect();
+            assert_eq!(
+                next,
+                values.len() as u64 + 1,
+                "no request made c{counter} {extra:?}; repeated: {repeated:#?}"
+            );
         }
         requests
     }
