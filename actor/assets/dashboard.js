@@ -23,12 +23,21 @@ function element(tag, properties, ...children) {
 const good = text => element('span', { className: 'good' }, `✓ ${text}`);
 const bad = text => element('span', { className: 'bad' }, `✗ ${text}`);
 
-/** Sets the children of the element `id`. Unchanged ones stay, which preserves a text selection. */
-function show(id, ...children) {
-  const next = $(id).cloneNode();
-  next.append(...children);
-  if (!next.isEqualNode($(id))) $(id).replaceChildren(...next.childNodes);
+/** Gives `parent` the children of `model`. It replaces only the nodes that differ, so that a counter
+ * that changes does not take the focus, a click or a text selection from the rest of its table. */
+function update(parent, model) {
+  const children = [...model.childNodes];
+  children.forEach((child, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(child);
+    else if (old.cloneNode().isEqualNode(child.cloneNode())) update(old, child);
+    else old.replaceWith(child);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
 }
+
+/** Sets the children of the element `id`. */
+const show = (id, ...children) => update($(id), element('div', {}, ...children));
 
 /** Fills the table `id`. The style sheet hides the section of a table without rows. */
 function table(id, headings, rows) {
@@ -98,7 +107,7 @@ function renderActors({ system, actors, count, cycles, dead_letters }) {
 const clock = ms => new Date(ms).toISOString().replace('T', ' ');
 const sagaState = state => ['stuck', 'suspended', 'retrying', 'compensating', 'compensated'].includes(state) ? bad(state) : state;
 
-/** Returns a button that fills the inputs of `form` and submits it. `show` compares the attribute. */
+/** Returns a button that fills the inputs of `form` and submits it. `update` compares the attribute. */
 function link(text, form, values) {
   const button = element('button', { type: 'button', className: 'link' }, text);
   button.dataset.select = JSON.stringify([form, values]);

@@ -57,7 +57,8 @@ async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
 
 /// Waits until an element that matches `selector` contains `text`.
 async fn wait_for_text(browser: &WebDriver, selector: &str, text: &str) -> WebDriverResult<()> {
-    let query = browser.query(By::Css(selector));
+    // The page can remove an element between the search for it and the read of its text.
+    let query = browser.query(By::Css(selector)).ignore_errors(true);
     let query = query.wait(WAIT_TIMEOUT, Duration::from_millis(200));
     query.with_text(text.match_partial()).first().await?;
     Ok(())

@@ -255,6 +255,12 @@ async fn check_system(browser: &WebDriver) -> TestResult {
         rate.with_text(|text: &str| text.parse().is_ok_and(|rate: u32| rate > 0))
             .first()
             .await?;
+        // An element that the page replaced would lose the focus, and could not be read here.
+        let handled = browser.find(By::Css(cell(5, 5))).await?;
+        let before = handled.text().await?;
+        let wait = handled.wait_until().ignore_errors(false);
+        let wait = wait.wait(super::WAIT_TIMEOUT, Duration::from_millis(200));
+        wait.lacks_text(before).await?;
         screenshot(browser, "system.png").await?;
         assert_high_contrast(browser).await
     };
