@@ -208,9 +208,8 @@ impl ReplicaHost {
         ctx: &mut ReplicaContext,
     ) -> ActorResult {
         let to = message.to.node.clone();
-        // Raft tolerates message loss and retransmits.
-        let _ = self.send(&to, ReplicaRpc::Raft(Opaque(Box::new(message))), ctx)?;
-        Ok(())
+        (self.peers).send_or_hold(&to, ReplicaRpc::Raft(Opaque(Box::new(message))));
+        self.spawn_resolves(ctx)
     }
 
     /// Starts a lookup for each initial member that is not yet resolved.

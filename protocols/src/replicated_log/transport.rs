@@ -6,7 +6,7 @@
 //! in their journals. A replica that finds most of its peers in a different group halts before it
 //! can become the leader of a separate log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -149,6 +149,10 @@ impl Resolution {
 /// The delay after a failed lookup before the next attempt.
 const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// How many Raft messages wait for the lookup of one peer. Heartbeats fill this only after Raft has
+/// retransmitted the entries before them.
+const MAX_HELD: usize = 16;
+
 /// The connections to the other replicas, and the state of their lookups.
 pub(super) struct Peers {
     resolver: Resolver,
@@ -161,6 +165,8 @@ pub(super) struct Peers {
     channels: BTreeMap<NodeName, Option<PeerChannels>>,
     /// The peers whose lookups are scheduled but not started.
     unresolved: Vec<NodeName>,
+    /// The latest Raft messages for each peer whose lookup is in progress.
+    held: BTreeMap<NodeName, VecDeque<ReplicaRpc>>,
 }
 
 impl Peers {
@@ -172,6 +178,7 @@ impl Peers {
             group_mismatches: BTreeSet::new(),
             channels: BTreeMap::new(),
             unresolved: Vec::new(),
+            held: BTreeMap::new(),
         }
     }
 
@@ -198,6 +205,20 @@ impl Peers {
         };
         self.schedule_resolve(to);
         Err(Some(rpc))
+    }
+
+    /// Sends a Raft message, after the lookup of the peer if it needs one. Raft repairs a loss
+    /// only after a timeout, and a new leader's first message to a restarted peer needs a lookup.
+    pub(super) fn send_or_hold(&mut self, to: &NodeName, rpc: ReplicaRpc) {
+        if let Err(Some(rpc)) = self.send(to, rpc)
+            && matches!(self.channels.get(to), Some(None))
+        {
+            let held = self.held.entry(to.clone()).or_default();
+            if held.len() == MAX_HELD {
+                held.pop_front();
+            }
+            held.push_back(rpc);
+        }
     }
 
     /// Schedules a lookup of `name`, unless its channels are open or a lookup is in progress.
@@ -253,8 +274,12 @@ impl Peers {
     pub(super) fn on_resolved(&mut self, name: NodeName, resolution: Resolution) {
         self.group_mismatches.remove(&name);
         self.channels.remove(&name);
+        let held = self.held.remove(&name).unwrap_or_default();
         match resolution {
-            Resolution::Resolved(channels) => drop(self.channels.insert(name, Some(channels))),
+            Resolution::Resolved(channels) => {
+                self.channels.insert(name.clone(), Some(channels));
+                held.into_iter().for_each(|rpc| drop(self.send(&name, rpc)));
+            }
             Resolution::Unreachable => {}
             Resolution::GroupMismatch => drop(self.group_mismatches.insert(name)),
         }
