@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -335,6 +335,12 @@ impl System {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.environment().name
+    }
+
+    /// Returns the default [`stop_grace`](SystemBuilder::stop_grace) of the system's actors.
+    #[must_use]
+    pub fn stop_grace(&self) -> Duration {
+        self.environment().stop_grace
     }
 
     /// Subscribes to dead letters, which are messages that were not handled.

@@ -55,7 +55,7 @@ const SUCCESSOR: &str = "greenroom/successor";
 /// a Lease whose holder was removed by someone else, and may still be running.
 const RELEASED_SECONDS: i32 = 1;
 
-/// How long the singletons, a request in flight and the release can each delay a shutdown.
+/// How long a request in flight and the release can each delay a shutdown.
 const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What this node knows about the election.
@@ -116,10 +116,10 @@ pub(super) fn start(
     let (resigned, lease) = (Arc::new(Notify::new()), Arc::clone(&status.lease));
     let campaign = candidate.run(local.system.clone(), Arc::clone(&resigned));
     let resign = async move || {
-        _ = timeout(MAX_REQUEST_TIMEOUT, lease.stop_singletons()).await;
+        lease.stop_singletons().await;
         resigned.notify_one();
     };
-    let limit = MAX_REQUEST_TIMEOUT * 2;
+    let limit = (local.system.stop_grace()).saturating_add(MAX_REQUEST_TIMEOUT);
     (local.system).on_shutdown(ShutdownPhase::Announce, "leadership", limit, resign);
     local
         .tasks

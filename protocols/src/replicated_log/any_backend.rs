@@ -49,6 +49,11 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
         Box::pin(ready(false))
     }
 
+    /// Returns the longest time until an election starts. The default is etcd's shortest TTL.
+    fn election_timeout(&self) -> Duration {
+        Duration::from_secs(2)
+    }
+
     fn change_membership(
         &self,
         members: BTreeMap<NodeName, MemberKind>,

@@ -493,6 +493,7 @@ impl ReplicaOptions {
             lease,
             halted,
             changed,
+            election_timeout: self.config.election_timeout_max,
         })
     }
 }

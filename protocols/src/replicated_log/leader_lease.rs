@@ -11,7 +11,7 @@ use greenroom_protocols_core::{Epoch, Fenced, Health};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// A handle to one term of this node's leadership. While its lease is valid, no other node can be
 /// the leader.
@@ -51,6 +51,8 @@ struct State {
     has_resigned: bool,
     /// The number of singletons that run on this node.
     singletons: usize,
+    /// The longest time that one of them may take to stop.
+    stop_grace: Duration,
     /// Whether they must stop, because the node is about to resign.
     must_stop_singletons: bool,
 }
@@ -183,14 +185,16 @@ impl LeaderLease {
     }
 
     /// Returns `None` if no singleton may start any more.
-    pub(super) fn start_singleton(&self) -> Option<RunningSingleton<'_>> {
+    pub(super) fn start_singleton(&self, stop_grace: Duration) -> Option<RunningSingleton<'_>> {
         let mut state = self.state.lock();
+        state.stop_grace = state.stop_grace.max(stop_grace);
         state.singletons += usize::from(!state.must_stop_singletons);
         (!state.must_stop_singletons).then(|| RunningSingleton(self))
     }
 
-    /// Stops this node's singletons gracefully and for good, and waits until they have stopped. An
-    /// election calls this before it gives up the leadership in a shutdown.
+    /// Stops this node's singletons gracefully and for good, and waits until they have stopped, for
+    /// up to their system's [`stop_grace`](greenroom::System::stop_grace). An election calls this
+    /// in a shutdown, before it gives up the leadership, which kills those that are left.
     ///
     /// # Cancel safety
     ///
@@ -198,7 +202,15 @@ impl LeaderLease {
     pub async fn stop_singletons(&self) {
         self.state.lock().must_stop_singletons = true;
         self.changed.notify_waiters();
-        self.wait_for(|state| state.singletons == 0).await;
+        let stop_grace = self.state.lock().stop_grace;
+        let stopped = self.wait_for(|state| state.singletons == 0);
+        if timeout(stop_grace, stopped).await.is_err() {
+            tracing::warn!(
+                ?stop_grace,
+                "a singleton has not stopped in time, and is killed; raise \
+                 `SystemBuilder::stop_grace` if it needs longer"
+            );
+        }
     }
 
     pub(super) async fn singletons_must_stop(&self) {

@@ -76,7 +76,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// started again after 1 s. Call this on every node. It returns when the replica stops.
     ///
     /// A node that [resigns](Self::resign), as it does in a shutdown, first stops the actor
-    /// gracefully.
+    /// gracefully, for up to the system's [`stop_grace`](System::stop_grace).
     ///
     /// To be discoverable, the actor should register with the
     /// [receptionist](greenroom::System::receptionist) when it starts. Protect its external effects
@@ -201,7 +201,7 @@ impl LeaderElection {
     ) -> Result<(), SpawnError> {
         const RESTART_DELAY: Duration = Duration::from_secs(1);
         while let Ok(leadership) = self.wait_for_leadership().await {
-            let Some(_running) = self.lease.start_singleton() else {
+            let Some(_running) = self.lease.start_singleton(system.stop_grace()) else {
                 break;
             };
             let (factory, current) = (factory.clone(), leadership.clone());

@@ -40,6 +40,7 @@ pub struct RaftHandle {
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
     pub(super) changed: Arc<Notify>,
+    pub(super) election_timeout: Duration,
 }
 
 /// The Raft state of one replica.
@@ -242,6 +243,10 @@ impl AnyBackend for RaftHandle {
 
     fn health_changed(&self) {
         _ = (self.driver).try_tell(DriverMsg::Host(ReplicaMsg::HealthChanged));
+    }
+
+    fn election_timeout(&self) -> Duration {
+        self.election_timeout
     }
 
     fn has_successor(&self) -> BoxFuture<'_, bool> {

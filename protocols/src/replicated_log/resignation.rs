@@ -11,12 +11,9 @@ use super::any_backend::AnyBackend;
 use super::handle::ReplicatedLog;
 use super::state_machine::StateMachine;
 
-/// How long a resignation waits for the singletons, and then for the successor. Both usually take
-/// milliseconds, and the node is no worse off than in a crash if it goes on without them.
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How long the node then stays for the election, which may need its vote.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How many election timeouts each step of a resignation may take. They usually take milliseconds,
+/// and the node is no worse off than in a crash if it goes on without one.
+const TIMEOUTS_PER_STEP: u32 = 5;
 
 /// The time between two checks that the successor is still there, which no event announces.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,9 +37,10 @@ impl<A: StateMachine> ReplicatedLog<A> {
     }
 
     /// Makes this node [withdrawn](Health::Withdrawn) for good. If it is the leader and another
-    /// node can take over, this stops its singletons gracefully and waits until it has handed over,
-    /// for up to 10 s each, and up to 3 s more until another node is elected. The replica keeps
-    /// running. A system shutdown does this before it stops any actor.
+    /// node can take over, this stops its singletons gracefully, hands over, and waits until
+    /// another node is elected. The singletons get the system's [`stop_grace`](System::stop_grace),
+    /// and each other step five election timeouts. The replica keeps running. A system shutdown
+    /// does this before it stops any actor.
     ///
     /// # Cancel safety
     ///
@@ -53,49 +51,47 @@ impl<A: StateMachine> ReplicatedLog<A> {
 }
 
 async fn resign(log: &dyn AnyBackend) {
-    let lease = log.lease();
+    let (lease, limit) = (log.lease(), step_timeout(log));
     let must_hand_over = async || lease.is_elected() && log.has_successor().await;
-    let had_successor = timeout(STEP_TIMEOUT, must_hand_over()).await == Ok(true);
+    let had_successor = timeout(limit, must_hand_over()).await == Ok(true);
     if had_successor {
-        _ = timeout(STEP_TIMEOUT, lease.stop_singletons()).await;
+        lease.stop_singletons().await;
     }
     lease.resign();
     log.health_changed();
-    let hand_over = async {
-        loop {
-            let changed = lease.changed();
-            if !must_hand_over().await {
-                return;
-            }
-            _ = timeout(CHECK_INTERVAL, changed).await;
-        }
-    };
-    if timeout(STEP_TIMEOUT, hand_over).await.is_err() {
+    let hand_over = wait_while(|| lease.changed(), must_hand_over);
+    if timeout(limit, hand_over).await.is_err() {
         tracing::warn!(?log, "no other node has taken over the leadership");
     }
-    let election = async {
-        loop {
-            let changed = log.changed();
-            if !had_successor || !matches!(log.leader().await, Ok(None)) {
-                return;
-            }
-            _ = timeout(CHECK_INTERVAL, changed).await;
+    // The election may need this node's vote.
+    let is_vacant = async || had_successor && matches!(log.leader().await, Ok(None));
+    _ = timeout(limit, wait_while(|| log.changed(), is_vacant)).await;
+}
+
+fn step_timeout(log: &dyn AnyBackend) -> Duration {
+    log.election_timeout().saturating_mul(TIMEOUTS_PER_STEP)
+}
+
+async fn wait_while<C: Future, F: Future<Output = bool>>(
+    changed: impl Fn() -> C,
+    condition: impl Fn() -> F,
+) {
+    loop {
+        let changed = changed();
+        if !condition().await {
+            return;
         }
-    };
-    _ = timeout(ELECTION_TIMEOUT, election).await;
+        _ = timeout(CHECK_INTERVAL, changed).await;
+    }
 }
 
 pub(super) fn resign_on_shutdown(system: &System, log: &Arc<dyn AnyBackend>) {
+    let limit = (step_timeout(&**log).saturating_mul(4)).saturating_add(system.stop_grace());
     let log = Arc::downgrade(log);
     let hook = async move || {
         if let Some(log) = log.upgrade() {
             resign(&*log).await;
         }
     };
-    system.on_shutdown(
-        ShutdownPhase::Announce,
-        "leadership",
-        4 * STEP_TIMEOUT,
-        hook,
-    );
+    system.on_shutdown(ShutdownPhase::Announce, "leadership", limit, hook);
 }

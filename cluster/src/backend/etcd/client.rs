@@ -57,6 +57,10 @@ impl Client {
         })
     }
 
+    pub(super) const fn lease_ttl(&self) -> Duration {
+        self.config.lease_ttl
+    }
+
     pub(super) fn key(&self, name: impl fmt::Display) -> String {
         format!("{}{name}", self.prefix)
     }

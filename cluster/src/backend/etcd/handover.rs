@@ -4,8 +4,6 @@
 //! that is not well reads the best of the others. If it yields to that, it deletes its leader key,
 //! and takes no vacant one.
 
-use std::time::Duration;
-
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, SortOrder, SortTarget, Txn, TxnOp};
 use futures::future::try_join_all;
 use greenroom_protocols::Health;
@@ -21,9 +19,6 @@ const VALUES: [(Health, &str); 4] = [
     (Health::Suspect, "2 suspect"),
     (Health::Healthy, "3 healthy"),
 ];
-
-/// How long the read of the candidates may take. It is half of the shortest TTL of a lease.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A leader key and its revision, which is 0 if it does not exist.
 pub(super) type LeaderKey = (String, i64);
@@ -41,7 +36,8 @@ impl Candidate {
         let (prefix, options) = (self.prefix(), GetOptions::new().with_prefix().with_limit(2));
         let best = options.with_sort(SortTarget::Value, SortOrder::Descend);
         let txn = Txn::new().and_then([TxnOp::get(&*prefix, Some(best))]);
-        let best = self.client.txn(READ_TIMEOUT, txn).await?.next_range();
+        let limit = self.client.lease_ttl() / 2;
+        let best = self.client.txn(limit, txn).await?.next_range();
         let own = prefix + &self.node;
         let mut others = best.iter().filter(|it| it.key() != own.as_bytes());
         Ok(others.any(|other| {

@@ -374,6 +374,51 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
 }
 
 #[test]
+fn restarted_follower_gets_the_first_entries_of_a_new_leader_without_a_retransmission() {
+    run_cluster(1, async |cluster| {
+        let replicas = TestReplicas::<Registers>::start(cluster).await;
+        // The followers look each other up once per second, and the rounds miss that differently.
+        for round in 1..=4 {
+            let leader = replicas.wait_for_leader().await;
+            let [next, restarted] = [0, 1].map(|it| {
+                NODES
+                    .into_iter()
+                    .filter(|it| *it != leader)
+                    .nth(it)
+                    .unwrap()
+            });
+            replicas.system(restarted).shutdown().await.unwrap();
+            cluster.restart(restarted).await;
+            sleep(ms(600)).await;
+            let status = replicas.log(next).raft_handle().unwrap().status().await;
+            let old = replicas.log(leader);
+            let transfer = old
+                .raft_handle()
+                .unwrap()
+                .transfer_leader(status.unwrap().id);
+            transfer.await.unwrap();
+            replicas.log(next).wait_for_leadership().await.unwrap();
+            assert_eq!(old.propose(&Command::Add(1, 1)).await, Ok(round));
+            let log = replicas.log(restarted);
+            let read = timeout(ms(200), log.read(|state| state.value(1))).await;
+            assert_eq!(read, Ok(Ok(round)));
+        }
+    });
+}
+
+#[test]
+fn resignation_ends_once_another_node_leads() {
+    run_cluster(1, async |cluster| {
+        let replicas = TestReplicas::<Registers>::start(cluster).await;
+        let leader = replicas.wait_for_leader().await;
+        let log = replicas.log(leader);
+        log.resign().await;
+        let successor = log.leader().await.unwrap().expect("the election is over");
+        assert_ne!(successor.node, leader);
+    });
+}
+
+#[test]
 fn replicas_with_different_timeouts_keep_one_leader_with_a_lease() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Registers> = TestReplicas::default();
