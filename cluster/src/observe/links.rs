@@ -4,7 +4,7 @@
 //!
 //! Every node renews its shard lease several times per second. So a node knows whether it reaches
 //! the coordinator, and the coordinator knows who reaches it. A broken link between two other nodes
-//! shows only once their connection has timed out, and then one of them must give way.
+//! shows in messages that are not acknowledged, and then one of them must give way.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Links {
     /// Returns why the node `own` should give up its shards, if it cannot reach another owner.
     pub(super) fn check_owners(&mut self, sharding: &Sharding, own: &str) -> Option<String> {
         let lease = sharding.granted_lease()?;
-        let mut owners = sharding.unreachable_owners();
+        let mut owners = sharding.unreachable_owners(lease / 4);
         owners.retain(|_| sharding.has_lease());
         self.unreachable.retain(|name, _| owners.contains(name));
         for name in owners {

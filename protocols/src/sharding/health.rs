@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use greenroom::System;
-use greenroom::remote::PeerState;
+use greenroom::remote::{Peer, PeerState};
 use greenroom_protocols_core::Health;
 use greenroom_protocols_core::sharding::RegionInput;
 
@@ -74,13 +74,17 @@ impl Sharding {
         Some(self.routing.reports.lock().as_ref()?.silence(node))
     }
 
-    /// Returns the names of the nodes that own shards, and to which this node has lost its
-    /// connection or cannot make one.
+    /// Returns the names of the nodes that own shards, and to which this node has no connection, or
+    /// which have [not acknowledged](Peer::unacknowledged_for) its messages for `patience`.
     #[must_use]
-    pub fn unreachable_owners(&self) -> Vec<String> {
+    pub fn unreachable_owners(&self, patience: Duration) -> Vec<String> {
+        let is_cut = |peer: &&Peer| match peer.state() {
+            PeerState::Connecting | PeerState::Disconnected => true,
+            PeerState::Connected => peer.unacknowledged_for() > patience,
+            _ => false,
+        };
         let peers = self.routing.node.peers();
-        let is_cut = |state| matches!(state, PeerState::Connecting | PeerState::Disconnected);
-        let cut = peers.iter().filter(|peer| is_cut(peer.state()));
+        let cut = peers.iter().filter(is_cut);
         let mut names: Vec<_> = cut.map(|peer| peer.name().to_owned()).collect();
         let region = self.routing.region.lock();
         names.retain(|name| region.has_owner(|owner| owner.name() == name));

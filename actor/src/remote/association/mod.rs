@@ -13,6 +13,7 @@ pub(super) mod outbound_asks;
 pub(super) mod ref_counting;
 pub(super) mod wire_reply;
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
@@ -75,6 +76,9 @@ pub(super) struct Association {
     commands: UnboundedSender<LinkCommand>,
     /// The peer process with which the session was last established.
     pub(super) peer_instance: Mutex<Option<Instance>>,
+    /// Since when the link has waited for an acknowledgment, in microseconds of the system's
+    /// uptime, or `u64::MAX`.
+    pub(super) waiting_since_micros: AtomicU64,
     pub(super) exports: Mutex<ExportTable>,
     pub(super) outbound_asks: OutboundAsks,
     pub(super) inbound_asks: InboundAsks,
@@ -103,6 +107,7 @@ impl Association {
             config,
             commands,
             peer_instance: Mutex::default(),
+            waiting_since_micros: AtomicU64::new(u64::MAX),
             exports: Mutex::new(ExportTable::new(seed)),
             outbound_asks: OutboundAsks::new(environment.random()),
             inbound_asks: InboundAsks::default(),

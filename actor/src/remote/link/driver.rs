@@ -4,6 +4,7 @@ use std::future::pending;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -144,6 +145,9 @@ impl Link {
             }
             self.update_backpressure();
             is_closed = self.process_and_coalesce(&directory).await;
+            let since = self.session.waiting_since();
+            let since = since.map_or(u64::MAX, |since| since.as_micros() as u64);
+            (self.association.waiting_since_micros).store(since, Ordering::Relaxed);
         }
     }
 

@@ -1,7 +1,9 @@
 //! [`Peer`]: a handle to another node.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
@@ -174,6 +176,22 @@ impl Peer {
     #[must_use]
     pub fn state(&self) -> PeerState {
         self.main.state.get()
+    }
+
+    /// Returns for how long messages have waited for the peer without it acknowledging any, or zero
+    /// if none waits. On a working connection, this stays below one round trip plus 20 ms, even if
+    /// the actors there are busy. So it shows a broken link long before the [state](Self::state).
+    ///
+    /// ```
+    /// # fn demo(peer: greenroom::remote::Peer) {
+    /// let is_stalled = peer.unacknowledged_for() > std::time::Duration::from_secs(1);
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn unacknowledged_for(&self) -> Duration {
+        let association = &self.main.association;
+        let since = association.waiting_since_micros.load(Ordering::Relaxed);
+        (association.environment.uptime()).saturating_sub(Duration::from_micros(since))
     }
 
     /// Waits for the peer's state to change and returns the new state. After the final state has

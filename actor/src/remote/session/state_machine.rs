@@ -52,6 +52,8 @@ pub(in crate::remote) struct Session<P> {
     pending: VecDeque<P>,
     /// The total size of the pending and unacknowledged packets.
     unacked_bytes: u64,
+    /// When the first of them was sent, or the peer last acknowledged a packet, whichever is later.
+    waiting_since: Duration,
     timers: Timers<Timer>,
     last_received_at: Duration,
     last_sent_at: Duration,
@@ -111,6 +113,7 @@ impl<P: SessionPacket> Session<P> {
             acks: AckTracker::default(),
             pending: VecDeque::new(),
             unacked_bytes: 0,
+            waiting_since: Duration::ZERO,
             timers,
             last_received_at: Duration::ZERO,
             last_sent_at: Duration::ZERO,
@@ -125,6 +128,11 @@ impl<P: SessionPacket> Session<P> {
     /// Returns the total size of the packets that the peer has not acknowledged, in bytes.
     pub(in crate::remote) const fn unacked_bytes(&self) -> u64 {
         self.unacked_bytes
+    }
+
+    /// Returns since when packets have waited without any being acknowledged, if there are some.
+    pub(in crate::remote) fn waiting_since(&self) -> Option<Duration> {
+        (self.unacked_bytes > 0).then_some(self.waiting_since)
     }
 
     /// Returns `true` if either side sent `Goodbye`. Acknowledged packets are then not lost.
@@ -153,6 +161,9 @@ impl<P: SessionPacket> Session<P> {
                 self.pending.push_back(packet);
             }
             _ => return self.fail_packet(packet, DeliveryOutcome::Unreachable),
+        }
+        if self.unacked_bytes == 0 {
+            self.waiting_since = now;
         }
         self.unacked_bytes += size;
     }
@@ -227,6 +238,9 @@ impl<P: SessionPacket> Session<P> {
             (Phase::Established, Frame::Ack(ack_seq)) => match self.acks.handle_ack(ack_seq) {
                 Ok(size) => {
                     self.unacked_bytes -= size;
+                    if size > 0 {
+                        self.waiting_since = now;
+                    }
                     if self.is_leaving && size > 0 {
                         // The peer is making progress, so extend the timeout.
                         self.timers
@@ -517,6 +531,7 @@ impl<P: SessionPacket> Session<P> {
     fn establish(&mut self, now: Duration) {
         self.phase = Phase::Established;
         self.dial_failures = 0;
+        self.waiting_since = now;
         self.idle = IdleState::active_at(now);
         self.timers.cancel(&Timer::HandshakeTimeout);
         self.timers.cancel(&Timer::PeerLost);
