@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use greenroom_sim::{FaultMix, FaultSampler};
 
+use super::nodes::Deployment;
+
 /// A fault that lasts until it is [healed](super::SimulatedCluster::heal). Nodes are numbered from
 /// 0. Any faults can overlap.
 ///
@@ -24,6 +26,9 @@ pub enum ClusterFault {
     /// The node restarts gracefully with its Raft timeouts and its shard lease multiplied by this
     /// factor, and again with its own when the fault is healed.
     LongerTimeouts(usize, u32),
+    /// These nodes restart gracefully with the [next release](super::Simulation::next_release), and
+    /// are rolled back when the fault is healed.
+    Upgrade(Vec<usize>),
     /// The node is paused, as by SIGSTOP. Its clocks keep running.
     Pause(usize),
     /// These nodes and the others cannot reach each other.
@@ -61,14 +66,14 @@ pub enum ClusterFault {
 
 impl ClusterFault {
     /// Returns a few faults of every kind.
-    pub(super) fn mix(nodes: usize, services: &[&'static str], within: Duration) -> FaultMix<Self> {
+    pub(super) fn mix(deployment: &Deployment, within: Duration) -> FaultMix<Self> {
         fn node(sampler: &mut FaultSampler) -> usize {
             sampler.node().index()
         }
         fn up_to(millis: i32, sampler: &mut FaultSampler) -> Duration {
             Duration::from_millis(sampler.integer(1..millis).unsigned_abs().into())
         }
-        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+        let nodes = u32::try_from(deployment.node_count).unwrap_or(u32::MAX);
         let between = move |fault: fn(usize, usize) -> Self| {
             move |sampler: &mut FaultSampler| {
                 let (first, step) = (node(sampler), sampler.integer(1..nodes.cast_signed()));
@@ -96,7 +101,10 @@ impl ClusterFault {
             .with(1, |sampler| Self::StoreUnreachable(node(sampler)))
             .with(1, |it| Self::ClockAhead(node(it), up_to(10_000, it)))
             .with(1, |it| Self::ClockBehind(node(it), up_to(10_000, it)));
-        for &name in services {
+        if deployment.next_release.is_some() {
+            mix = mix.with(2, |sampler| Self::Upgrade((0..=node(sampler)).collect()));
+        }
+        for name in deployment.services.iter().map(|it| it.name()) {
             mix = mix
                 .with(1, move |it| Self::ServiceSlow(name, up_to(5_000, it)))
                 .with(1, move |_| Self::ServiceDown(name))
@@ -117,7 +125,7 @@ impl ClusterFault {
             | Self::FullDisk(node)
             | Self::ClockAhead(node, _)
             | Self::ClockBehind(node, _) => vec![*node],
-            Self::Partition(nodes) => nodes.clone(),
+            Self::Partition(nodes) | Self::Upgrade(nodes) => nodes.clone(),
             Self::PartialPartition(a, b)
             | Self::OneWayPartition(a, b)
             | Self::ConnectionReset(a, b) => vec![*a, *b],
@@ -143,6 +151,14 @@ impl ClusterFault {
         }
     }
 
+    /// Returns the nodes that restart gracefully at the start and the end of the fault.
+    pub(super) fn restarted_nodes(&self) -> Vec<usize> {
+        match self {
+            Self::LongerTimeouts(..) | Self::Upgrade(_) => self.nodes(),
+            _ => vec![],
+        }
+    }
+
     pub(super) fn keeps_down(&self, node: usize) -> bool {
         matches!(*self, Self::Crash(target) | Self::Stop(target) if target == node)
     }
@@ -150,16 +166,16 @@ impl ClusterFault {
 
 impl fmt::Display for ClusterFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names =
+            |nodes: &[usize]| Vec::from_iter(nodes.iter().map(|it| format!("n{it}"))).join(", ");
         match self {
             Self::Crash(node) => write!(f, "n{node} crashes"),
             Self::Stop(node) => write!(f, "n{node} stops gracefully"),
             Self::LongerTimeouts(node, by) => write!(f, "n{node} has {by} times its timeouts"),
             Self::StoreUnreachable(node) => write!(f, "n{node} cannot reach its entity store"),
             Self::Pause(node) => write!(f, "n{node} is paused"),
-            Self::Partition(side) => {
-                let names: Vec<_> = side.iter().map(|node| format!("n{node}")).collect();
-                write!(f, "partition between {} and the rest", names.join(", "))
-            }
+            Self::Upgrade(nodes) => write!(f, "upgrade of {}", names(nodes)),
+            Self::Partition(side) => write!(f, "partition between {} and the rest", names(side)),
             Self::PartialPartition(a, b) => write!(f, "partition between n{a} and n{b}"),
             Self::OneWayPartition(a, b) => write!(f, "one-way partition from n{a} to n{b}"),
             Self::ConnectionReset(a, b) => write!(f, "connection reset between n{a} and n{b}"),

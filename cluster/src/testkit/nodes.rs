@@ -48,6 +48,7 @@ pub(super) type Setup = Rc<dyn Fn(Cluster) -> LocalBoxFuture<'static, Result<Rc<
 pub(super) struct Deployment {
     pub(super) node_count: usize,
     pub(super) setup: Setup,
+    pub(super) next_release: Option<Setup>,
     pub(super) configure: Rc<dyn Fn(usize, ClusterBuilder) -> ClusterBuilder>,
     pub(super) services: Vec<Arc<dyn AnyService>>,
 }
@@ -197,7 +198,7 @@ impl Nodes {
             self.trace.record(&host.name, "starts".to_owned());
             self.apply_faults();
             let refused_writes = host.refused_writes();
-            let main = Box::pin(self.main(host, builder, &system));
+            let main = Box::pin(self.main(host, builder, self.setup(node), &system));
             let Some(result) = self.world.run_on(&host.name, main).await else {
                 continue;
             };
@@ -248,16 +249,24 @@ impl Nodes {
         builder
     }
 
+    fn setup(&self, node: usize) -> Setup {
+        let upgrades = |it: &_| matches!(it, ClusterFault::Upgrade(nodes) if nodes.contains(&node));
+        match &self.deployment.next_release {
+            Some(setup) if self.faults.borrow().iter().any(upgrades) => Rc::clone(setup),
+            _ => Rc::clone(&self.hosts[node].setup.borrow()),
+        }
+    }
+
     /// Does what the application's `main` does, until a graceful stop or a fatal error.
     async fn main(
         &self,
         host: &Host,
         builder: ClusterBuilder,
+        setup: Setup,
         system: &System,
     ) -> Result<(), String> {
         let serve = async {
             let cluster = builder.start(system).await.map_err(|it| it.to_string())?;
-            let setup = Rc::clone(&host.setup.borrow());
             let handles = setup(cluster.clone()).await?;
             host.update(|process| process.application = Some((cluster, handles)));
             self.changed.notify_waiters();
@@ -288,14 +297,12 @@ impl Nodes {
         self.trace.record("test", format!("injects: {fault}"));
         match fault {
             ClusterFault::Crash(node) => self.kill(&self.hosts[node]),
-            ClusterFault::Stop(node) | ClusterFault::LongerTimeouts(node, _) => {
-                self.hosts[node].stop();
-            }
+            ClusterFault::Stop(node) => self.hosts[node].stop(),
             ClusterFault::ConnectionReset(a, b) => {
                 let (a, b) = (&self.hosts[a].name, &self.hosts[b].name);
                 self.world.reset_connections(a, b);
             }
-            _ => {}
+            _ => self.restart_for(&fault),
         }
         self.faults.borrow_mut().push(fault);
         self.apply_faults();
@@ -306,10 +313,14 @@ impl Nodes {
         if let Some(position) = position {
             self.trace.record("test", format!("heals: {fault}"));
             self.faults.borrow_mut().remove(position);
-            if let ClusterFault::LongerTimeouts(node, _) = *fault {
-                self.hosts[node].stop();
-            }
+            self.restart_for(fault);
             self.apply_faults();
+        }
+    }
+
+    fn restart_for(&self, fault: &ClusterFault) {
+        for node in fault.restarted_nodes() {
+            self.hosts[node].stop();
         }
     }
 

@@ -177,7 +177,7 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// # Panics
     ///
-    /// Panics if the fault names an unknown node or service.
+    /// Panics if the fault names an unknown node or service, or is an upgrade without a release.
     pub fn inject(&self, fault: ClusterFault) {
         self.run.inject(fault);
     }
@@ -208,9 +208,7 @@ impl<T: 'static> SimulatedCluster<T> {
     ///
     /// Dropping the future leaves the current faults active.
     pub async fn inject_random_faults(&self, duration: Duration) {
-        let deployment = &self.run.nodes.deployment;
-        let services: Vec<_> = deployment.services.iter().map(|it| it.name()).collect();
-        let mix = ClusterFault::mix(deployment.node_count, &services, duration);
+        let mix = ClusterFault::mix(&self.run.nodes.deployment, duration);
         self.run.inject_mix(&mix).await;
     }
 
@@ -306,6 +304,11 @@ impl Run {
                 "there is no service {name:?}; add it with `Simulation::service`"
             );
         }
+        assert!(
+            !matches!(fault, ClusterFault::Upgrade(_))
+                || self.nodes.deployment.next_release.is_some(),
+            "there is no release to upgrade to; add it with `Simulation::next_release`"
+        );
         self.nodes.inject(fault);
     }
 

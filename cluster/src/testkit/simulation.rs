@@ -94,6 +94,7 @@ impl<T: 'static> Simulation<T> {
             deployment: Deployment {
                 node_count,
                 setup: erase(setup),
+                next_release: None,
                 configure: Rc::new(|_, builder| builder),
                 services: Vec::new(),
             },
@@ -120,6 +121,16 @@ impl<T: 'static> Simulation<T> {
         let previous = self.runner.deployment.configure;
         self.runner.deployment.configure =
             Rc::new(move |node, builder| configure(node, previous(node, builder)));
+        self
+    }
+
+    /// Sets the setup function of the release that [`ClusterFault::Upgrade`] deploys. The random
+    /// faults then include upgrades of some or all nodes, each followed by a rollback.
+    pub fn next_release<E: Display>(
+        mut self,
+        setup: impl AsyncFn(Cluster) -> Result<T, E> + 'static,
+    ) -> Self {
+        self.runner.deployment.next_release = Some(erase(setup));
         self
     }
 

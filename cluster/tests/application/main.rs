@@ -14,6 +14,7 @@ use futures::future::{BoxFuture, join, join_all};
 use greenroom::FenceGuard;
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
+use greenroom::replicated_log::KeyValue;
 use greenroom::saga::{
     SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepConfig, StepContext, StepError,
 };
@@ -186,8 +187,13 @@ async fn received_bonuses(sim: &SimulatedCluster<Shop>) -> Vec<u32> {
 #[test]
 fn orders_take_effect_once_under_all_faults() {
     let bank = ExternalService::new("bank");
-    let simulation = simulation(&bank, SECOND).repeat_every(25);
-    simulation.run(0..2, async |sim| {
+    let client = bank.clone();
+    let next_release = move |cluster: Cluster| {
+        drop(cluster.log_in_background::<KeyValue>("prices"));
+        setup(cluster, client.clone(), SECOND)
+    };
+    let simulation = simulation(&bank, SECOND).next_release(next_release.clone());
+    simulation.repeat_every(25).run(0..2, async |sim| {
         // The faults of a long run outlast more timeouts, and those of a short one overlap more.
         let count = if sim.seed() % 4 == 0 { ORDERS } else { 4 };
         let faults = sim.inject_random_faults(count * SECOND);
@@ -195,6 +201,10 @@ fn orders_take_effect_once_under_all_faults() {
         sim.settle().await;
         // A timer may have been set by a clock that was up to 10 s ahead.
         sim.fast_forward(11 * SECOND).await;
+        if count == ORDERS {
+            // What the rollbacks have left on the disks must not keep an upgraded node unready.
+            sim.rolling_restart(next_release.clone()).await;
+        }
         sim.settle().await;
 
         let orders = Vec::from_iter(0..count);
