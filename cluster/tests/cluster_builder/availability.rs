@@ -191,6 +191,51 @@ fn graceful_stops_and_rolling_changes_fail_no_request_and_cause_no_pause() {
     });
 }
 
+/// Another value for each setting that the other nodes could notice, except those of a full stop.
+const CHANGED_SETTINGS: &str = "
+    [health]
+    interval = '100ms'
+    timeout = '2s'
+    failure_duration = '4s'
+    recovery_duration = '1s'
+    max_disk_latency = '50ms'
+    [raft]
+    heartbeat_interval = '20ms'
+    election_timeout_min = '200ms'
+    election_timeout_max = '400ms'
+    [sharding]
+    lease_duration = '800ms'
+    buffer_size = 50
+    handoff_timeout = '5s'
+    impaired_handoff_timeout = '100ms'
+    max_clock_offset = '1s'
+    weight = 3
+";
+
+#[test]
+fn all_settings_change_and_roll_back_one_node_at_a_time() {
+    let changed = Rc::new(Cell::new(false));
+    let shared = Rc::clone(&changed);
+    let configure = move |_, builder: ClusterBuilder| match shared.get() {
+        true => builder.toml(CHANGED_SETTINGS),
+        false => builder,
+    };
+    three_nodes().configure(configure).run(0..1, async |sim| {
+        let load = Load::default();
+        let scenario = async {
+            for step in 0..6 {
+                load.exclude(step % 3).await;
+                changed.set(step < 3);
+                sim.inject_for(Stop(step % 3), Duration::ZERO).await;
+                wait_until_ready(sim, step % 3).await;
+            }
+        };
+        load.during(sim, scenario).await;
+        let slowest = load.latencies(..).pop().unwrap();
+        assert!(slowest <= ms(300), "{slowest:?}");
+    });
+}
+
 #[test]
 fn crash_of_any_node_fails_no_request_with_the_default_timeout() {
     three_nodes().run(0..1, async |sim| {
@@ -285,7 +330,7 @@ fn one_end_of_a_broken_link_gives_way() {
         let load = Load::default();
         let scenario = async {
             sim.inject(PartialPartition(ends[0], ends[1]));
-            sleep(20 * SECOND).await;
+            sleep(6 * SECOND).await;
             let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
             let are_ready = join_all(ends.map(is_ready)).await;
             assert_ne!(are_ready, [true; 2]);
@@ -379,6 +424,17 @@ fn nodes_without_shards_are_not_ready_while_no_other_takes_them() {
 }
 
 #[test]
+fn node_that_can_open_none_of_its_shards_is_not_ready() {
+    simulation(1, async |cluster: Cluster| counters(&cluster).await).run(0..1, async |sim| {
+        sim.inject(StoreUnreachable(0));
+        sim.inject_for(Stop(0), Duration::ZERO).await;
+        let readiness = async || format!("{:?}", sim.cluster(0).await.readiness().await);
+        let says_why = async || readiness().await.contains("can be opened");
+        eventually("the node says why it is not ready", says_why).await;
+    });
+}
+
+#[test]
 fn node_whose_disk_keeps_relapsing_gets_its_shards_back_ever_later() {
     three_nodes().run(0..1, async |sim| {
         let member = sim.node(0).await;
@@ -453,7 +509,7 @@ fn log_in_the_background_blocks_neither_a_rollback_nor_the_next_rollout() {
 }
 
 /// Records its start and its stop, each with whether it has the leadership.
-struct Singleton(Leadership, Arc<Mutex<Vec<(&'static str, bool)>>>);
+struct Singleton(Leadership, Arc<Mutex<Vec<(&'static str, bool)>>>, Duration);
 
 impl Actor for Singleton {
     type Msg = ();
@@ -468,27 +524,33 @@ impl Actor for Singleton {
     }
 
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
-        sleep(ms(100)).await;
+        sleep(self.2).await;
         self.1.lock().push(("stopped", self.0.epoch().is_some()));
         Ok(())
     }
 }
 
 #[test]
-fn singleton_stops_gracefully_and_starts_elsewhere_before_its_node_exits() {
-    let events = Rc::new(Arc::<Mutex<Vec<_>>>::default());
-    let recorded = Rc::clone(&events);
-    let start = async move |cluster: Cluster| {
-        let events = Arc::clone(&recorded);
-        let singleton = move |leadership| Singleton(leadership, Arc::clone(&events));
-        cluster.singleton("only", singleton).await.unwrap();
-        cluster.system().spawn("slow", || SlowToStop).await.unwrap();
-    };
-    simulation(3, start).run(0..1, async |sim| {
-        sleep(SECOND).await;
-        events.lock().clear();
-        sim.inject(Stop(leader(sim, "greenroom.locks").await));
-        sleep(ms(300)).await;
-        assert_eq!(*events.lock(), [("stopped", true), ("started", true)]);
-    });
+fn singleton_stops_within_its_grace_period_and_starts_elsewhere_before_its_node_exits() {
+    let (stopped, started) = (("stopped", true), ("started", true));
+    for (stop_time, handed_over_after, expected) in [
+        (ms(4_000), ms(4_000), vec![stopped, started]),
+        (ms(60_000), ms(5_000), vec![started]),
+    ] {
+        let events = Arc::<Mutex<Vec<_>>>::default();
+        let recorded = Arc::clone(&events);
+        let start = async move |cluster: Cluster| {
+            let events = Arc::clone(&recorded);
+            let singleton = move |it| Singleton(it, Arc::clone(&events), stop_time);
+            cluster.singleton("only", singleton).await.unwrap();
+            cluster.system().spawn("slow", || SlowToStop).await.unwrap();
+        };
+        simulation(3, start).run(0..1, async |sim| {
+            sleep(SECOND).await;
+            events.lock().clear();
+            sim.inject(Stop(leader(sim, "greenroom.locks").await));
+            sleep(handed_over_after + ms(200)).await;
+            assert_eq!(*events.lock(), expected);
+        });
+    }
 }

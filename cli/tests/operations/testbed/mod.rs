@@ -189,6 +189,9 @@ impl Testbed {
     pub(crate) async fn raise_and_lower_timeouts(&mut self) {
         let before = self.rig.settings.clone();
         (self.rig.settings).extend(LONG_TIMEOUTS.map(|(key, value)| (key, value.to_owned())));
+        if before.contains_key("etcd.endpoints") {
+            self.rig.settings.insert("etcd.lease_ttl", "8s".to_owned());
+        }
         self.rolling_restart().await;
         self.rig.settings = before;
         self.rolling_restart().await;
