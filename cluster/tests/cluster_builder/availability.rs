@@ -323,9 +323,18 @@ fn node_without_its_store_or_its_links_hands_its_work_over_and_takes_it_back() {
 #[test]
 fn one_end_of_a_broken_link_gives_way() {
     three_nodes().run(0..2, async |sim| {
+        // With one leader for both logs, the first seed cuts a link that neither of them uses.
+        let events = loop {
+            let events = leader(sim, "greenroom.events").await;
+            match leader(sim, "greenroom.shards").await {
+                shards if shards == events => break events,
+                shards => {
+                    sim.inject_for(Stop(shards), Duration::ZERO).await;
+                    wait_until_ready(sim, shards).await;
+                }
+            }
+        };
         wait_until_balanced(sim).await;
-        // The first seed cuts the link between the nodes that do not lead the entities' log.
-        let events = leader(sim, "greenroom.events").await;
         let ends = [1, 2 + sim.seed() as usize].map(|offset| (events + offset) % 3);
         let load = Load::default();
         let scenario = async {
