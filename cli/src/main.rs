@@ -2,6 +2,7 @@
 
 mod actors;
 mod backup;
+mod bench;
 mod certs;
 mod client;
 mod drain;
@@ -83,6 +84,8 @@ enum Command {
     Journal(journal::Journal),
     /// Create a CA and node certificates for development
     Certs(certs::Certs),
+    /// Measure the throughput and the latency of a mailbox on this machine
+    Bench(bench::Bench),
 }
 
 #[tokio::main]
@@ -107,6 +110,8 @@ async fn main() -> ExitCode {
         Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
         Command::Journal(command) => command.run(&output),
         Command::Certs(command) => command.run(&output),
+        // It has a runtime of its own, with the chosen number of threads.
+        Command::Bench(command) => tokio::task::block_in_place(|| command.run(&output)),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -3,6 +3,7 @@
 #![cfg(unix)]
 
 mod access;
+mod bench;
 mod copies;
 mod disks;
 mod dump;
