@@ -61,6 +61,8 @@ fn axis_label(metric: Metric) -> &'static str {
         Metric::TimePerCommand => "time per command; lower is better",
         Metric::TimePerElection => "time without a leader; lower is better",
         Metric::TimePerActor => "time per actor; lower is better",
+        Metric::TimePerProgram => "time of the program; lower is better",
+        Metric::TailLatency => "99th percentile of the latency; lower is better",
         Metric::BytesPerActor => "resident memory per actor; lower is better",
     }
 }

@@ -19,6 +19,10 @@ pub(crate) struct Cli {
     #[arg(value_enum, value_name = "SCENARIO")]
     pub(crate) scenarios: Vec<Scenario>,
 
+    /// Select all programs of the Savina suite
+    #[arg(long)]
+    savina: bool,
+
     /// Number of rounds per system and scenario
     #[arg(long, value_name = "N", default_value_t = 5,
           value_parser = clap::value_parser!(u32).range(1..))]
@@ -63,8 +67,10 @@ pub(crate) struct Cli {
 impl Cli {
     /// Returns the selected scenarios without duplicates, in the order of `Scenario::all`.
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
-        let is_selected =
-            |scenario: &Scenario| self.scenarios.is_empty() || self.scenarios.contains(scenario);
+        let is_selected = |scenario: &Scenario| match scenario {
+            Scenario::Savina(_) if self.savina => true,
+            _ => self.scenarios.contains(scenario) || self.scenarios.is_empty() && !self.savina,
+        };
         Scenario::all()
             .iter()
             .copied()

@@ -11,6 +11,7 @@ mod host_info;
 mod json_lines;
 mod measurement;
 mod policy;
+mod program;
 mod round;
 mod runner;
 mod scenario;

@@ -11,7 +11,7 @@ pub(crate) type RoundResult = Result<Measurement, BoxError>;
 /// The result of one round.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Measurement {
-    /// The mean time per operation over `ops` operations.
+    /// The mean time of `ops` operations, or its 99th percentile in a scenario of tail latency.
     Time {
         ns_per_op: f64,
         ops: u64,
@@ -31,6 +31,18 @@ impl Measurement {
             ns_per_op: elapsed.as_nanos() as f64 / ops as f64,
             ops,
             percentiles: None,
+        }
+    }
+
+    /// Creates a measurement whose value is the 99th percentile of `latencies`.
+    pub(crate) fn tail_latency(mut latencies: Vec<Duration>) -> Self {
+        latencies.sort_unstable();
+        let at = |per_mille: usize| latencies[(latencies.len() * per_mille).div_ceil(1_000) - 1];
+        let percentiles = [500, 990, 999].map(|per_mille| at(per_mille).as_nanos() as f64);
+        Self::Time {
+            ns_per_op: percentiles[1],
+            ops: latencies.len() as u64,
+            percentiles: Some(percentiles),
         }
     }
 

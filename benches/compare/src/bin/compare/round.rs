@@ -29,6 +29,7 @@ pub(crate) fn run(
         println!("{}", Allocations::count(&benchmark)?.to_line());
         return Ok(());
     }
+    let load = load.map(|messages| scenario.smoke_test_load(messages));
     let load = load.unwrap_or_else(|| scenario.load(system.memory_actors));
     let measurement = (system.block_on)(benchmark(load))?;
     println!("{}", measurement.to_line());

@@ -1,11 +1,13 @@
 //! The benchmark scenarios and their sizes.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 
 use crate::policy::{Policy, Tasks};
+use crate::program::{PROGRAMS, Program};
 
 /// A workload that every participating system runs in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +26,14 @@ pub(crate) enum Scenario {
     Spawn,
     /// Resident memory of an idle actor that has handled one message.
     Memory,
+    /// A send that must not wait, while 16 threads keep the mailbox up to half full.
+    TryTell,
+    /// Like `TryTell`, while they flood it.
+    TryTellFull,
+    /// A message to an idle actor, while eight others are saturated.
+    QuietActor,
+    /// A program of the Savina suite.
+    Savina(Program),
     /// One task tells an actor in another process.
     RemoteTell,
     /// Like `RemoteTell`, with a 1,000-character string in each message.
@@ -107,28 +117,25 @@ const LOG_SCENARIOS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature =
     (false, false) => &[],
 };
 
-/// Number of scenarios other than `Scenario::Calls`.
-const NON_POLICY_COUNT: usize =
-    ACTOR_SCENARIOS.len() + REMOTE_SCENARIOS.len() + LOG_SCENARIOS.len();
+/// The scenarios of tail latency, which only greenroom and tokio's channel run.
+const LATENCY_SCENARIOS: [Scenario; 3] = [
+    Scenario::TryTell,
+    Scenario::TryTellFull,
+    Scenario::QuietActor,
+];
 
-const ALL: [Scenario; NON_POLICY_COUNT + 24] = {
-    let mut all = [Scenario::Memory; NON_POLICY_COUNT + 24];
-    let mut index = 0;
-    while index < all.len() {
-        all[index] = if index < ACTOR_SCENARIOS.len() {
-            ACTOR_SCENARIOS[index]
-        } else if index < ACTOR_SCENARIOS.len() + REMOTE_SCENARIOS.len() {
-            REMOTE_SCENARIOS[index - ACTOR_SCENARIOS.len()]
-        } else if index < NON_POLICY_COUNT {
-            LOG_SCENARIOS[index - ACTOR_SCENARIOS.len() - REMOTE_SCENARIOS.len()]
-        } else {
-            let number = index - NON_POLICY_COUNT;
-            Scenario::Calls(Policy::ALL[number / 3], Tasks::ALL[number % 3])
-        };
-        index += 1;
-    }
-    all
-};
+static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+    let savina = PROGRAMS.map(|(program, ..)| Scenario::Savina(program));
+    let calls = Policy::ALL.map(|policy| Tasks::ALL.map(|tasks| Scenario::Calls(policy, tasks)));
+    let local = [&ACTOR_SCENARIOS[..], &LATENCY_SCENARIOS, &savina].concat();
+    [
+        &local,
+        REMOTE_SCENARIOS,
+        LOG_SCENARIOS,
+        calls.as_flattened(),
+    ]
+    .concat()
+});
 
 impl ValueEnum for Scenario {
     fn value_variants<'a>() -> &'a [Self] {
@@ -153,6 +160,10 @@ pub(crate) enum Metric {
     TimePerElection,
     /// Nanoseconds per actor.
     TimePerActor,
+    /// Nanoseconds for a whole program.
+    TimePerProgram,
+    /// The 99th percentile of a latency, in nanoseconds.
+    TailLatency,
     /// Bytes per actor.
     BytesPerActor,
 }
@@ -185,6 +196,10 @@ impl Scenario {
             Self::PingPong => "pingpong",
             Self::Spawn => "spawn",
             Self::Memory => "memory",
+            Self::TryTell => "try_tell",
+            Self::TryTellFull => "try_tell_full",
+            Self::QuietActor => "quiet_actor",
+            Self::Savina(program) => program.name(),
             Self::RemoteTell => "remote_tell",
             Self::RemoteTell1k => "remote_tell_1k",
             Self::RemoteAsk => "remote_ask",
@@ -215,6 +230,10 @@ impl Scenario {
             Self::PingPong => "two actors exchange messages",
             Self::Spawn => "spawn an actor and ask it once",
             Self::Memory => "an idle actor that has handled one message",
+            Self::TryTell => "p99 of a send that must not wait, beside 16 busy threads that send",
+            Self::TryTellFull => "like `try_tell`, with a full mailbox",
+            Self::QuietActor => "p99 from a send to its handler, beside eight saturated actors",
+            Self::Savina(program) => program.title(),
             Self::RemoteTell => "one task tells an actor in another process",
             Self::RemoteTell1k => "like `remote_tell`, with a 1,000-character string",
             Self::RemoteAsk => "one task asks an actor in another process, one request in flight",
@@ -259,6 +278,8 @@ impl Scenario {
             | Self::KvPutConns
             | Self::KvGetConns => Metric::TimePerCommand,
             Self::Failover => Metric::TimePerElection,
+            Self::TryTell | Self::TryTellFull | Self::QuietActor => Metric::TailLatency,
+            Self::Savina(_) => Metric::TimePerProgram,
             Self::Spawn => Metric::TimePerActor,
             Self::Memory => Metric::BytesPerActor,
             Self::Calls(..) => Metric::TimePerCall,
@@ -284,7 +305,17 @@ impl Scenario {
             Self::Failover => 40_000,
             Self::Spawn => 50_000,
             Self::Memory => memory_actors,
+            Self::TryTell | Self::TryTellFull | Self::QuietActor => 5_000,
+            Self::Savina(program) => program.size(),
         })
+    }
+
+    /// Returns the size of one round in a smoke test of `messages`.
+    pub(crate) fn smoke_test_load(self, messages: Load) -> Load {
+        match self {
+            Self::Savina(program) => Load(program.smoke_test_size()),
+            _ => messages,
+        }
     }
 }
 
@@ -294,7 +325,7 @@ impl fmt::Display for Scenario {
     }
 }
 
-/// The size of one round: the messages `0..count`, or `count` actors.
+/// The size of one round: the messages `0..count`, `count` actors, or the size of a program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Load(u64);
 

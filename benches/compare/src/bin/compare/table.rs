@@ -16,6 +16,7 @@ pub(crate) fn render(series: &[Series], machine: &str, rounds: u32) -> String {
     for scenario in series::scenarios(series) {
         text.push_str(&section(scenario, &series::ranking(series, scenario)));
     }
+    text.push_str(&savina_summary(series));
     text.push_str(LEGEND);
     text.push_str(&setups(series));
     text
@@ -26,6 +27,27 @@ Ratios compare medians, and higher is better. `vs best` is a system's speed (in 
 relative to the best competitor of that kind. `speedup` is greenroom's advantage over that system.
 
 ";
+
+/// Returns the geometric mean of greenroom's speedups in the Savina programs, each over the faster
+/// of ractor and kameo in that program.
+fn savina_summary(series: &[Series]) -> String {
+    let speedup = |scenario| {
+        let ranked = series::ranking(series, scenario);
+        let is_peer = |it: &&&Series| ["ractor", "kameo"].contains(&it.system.name);
+        Some(ranked.iter().find(is_peer)?.median() / series::greenroom(&ranked)?.median())
+    };
+    let programs = series::scenarios(series).into_iter();
+    let programs = programs.filter(|it| matches!(it, Scenario::Savina(_)));
+    let speedups: Vec<_> = programs.filter_map(speedup).collect();
+    let mean = speedups.iter().map(|it| it.ln()).sum::<f64>() / speedups.len() as f64;
+    match speedups.len() {
+        0 => String::new(),
+        count => format!(
+            "\nSpeedup over the better Rust peer, geometric mean of {count} programs: {}\n",
+            format::ratio(mean.exp())
+        ),
+    }
+}
 
 fn section(scenario: Scenario, ranked: &[&Series]) -> String {
     let mut columns = columns(scenario, ranked);
@@ -144,7 +166,8 @@ fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
 
 fn count_header(metric: Metric) -> &'static str {
     match metric {
-        Metric::TimePerMessage => "messages",
+        Metric::TimePerMessage | Metric::TailLatency => "messages",
+        Metric::TimePerProgram => "runs",
         Metric::TimePerCall => "calls",
         Metric::TimePerCommand => "commands",
         Metric::TimePerElection => "elections",

@@ -5,6 +5,7 @@ use std::ops::Range;
 use ::greenroom::System as Greenroom;
 use ::greenroom::prelude::*;
 
+use super::contention::{self, ActorMailbox};
 use super::pipelines;
 #[cfg(feature = "nodes")]
 use super::remote;
@@ -40,6 +41,15 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
         (Scenario::PingPong, |load| Box::pin(ping_pong(load))),
         (Scenario::Spawn, |load| Box::pin(spawn(load))),
         (Scenario::Memory, |load| Box::pin(memory(load))),
+        (Scenario::TryTell, |load| {
+            Box::pin(contention::try_tell::<ActorMailbox>(load, false))
+        }),
+        (Scenario::TryTellFull, |load| {
+            Box::pin(contention::try_tell::<ActorMailbox>(load, true))
+        }),
+        (Scenario::QuietActor, |load| {
+            Box::pin(contention::quiet_actor::<ActorMailbox>(load))
+        }),
         #[cfg(feature = "nodes")]
         (Scenario::RemoteTell, |load| {
             Box::pin(remote::greenroom::tell(load))

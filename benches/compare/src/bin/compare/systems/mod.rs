@@ -6,6 +6,7 @@ use crate::measurement::RoundResult;
 use crate::policy::{Policy, Tasks};
 use crate::scenario::{Load, Scenario};
 
+mod contention;
 mod erlang;
 #[cfg(feature = "compare")]
 mod governor;
@@ -23,6 +24,7 @@ mod recloser;
 mod remote;
 #[cfg(feature = "logs")]
 mod replicated_log;
+mod savina;
 #[cfg(feature = "compare")]
 mod seatbelt;
 mod tokio_mpsc;
@@ -165,6 +167,10 @@ impl SystemUnderTest {
                 .find(|(candidate, _)| *candidate == policy)?;
             return Some(Box::new(move |load| calls(load, tasks)));
         }
+        if let Scenario::Savina(program) = scenario {
+            let run = savina::benchmark(self.name)?;
+            return Some(Box::new(move |load| run(program, load.count())));
+        }
         let (_, benchmark) = *self
             .benchmarks
             .iter()
@@ -208,6 +214,7 @@ pub(crate) fn block_on_tokio(benchmark: BoxFuture<'static, RoundResult>) -> Roun
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::Metric;
 
     /// A missing benchmark would otherwise be silently omitted from the tables.
     #[test]
@@ -226,7 +233,7 @@ mod tests {
                 assert_eq!(benchmarks.count(), 1, "{} in {policy:?}", system.name);
             }
             for &scenario in Scenario::all() {
-                if matches!(scenario, Scenario::Calls(..)) {
+                if matches!(scenario, Scenario::Calls(..) | Scenario::Savina(_)) {
                     continue;
                 }
                 let benchmarks = system
@@ -236,6 +243,9 @@ mod tests {
                     .count();
                 let is_tell = matches!(scenario, Scenario::Tell1To1 | Scenario::Tell4To1);
                 let expected = match system.kind {
+                    _ if scenario.metric() == Metric::TailLatency => {
+                        usize::from([GREENROOM, "tokio_mpsc"].contains(&system.name))
+                    }
                     // Log systems may support any subset of the log scenarios.
                     SystemKind::ReplicatedLog => benchmarks.min(usize::from(scenario.is_log())),
                     _ if scenario.is_log() => usize::from(system.name == GREENROOM),

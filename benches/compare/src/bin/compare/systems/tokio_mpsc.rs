@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use tokio::sync::mpsc::{Sender, channel};
 
+use super::contention::{self, Channel};
 use super::{
     CAPACITY, Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, always_available,
     block_on_tokio,
@@ -24,6 +25,15 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
+        (Scenario::TryTell, |load| {
+            Box::pin(contention::try_tell::<Channel>(load, false))
+        }),
+        (Scenario::TryTellFull, |load| {
+            Box::pin(contention::try_tell::<Channel>(load, true))
+        }),
+        (Scenario::QuietActor, |load| {
+            Box::pin(contention::quiet_actor::<Channel>(load))
+        }),
     ],
     single_task_only: &[],
     policies: &[],

@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::time::Duration;
 
+use greenroom_benches::check_eq;
+
 use super::{Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, WORKER_THREADS, block_on_tokio};
 use crate::measurement::{BoxError, Measurement, RoundResult};
+use crate::program::Program;
 use crate::scenario::{Load, Scenario};
 
-/// The Erlang implementation of the scenarios.
-const SOURCE: &str = include_str!("greenroom_compare.erl");
-
-/// The Erlang module name, chosen not to collide with OTP's modules.
-const MODULE: &str = "greenroom_compare";
+/// The name and the source of each Erlang module. The names do not collide with those of OTP.
+const SCENARIOS: [&str; 2] = ["greenroom_compare", include_str!("greenroom_compare.erl")];
+const SAVINA: [&str; 2] = ["greenroom_savina", include_str!("greenroom_savina.erl")];
 
 pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "erlang",
@@ -81,10 +82,15 @@ fn available() -> Result<(), String> {
     Ok(())
 }
 
-async fn run(scenario: Scenario, load: Load) -> RoundResult {
+/// Compiles a module, calls its `main` in a new VM, and returns what that has printed.
+fn run_module(
+    [module, code]: [&str; 2],
+    scenario: Scenario,
+    count: u64,
+) -> Result<String, BoxError> {
     let dir = ScratchDir::new()?;
-    let source = dir.0.join(MODULE).with_extension("erl");
-    fs::write(&source, SOURCE)?;
+    let source = dir.0.join(module).with_extension("erl");
+    fs::write(&source, code)?;
     run_command(Command::new("erlc").arg("-o").arg(&dir.0).arg(&source))?;
     let schedulers = format!("{WORKER_THREADS}:{WORKER_THREADS}");
     let mut vm = Command::new("erl");
@@ -93,9 +99,25 @@ async fn run(scenario: Scenario, load: Load) -> RoundResult {
         .args(node_args(scenario))
         .arg("-pa")
         .arg(&dir.0)
-        .args(["-run", MODULE, "main"])
-        .args([scenario.name(), &load.count().to_string()]);
-    let stdout = run_command(&mut vm)?;
+        .args(["-run", module, "main"])
+        .args([scenario.name(), &count.to_string()]);
+    run_command(&mut vm)
+}
+
+pub(super) async fn run_savina(program: Program, size: u64) -> RoundResult {
+    let stdout = run_module(SAVINA, Scenario::Savina(program), size)?;
+    let ["savina", nanoseconds, result] = stdout.split_whitespace().collect::<Vec<_>>()[..] else {
+        return Err(format!("unexpected output from Erlang: {stdout}").into());
+    };
+    check_eq("result", result.parse()?, program.expected_result(size))?;
+    Ok(Measurement::time(
+        Duration::from_nanos(nanoseconds.parse()?),
+        1,
+    ))
+}
+
+async fn run(scenario: Scenario, load: Load) -> RoundResult {
+    let stdout = run_module(SCENARIOS, scenario, load.count())?;
     let fields: Vec<&str> = stdout.split_whitespace().collect();
     match fields[..] {
         ["time", nanoseconds, count] => Ok(Measurement::time(
