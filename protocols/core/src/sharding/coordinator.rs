@@ -185,7 +185,6 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             outputs: VecDeque::new(),
             config,
         };
-        coordinator.update_unhosted_types();
         coordinator.record_lease_if_due(now);
         coordinator
     }
@@ -378,7 +377,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let unhosted = self
             .shard_map
             .entity_types()
-            .filter(|name| !is_hosted(name));
+            // An owner that has not renewed yet may host the type.
+            .filter(|name| self.may_move && !is_hosted(name));
         self.unhosted_types = unhosted.map(str::to_owned).collect();
         for node in self.nodes.values_mut() {
             node.update_digest(&self.unhosted_types);

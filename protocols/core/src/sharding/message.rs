@@ -73,7 +73,8 @@ pub struct LeaseGrant<N> {
     /// The shards that the recipient should release, by entity type. A later grant withdraws a move
     /// by leaving it out.
     pub moves: BTreeMap<String, BTreeSet<u32>>,
-    /// The entity types in the shard map that no node with a positive weight hosts.
+    /// The entity types in the shard map that no node with a positive weight hosts. Empty until
+    /// the coordinator has heard from all owners whose leases may be valid.
     pub unhosted_types: BTreeSet<String>,
     /// A hash of `moves` and `unhosted_types`, or zero if both are empty. The region sends it back,
     /// so that the coordinator can tell whether the region has seen them.

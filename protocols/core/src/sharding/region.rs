@@ -190,9 +190,11 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.has_healthy_node
     }
 
-    /// Returns whether the last known owner of any shard satisfies `condition`.
+    /// Returns whether the last known owner of any shard satisfies `condition`. Ignores the
+    /// [unhosted](Self::is_unhosted) types, whose owners have left.
     pub fn has_owner(&self, mut condition: impl FnMut(&N) -> bool) -> bool {
-        let mut owners = self.owners.values().flatten().flatten();
+        let hosted = self.owners.iter().filter(|it| !self.is_unhosted(it.0));
+        let mut owners = hosted.flat_map(|(_, owners)| owners).flatten();
         owners.any(|owner| condition(&owner.node))
     }
 

@@ -221,6 +221,9 @@ fn last_host_of_a_type_can_leave() {
     group.run(ms(5));
     assert!(group.regions[0].can_leave(group.now));
     assert_eq!(group.owned(0, USER).len(), SHARDS as usize);
+    // It stays in the map as the owner of the users, but nobody needs to reach it.
+    let is_owner = |node| group.regions[1].has_owner(|owner| *owner == node);
+    assert_eq!([0, 1].map(is_owner), [false, true]);
 
     // A released shard stays unassigned until a node can take it.
     group.release(0, USER, 0);

@@ -209,3 +209,20 @@ fn shards_move_only_from_impaired_nodes_to_healthy_ones() {
         assert_eq!([0, 1].map(is_moving), expected, "{healths:?}");
     }
 }
+
+/// The grant would let a stopping leader exit with its shards, if it renews first.
+#[test]
+fn type_is_not_unhosted_before_all_owners_have_renewed_or_expired() {
+    let mut coordinator = TestCoordinator::new(assigned_map(|shard| shard % 2));
+    let leaving = LeaseRenewal {
+        weight: 0,
+        ..renewal(0)
+    };
+    let mut is_unhosted_within = |duration| {
+        let outputs = coordinator.renew_for(duration, &[(0, leaving.clone())]);
+        (outputs.iter())
+            .any(|it| matches!(it, Output::Grant(_, it) if !it.unhosted_types.is_empty()))
+    };
+    assert!(!is_unhosted_within(ms(100)));
+    assert!(is_unhosted_within(test_config().lease_duration + ms(500)));
+}
