@@ -68,7 +68,7 @@ impl Links {
         // An owner that is down loses its shards sooner. Of two that cannot reach each other, the
         // one with the lower name waits longer, and is fine once the other has no shards.
         let is_alone = self.unreachable.len() == 1;
-        let leases = |name: &str| if is_alone && own < name { 6 } else { 2 };
+        let leases = |name: &str| if is_alone && own < name { 4 } else { 2 };
         let names = self.unreachable.iter();
         let names = names.filter(|(name, since)| since.elapsed() > lease * leases(name));
         let names: Vec<_> = names.map(|(name, _)| name.as_str()).collect();

@@ -322,8 +322,8 @@ fn node_without_its_store_or_its_links_hands_its_work_over_and_takes_it_back() {
 
 #[test]
 fn one_end_of_a_broken_link_gives_way() {
-    three_nodes().run(0..2, async |sim| {
-        // With one leader for both logs, the first seed cuts a link that neither of them uses.
+    three_nodes().run(0..3, async |sim| {
+        // With one leader for both logs, an even seed cuts a link that neither of them uses.
         let events = loop {
             let events = leader(sim, "greenroom.events").await;
             match leader(sim, "greenroom.shards").await {
@@ -335,11 +335,13 @@ fn one_end_of_a_broken_link_gives_way() {
             }
         };
         wait_until_balanced(sim).await;
-        let ends = [1, 2 + sim.seed() as usize].map(|offset| (events + offset) % 3);
-        let load = Load::default();
+        let ends = [1, 2 + sim.seed() as usize % 2].map(|offset| (events + offset) % 3);
+        let (load, is_one_idle) = (Load::default(), sim.seed() == 2);
+        // Then only the node that waits longer notices the cut.
+        load.excluded.set(is_one_idle.then(|| ends[0].max(ends[1])));
         let scenario = async {
             sim.inject(PartialPartition(ends[0], ends[1]));
-            sleep(6 * SECOND).await;
+            sleep(if is_one_idle { 9 } else { 6 } * SECOND).await;
             let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
             let are_ready = join_all(ends.map(is_ready)).await;
             assert_ne!(are_ready, [true; 2]);
