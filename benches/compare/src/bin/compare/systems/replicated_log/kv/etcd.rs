@@ -183,7 +183,9 @@ async fn run(load: Load, operation: Operation, connections: u64) -> RoundResult 
     };
     let mut clients = Vec::new();
     for _ in 0..connections {
-        let client = Client::connect([leader], Some(options.clone())).await?;
+        let mut client = Client::connect([leader], Some(options.clone())).await?;
+        // It connects lazily, so the first calls would wait for the handshakes of all clients.
+        timeout(STARTUP_TIMEOUT, client.status()).await??;
         clients.extend((0..CLIENTS / connections).map(|_| client.kv_client()));
     }
     workload::run(load, operation, clients).await
