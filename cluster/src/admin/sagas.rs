@@ -116,8 +116,10 @@ pub(super) async fn list_local(
     Ok(Json(Listing { items, warnings }))
 }
 
-fn seconds_between(from: SystemTime, until: SystemTime) -> u64 {
-    until.duration_since(from).unwrap_or_default().as_secs()
+/// Rounds to the nearest, because the recorded times of a wait can be off by a few milliseconds.
+fn seconds_between(from: SystemTime, until: SystemTime) -> u128 {
+    let duration = until.duration_since(from).unwrap_or_default();
+    (duration.as_millis() + 500) / 1_000
 }
 
 fn describe_state(saga: &ActiveSaga, now: SystemTime) -> (&'static str, String) {
@@ -251,5 +253,21 @@ pub(super) async fn control_local(
         ))),
         Err(error @ SagaError::Suspended { .. }) => Err(ApiError::refused(error)),
         Err(error) => Err(ApiError::unavailable(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+
+    #[test]
+    fn wait_that_is_recorded_late_shows_its_whole_timeout() {
+        let until = UNIX_EPOCH + Duration::from_secs(900);
+        for (millis, expected) in [(0, 900), (1, 900), (999, 899), (901_000, 0)] {
+            let from = UNIX_EPOCH + Duration::from_millis(millis);
+            assert_eq!(seconds_between(from, until), expected);
+        }
     }
 }
