@@ -38,6 +38,8 @@ pub(crate) struct HealthStatus {
     pub(crate) problems: Vec<String>,
     /// Whether the only problem is the lack of a shard lease.
     pub(crate) lacks_only_lease: bool,
+    /// The owners that calls do not reach. The node is not ready, even if it keeps its shards.
+    pub(crate) broken_links: Option<String>,
     /// How often the node has become impaired or isolated.
     pub(crate) impairments: u64,
     pub(crate) is_drained: bool,

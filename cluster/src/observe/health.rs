@@ -36,11 +36,15 @@ async fn run_checks(cluster: Cluster) {
         }
         let mut problems: Vec<_> = checks.into_iter().flatten().collect();
         let (mut is_isolated, mut lacks_only_lease) = (false, false);
+        let mut broken_links = None;
         if let Some(sharding) = cluster.backend().sharding() {
             let isolation = links.check_isolation(sharding, cluster.backend().registered_peers());
             is_isolated = isolation.is_some();
             problems.extend(isolation);
-            problems.extend(links.check_owners(sharding, cluster.node().name()));
+            if let Some(broken) = links.check_owners(sharding, cluster.node().name()) {
+                problems.extend(broken.gives_way.then(|| broken.problem.clone()));
+                broken_links = Some(broken.problem);
+            }
             if !sharding.has_lease() && sharding.granted_lease().is_some() {
                 lacks_only_lease = problems.is_empty();
                 problems.push(NO_LEASE.to_owned());
@@ -74,7 +78,7 @@ async fn run_checks(cluster: Cluster) {
                 _ => {}
             }
             (status.checked, status.problems) = (checked, problems);
-            status.lacks_only_lease = lacks_only_lease;
+            (status.lacks_only_lease, status.broken_links) = (lacks_only_lease, broken_links);
         });
     }
 }

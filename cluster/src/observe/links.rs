@@ -56,8 +56,8 @@ impl Links {
         ))
     }
 
-    /// Returns why the node `own` should give up its shards, if it cannot reach another owner.
-    pub(super) fn check_owners(&mut self, sharding: &Sharding, own: &str) -> Option<String> {
+    /// Returns the shard owners that the node `own` cannot reach, unless they may just be down.
+    pub(super) fn check_owners(&mut self, sharding: &Sharding, own: &str) -> Option<BrokenLinks> {
         let lease = sharding.granted_lease()?;
         let mut owners = sharding.unreachable_owners(lease / 4);
         owners.retain(|_| sharding.has_lease());
@@ -65,14 +65,24 @@ impl Links {
         for name in owners {
             self.unreachable.entry(name).or_insert_with(Instant::now);
         }
-        // An owner that is down loses its shards sooner. Of two that cannot reach each other, the
-        // one with the lower name waits longer, and is fine once the other has no shards.
-        let is_alone = self.unreachable.len() == 1;
-        let leases = |name: &str| if is_alone && own < name { 4 } else { 2 };
-        let names = self.unreachable.iter();
-        let names = names.filter(|(name, since)| since.elapsed() > lease * leases(name));
-        let names: Vec<_> = names.map(|(name, _)| name.as_str()).collect();
-        let problem = || format!("the node cannot reach the shards on {}", names.join(", "));
-        (!names.is_empty()).then(problem)
+        // An owner that is down loses its shards sooner.
+        let links = self.unreachable.iter();
+        let broken: Vec<_> = links.filter(|it| it.1.elapsed() > lease * 2).collect();
+        // Of two that cannot reach each other, the one with the lower name waits longer, and is
+        // fine once the other has no shards.
+        let (name, since) = *broken.first()?;
+        let waits = self.unreachable.len() == 1 && own < name.as_str();
+        let names: Vec<_> = broken.iter().map(|it| it.0.as_str()).collect();
+        Some(BrokenLinks {
+            problem: format!("the node cannot reach the shards on {}", names.join(", ")),
+            gives_way: !waits || since.elapsed() > lease * 4,
+        })
     }
+}
+
+/// Calls through this node to some shards do not arrive.
+pub(super) struct BrokenLinks {
+    pub(super) problem: String,
+    /// Whether this node should give up its own shards.
+    pub(super) gives_way: bool,
 }

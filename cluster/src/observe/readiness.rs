@@ -27,9 +27,9 @@ impl Cluster {
     /// component that is still starting, and can make a linearizable read from each of its logs. A
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
-    /// entities, it needs a shard lease, and a running node must take their shards. If it uses
-    /// PostgreSQL, at least one of its databases must respond and accept writes. A node that is
-    /// [impaired](crate#health-and-inspection) is not ready while another one is healthy.
+    /// entities, it needs a shard lease, and a running node that it reaches must take their shards.
+    /// If it uses PostgreSQL, at least one of its databases must respond and accept writes. A node
+    /// that is [impaired](crate#health-and-inspection) is not ready while another one is healthy.
     ///
     /// # Errors
     ///
@@ -76,6 +76,7 @@ impl Cluster {
         };
         let mut problems = status.problems;
         problems.retain(|_| status.checked.yields_to(best));
+        problems.extend(status.broken_links);
         if sharding.is_some_and(|it| !it.has_lease() && !it.entity_types().is_empty()) {
             problems.push(NO_LEASE.to_owned());
         }

@@ -341,8 +341,12 @@ fn one_end_of_a_broken_link_gives_way() {
         load.excluded.set(is_one_idle.then(|| ends[0].max(ends[1])));
         let scenario = async {
             sim.inject(PartialPartition(ends[0], ends[1]));
-            sleep(if is_one_idle { 9 } else { 6 } * SECOND).await;
             let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
+            // Before the first call times out. A leader has taken the other's shards by then.
+            sleep(4 * SECOND).await;
+            let waiting = ends[0].min(ends[1]);
+            assert!(ends.contains(&events) || !is_ready(waiting).await);
+            sleep(if is_one_idle { 5 } else { 2 } * SECOND).await;
             let are_ready = join_all(ends.map(is_ready)).await;
             assert_ne!(are_ready, [true; 2]);
             // Ready means that requests succeed.
