@@ -97,6 +97,24 @@ async fn etcd_leader_without_its_peers_or_its_database_hands_its_work_over() {
     }
     testbed.finish_traffic().await;
     check_tls_is_refused(&mut testbed, "stop all nodes first").await;
+
+    let rig = &mut testbed.rig;
+    assert!(rig.stop("n3", Signal::TERM).await);
+    let before = rig.settings.clone();
+    for key in ["cluster.name", "etcd.prefix", "etcd.endpoints"] {
+        match key {
+            "etcd.endpoints" => rig.settings.remove(key),
+            _ => rig.settings.insert(key, "other".to_owned()),
+        };
+        rig.spawn("n3");
+        let refusal = format!("`{key}`: is ");
+        assert_contains(
+            &rig.failure("n3").await,
+            &[&refusal, "delete n3/etcd-cluster"],
+        );
+        rig.settings = before.clone();
+    }
+    rig.start(&["n3"]).await;
 }
 
 /// Checks that no node has logged an error, or has tried to coordinate while it stopped.

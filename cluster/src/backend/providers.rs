@@ -161,11 +161,17 @@ async fn open_logs(
     config: &Config,
     custom: Option<OpenStores>,
 ) -> Result<(Logs, Stores), ClusterError> {
-    let system = &local.system;
+    let (system, has_data_dir) = (&local.system, custom.is_none());
+    if has_data_dir {
+        shared_settings::check_etcd_cluster(config)?;
+    }
     #[cfg(feature = "etcd")]
     if config.etcd.is_enabled() {
         shared_settings::check_no_replicas(config)?;
         let etcd = Etcd::join(local, config).await?;
+        if has_data_dir {
+            shared_settings::record_etcd_cluster(config);
+        }
         let stores = custom.unwrap_or_else(|| storage::diskless(config, no_database()));
         return Ok((Logs::Etcd(etcd), Stores::open(system, stores).await?));
     }
@@ -173,7 +179,6 @@ async fn open_logs(
         let stores = custom.unwrap_or_else(|| storage::refusing(no_logs()));
         return Ok((Logs::None, Stores::open(system, stores).await?));
     }
-    let has_data_dir = custom.is_none();
     let stores = match custom {
         Some(custom) => custom,
         None => storage::files(config).await?,

@@ -3,9 +3,13 @@
 //! Nodes with and without TLS cannot connect, and nodes with different Leases elect two leaders.
 //! Such a node is refused before it takes part in anything. On etcd, it compares its settings with
 //! those of a running node. Otherwise, it cannot ask one, and compares them with its last start.
+//!
+//! A node that looks for its cluster under other keys in etcd finds no running node either. Only a
+//! data directory tells it from the first node of a new cluster.
 
-use std::fs;
-use std::io::ErrorKind;
+use std::io::ErrorKind::{NotADirectory, NotFound};
+use std::path::Path;
+use std::{fs, io};
 
 use crate::config::Config;
 use crate::error::ClusterError;
@@ -13,20 +17,18 @@ use crate::error::ClusterError;
 /// The file in the data directory.
 const FILE: &str = "shared-settings";
 
-const KEYS: [&str; 2] = ["tls", "kubernetes.lease"];
+/// The file in which a node on etcd records where it found its cluster.
+const ETCD_FILE: &str = "etcd-cluster";
 
-/// Returns one line for each of the [`KEYS`].
+/// Returns one line for each shared setting.
 pub(super) fn describe(config: &Config) -> String {
     let has_tls = config.tls.identity.is_some() || config.tls.certificate.is_some();
     let lease = config.kubernetes.lease.as_deref();
-    let values = [
+    let (tls, lease) = (
         if has_tls { "on" } else { "off" },
         lease.unwrap_or("not set"),
-    ];
-    let lines = KEYS.iter().zip(values);
-    lines
-        .map(|(key, value)| format!("{key}: {value}\n"))
-        .collect()
+    );
+    format!("tls: {tls}\nkubernetes.lease: {lease}\n")
 }
 
 /// Refuses the `own` settings if they differ from the `others`, which are those of `place`.
@@ -36,11 +38,9 @@ pub(super) fn compare(
     place: &str,
     remedy: &str,
 ) -> Result<(), ClusterError> {
-    for key in KEYS {
-        let [own, other] = [own, others].map(|settings| {
-            (settings.lines()).find_map(|line| line.strip_prefix(key)?.strip_prefix(": "))
-        });
-        if let Some((own, other)) = own.zip(other).filter(|(own, other)| own != other) {
+    for (key, own) in own.lines().filter_map(|line| line.split_once(": ")) {
+        let other = (others.lines()).find_map(|line| line.strip_prefix(key)?.strip_prefix(": "));
+        if let Some(other) = other.filter(|other| own != *other) {
             let reason = format!(
                 "is {own}, but {other} {place}, and cannot change one node at a time; change it \
                  back, or {remedy}"
@@ -57,22 +57,68 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), ClusterError> {
         return Ok(());
     }
     let (path, own) = (config.data_dir.join(FILE), describe(config));
-    let unusable = |error| {
-        ClusterError::config(
-            "node.data_dir",
-            format!("cannot use {}: {error}", path.display()),
-        )
-    };
-    let recorded = match fs::read(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        recorded => String::from_utf8_lossy(&recorded.map_err(unusable)?).into_owned(),
-    };
+    let recorded = read(&path)?;
     let remedy = format!("stop all nodes, and delete {} on each", path.display());
     compare(&own, &recorded, "at the last start", &remedy)?;
     match recorded == own {
         true => Ok(()),
-        false => fs::write(&path, own).map_err(unusable),
+        false => fs::write(&path, own).map_err(|error| unusable(&path, &error)),
     }
+}
+
+/// Refuses a node that was last on etcd, and would now start or join another cluster.
+pub(super) fn check_etcd_cluster(config: &Config) -> Result<(), ClusterError> {
+    let path = config.data_dir.join(ETCD_FILE);
+    let remedy = format!(
+        "delete {} to leave that cluster and its data",
+        path.display()
+    );
+    let own = describe_etcd_cluster(config);
+    compare(&own, &read(&path)?, "at the last start", &remedy)
+}
+
+/// Records the cluster that the node has joined on etcd, if `node.data_dir` is set.
+#[cfg(feature = "etcd")]
+pub(super) fn record_etcd_cluster(config: &Config) {
+    let (path, own) = (
+        config.data_dir.join(ETCD_FILE),
+        describe_etcd_cluster(config),
+    );
+    if config.data_dir == Config::default().data_dir || read(&path).is_ok_and(|it| it == own) {
+        return;
+    }
+    let created = super::storage::create_data_dir(&config.data_dir);
+    // The node works without a disk, so this must not stop it.
+    if let Err(error) = created.and_then(|()| fs::write(&path, own)) {
+        let error = unusable(&path, &error);
+        tracing::warn!(%error, "a change of `cluster.name` or `etcd.prefix` will not be refused");
+    }
+}
+
+fn describe_etcd_cluster(config: &Config) -> String {
+    let (name, prefix) = (
+        &config.cluster_name,
+        config.etcd.prefix.trim_end_matches('/'),
+    );
+    let endpoints = match config.etcd.is_enabled() {
+        true => "set",
+        false => "not set",
+    };
+    format!("etcd.endpoints: {endpoints}\netcd.prefix: {prefix}\ncluster.name: {name}\n")
+}
+
+/// Returns the contents of the file, or nothing if there is none.
+fn read(path: &Path) -> Result<String, ClusterError> {
+    match fs::read(path) {
+        Ok(recorded) => Ok(String::from_utf8_lossy(&recorded).into_owned()),
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(String::new()),
+        Err(error) => Err(unusable(path, &error)),
+    }
+}
+
+fn unusable(path: &Path, error: &io::Error) -> ClusterError {
+    let reason = format!("cannot use {}: {error}", path.display());
+    ClusterError::config("node.data_dir", reason)
 }
 
 /// Refuses a node on etcd that has been in a cluster on the embedded Raft.

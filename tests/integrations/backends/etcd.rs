@@ -70,7 +70,7 @@ impl Host {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires etcd"]
-async fn nodes_find_each_other_and_share_entities_without_files() {
+async fn nodes_find_each_other_and_share_entities_without_journals() {
     let (etcd, dir) = (Server::start(), TempDir::new().unwrap());
     let builder = |name| node(&etcd, name).data_dir(dir.path().join("data"));
     let nodes = join_all(["n1", "n2", "n3"].map(|name| start(builder(name)))).await;
@@ -94,7 +94,9 @@ async fn nodes_find_each_other_and_share_entities_without_files() {
     })
     .await;
     assert!(lock_token(&nodes[0]).await < lock_token(&nodes[2]).await);
-    assert!(!dir.path().join("data").exists());
+    let files = std::fs::read_dir(dir.path().join("data")).unwrap();
+    let files = Vec::from_iter(files.map(|file| file.unwrap().file_name()));
+    assert_eq!(files, ["etcd-cluster"]);
 
     let counters = nodes[0].durable(|_| Counter);
     let error = counters.await.err().unwrap().to_string();

@@ -58,6 +58,13 @@ impl Settings {
                 Ok(settings) => (settings, settings.replace(client, revision).await?),
             };
             if let Some(revision) = revision {
+                if stored.is_none() {
+                    let keys = client.key("");
+                    tracing::info!(
+                        keys,
+                        "etcd has no such cluster, so this node starts a new one"
+                    );
+                }
                 return Ok(Ok(Joined { settings, revision }));
             }
         }
