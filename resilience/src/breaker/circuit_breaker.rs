@@ -130,8 +130,11 @@ impl CircuitBreaker {
     /// and does not admit the call as a trial call.
     pub fn try_acquire(&self) -> Result<CallPermit, CallNotPermitted> {
         let now = &mut CachedNow::default();
-        self.try_acquire_fast(now)
-            .map_or_else(|| self.try_acquire_slow(now), Ok)
+        if let Some(permit) = self.try_acquire_fast(now) {
+            return Ok(permit);
+        }
+        self.check_not_open(now)?;
+        self.try_acquire_locked(now)
     }
 
     /// Acquires a permit without locking. Returns `None` unless the current state permits every
@@ -148,21 +151,33 @@ impl CircuitBreaker {
         })
     }
 
-    /// Acquires a permit from the state machine. Takes the lock unless the breaker is known to be
-    /// open.
+    /// Rejects the call without locking if the breaker is known to be open. Inlined so that the
+    /// rejection is built where the caller reads it.
+    #[inline(always)]
+    pub(crate) fn check_not_open(&self, now: &mut CachedNow) -> Result<(), CallNotPermitted> {
+        match self.open_for(now) {
+            None => Ok(()),
+            retry_after => Err(CallNotPermitted {
+                state: BreakerState::Open,
+                retry_after,
+            }),
+        }
+    }
+
+    #[inline(never)]
+    fn open_for(&self, now: &mut CachedNow) -> Option<Duration> {
+        let now = now.since_origin(&self.clock);
+        let open_until = Duration::from_nanos(self.open_until.load(Ordering::Acquire));
+        (now < open_until).then(|| open_until - now)
+    }
+
+    /// Acquires a permit from the state machine.
     #[inline]
-    pub(crate) fn try_acquire_slow(
+    pub(crate) fn try_acquire_locked(
         &self,
         now: &mut CachedNow,
     ) -> Result<CallPermit, CallNotPermitted> {
         let now = now.since_origin(&self.clock);
-        let open_until = Duration::from_nanos(self.open_until.load(Ordering::Acquire));
-        if now < open_until {
-            return Err(CallNotPermitted {
-                state: BreakerState::Open,
-                retry_after: Some(open_until - now),
-            });
-        }
         let permit = self.with_core(|core, rng| core.try_acquire(now, rng))?;
         let started_at = Some(now);
         Ok(CallPermit { permit, started_at })
@@ -386,7 +401,7 @@ impl fmt::Debug for CircuitBreaker {
 }
 
 /// Flag: the breaker is open, half-open or forced open, so a permit must be acquired with
-/// `try_acquire_slow`.
+/// `try_acquire_locked`.
 const NEEDS_LOCK: u64 = 1;
 /// Flag: the state machine needs timestamps for calls.
 const NEEDS_CLOCK: u64 = 2;

@@ -69,6 +69,7 @@ impl Deadline {
     /// This costs one thread-local read. The deadline may already have expired; check
     /// [`is_expired`](Self::is_expired).
     #[must_use]
+    #[inline]
     pub fn current() -> Option<Self> {
         CURRENT.get().map(|scope| scope.deadline)
     }

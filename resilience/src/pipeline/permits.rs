@@ -103,7 +103,7 @@ impl Permits {
         breaker: &CircuitBreaker,
         now: &mut CachedNow,
     ) -> Result<(), PolicyRejection> {
-        self.breaker = Some(breaker.try_acquire_slow(now)?);
+        self.breaker = Some(breaker.try_acquire_locked(now)?);
         Ok(())
     }
 

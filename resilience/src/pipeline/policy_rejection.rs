@@ -73,6 +73,7 @@ impl From<LimitExceeded> for PolicyRejection {
 }
 
 impl From<CallNotPermitted> for PolicyRejection {
+    #[inline]
     fn from(rejection: CallNotPermitted) -> Self {
         Self {
             reason: RejectReason::Breaker(rejection.state),

@@ -203,6 +203,7 @@ impl Policy {
             Self::Breaker(breaker) => {
                 permits.breaker = breaker.try_acquire_fast(now);
                 if permits.breaker.is_none() {
+                    breaker.check_not_open(now)?;
                     permits.acquire_breaker_slow(breaker, now)?;
                 }
             }
