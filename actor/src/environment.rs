@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::dead_letters::DeadLetterSink;
+use crate::dispatcher::Dispatcher;
 use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::process::TaskSpawner;
@@ -38,7 +39,7 @@ pub(crate) struct Environment {
     pub(crate) tracer: Tracer,
     rng: Mutex<ChaCha12Rng>,
     next_id: AtomicU64,
-    runtime: OnceLock<Handle>,
+    dispatcher: OnceLock<Arc<Dispatcher>>,
     pub(crate) spawner: TaskSpawner,
     /// A callback that runs once the system is bound to a runtime.
     on_runtime_ready: Mutex<Option<RuntimeReadyHook>>,
@@ -115,7 +116,7 @@ impl Environment {
             tracer: Tracer::default(),
             rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             next_id: AtomicU64::new(0),
-            runtime: OnceLock::new(),
+            dispatcher: OnceLock::new(),
             spawner,
             on_runtime_ready: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
@@ -129,11 +130,17 @@ impl Environment {
     /// Returns the system's runtime. The system binds to the first runtime with timers enabled that
     /// it is used in.
     pub(crate) fn runtime(&self) -> Option<&Handle> {
-        if self.runtime.get().is_none() {
+        self.dispatcher().map(|dispatcher| &dispatcher.runtime)
+    }
+
+    /// Returns the dispatcher on the system's [`runtime`](Self::runtime).
+    pub(crate) fn dispatcher(&self) -> Option<&Arc<Dispatcher>> {
+        if self.dispatcher.get().is_none() {
             let handle = Handle::try_current().ok()?;
             // Creating a timer is the only way to detect the time driver: it panics without one.
             catch_panic(|| drop(sleep(Duration::ZERO))).ok()?;
-            if self.runtime.set(handle.clone()).is_ok() {
+            let dispatcher = Dispatcher::new(handle.clone(), self.spawner.clone());
+            if self.dispatcher.set(Arc::new(dispatcher)).is_ok() {
                 self.timer_driver.start(&handle);
                 let hook = self.on_runtime_ready.lock().take();
                 if let Some(hook) = hook {
@@ -141,7 +148,7 @@ impl Environment {
                 }
             }
         }
-        self.runtime.get()
+        self.dispatcher.get()
     }
 
     /// Sets the callback that runs once the system is bound to a runtime.

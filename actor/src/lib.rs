@@ -10,6 +10,7 @@ mod behavior;
 pub mod codec;
 mod dead_letters;
 mod discovery;
+mod dispatcher;
 mod entities;
 mod environment;
 mod erased_key;

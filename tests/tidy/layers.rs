@@ -16,6 +16,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "trace",
     "signal",
     "time",
+    "dispatcher",
     "dead_letters",
     "service_registry",
     "shutdown_hooks",

@@ -183,7 +183,7 @@ impl<A: Actor> Context<A> {
     /// # Ok(()) }
     /// ```
     pub fn stop(&mut self) {
-        if self.cell.header.spec.restart == RestartType::Permanent {
+        if self.cell.header.restart == RestartType::Permanent {
             self.self_stop = Some(SelfStop::Immediate);
         } else {
             self.self_stop = Some(SelfStop::AfterDrain);

@@ -146,7 +146,7 @@ impl<A: Actor> Context<A> {
         let tasks = &mut self.extras.get_or_insert_default().tasks;
         let header = &self.cell.header;
         let task = task.boxed();
-        let task = match header.spec.traced {
+        let task = match header.traced {
             true => task.instrument(task_span(header)).boxed(),
             false => task,
         };

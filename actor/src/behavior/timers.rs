@@ -268,7 +268,6 @@ impl<A: Actor> Context<A> {
     ) -> Result<(), TimerError> {
         let header = &self.cell.header;
         let cause = header
-            .spec
             .traced
             .then(|| header.environment.tracer.lasting_cause());
         let cause = cause.flatten().map(|cause| with_cause(cause, None));

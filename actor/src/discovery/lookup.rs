@@ -53,9 +53,7 @@ impl System {
         let relative = path.strip_prefix("/user/").unwrap_or(path);
         let mut cell = Arc::clone(self.root());
         for name in relative.split('/') {
-            let children = cell.header().children.lock();
-            let child = children.as_ref().and_then(|children| children.find(name));
-            drop(children);
+            let child = cell.header().with_children(|it| it.find(name)).flatten();
             cell = child.ok_or_else(|| LookupError::NotFound(path.to_owned()))?;
         }
         cell.into_any_ref()

@@ -151,7 +151,7 @@ fn remove_if_unused(entity: Arc<dyn AnyCell>) {
         return;
     };
     let removed = {
-        let mut children = supervisor.header().children.lock();
+        let mut children = supervisor.header().links().children.lock();
         let children = children.as_mut().filter(|_| is_unused(&entity, 1));
         children.and_then(|children| children.remove(&header.name, header.id))
     };

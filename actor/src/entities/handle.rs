@@ -137,7 +137,7 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<ActorRef<M>> {
-        let children = self.supervisor.header.children.lock();
+        let children = self.supervisor.header.links().children.lock();
         let cell = children.as_ref()?.find(name)?;
         drop(children);
         let actor = cell.into_any_ref().downcast().ok()?;
@@ -160,7 +160,7 @@ impl<K, M> Entities<K, M> {
     /// Returns the number of entities on this node that are not passivated.
     #[must_use]
     pub fn active_count(&self) -> usize {
-        let children = self.supervisor.header.children.lock();
+        let children = self.supervisor.header.links().children.lock();
         let entities = children.as_ref().map(|children| children.unordered());
         drop(children);
         let states = entities
@@ -190,7 +190,7 @@ impl<K, M> Entities<K, M> {
 
     /// Kills all current entities. A later [`get`](Self::get) creates a new entity for its key.
     pub fn kill_all(&self) {
-        let children = self.supervisor.header.children.lock();
+        let children = self.supervisor.header.links().children.lock();
         let entities = children.as_ref().map(|children| children.in_start_order());
         drop(children);
         entities

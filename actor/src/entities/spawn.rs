@@ -182,7 +182,7 @@ where
             let (parent, factory_spec) = (Arc::clone(supervisor), Arc::clone(&spec));
             let factory = move || {
                 let text = key.to_string();
-                let children = parent.header.children.lock();
+                let children = parent.header.links().children.lock();
                 let entity = children.as_ref().and_then(|it| it.find(&escape(&text)));
                 drop(children);
                 entity.inspect(|entity| eviction.record_activation(entity));

@@ -51,7 +51,7 @@ impl EntitySupervisor {
 
     /// Removes unreferenced entities, then passivates idle ones.
     fn sweep(&mut self, ctx: &Context<Self>) {
-        let children = &ctx.cell.header.children;
+        let children = &ctx.cell.header.links().children;
         let unused = children
             .lock()
             .as_mut()
@@ -66,6 +66,7 @@ impl EntitySupervisor {
         let all_children = ctx
             .cell
             .header
+            .links()
             .children
             .lock()
             .as_ref()
@@ -97,7 +98,7 @@ impl EntitySupervisor {
         {
             entities.retain(|entity| {
                 let header = entity.header();
-                if started_at.elapsed() >= header.spec.stop_grace {
+                if started_at.elapsed() >= header.stop_grace() {
                     Arc::clone(entity).kill();
                 } else if header.stats.state() == ActorState::Passivated
                     && entity.len_and_capacity().0 == 0

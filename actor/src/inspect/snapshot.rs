@@ -161,8 +161,7 @@ impl System {
 }
 
 pub(super) fn children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
-    let table = cell.header().children.lock();
-    let children = table.as_ref().map(|table| table.unordered());
+    let children = cell.header().with_children(|it| it.unordered());
     children.unwrap_or_default()
 }
 
@@ -170,13 +169,14 @@ fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
     let header = cell.header();
     let stats = &header.stats;
     let (mailbox_len, mailbox_capacity) = cell.len_and_capacity();
-    let target: Option<Arc<dyn AnyActor>> = header.wait_targets.lock().first().cloned();
+    let target: Option<Arc<dyn AnyActor>> =
+        (header.used_links()).and_then(|links| links.wait_targets.lock().first().cloned());
     let stopping = cell.is_stopped();
     ActorInfo {
         id: header.id,
         path: header.path(),
         tree_depth,
-        is_entity: header.spec.is_entity,
+        is_entity: header.is_entity,
         state: if stopping {
             ActorState::Stopping
         } else {

@@ -18,6 +18,7 @@ mod queue;
 mod receive_buffer;
 mod receiver;
 mod sender;
+mod side_queue;
 mod state;
 mod termination_signals;
 mod waiters;

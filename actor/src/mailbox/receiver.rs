@@ -37,7 +37,7 @@ impl<M> Mailbox<M> {
     pub(crate) fn try_recv(&self, batch: &mut Batch<M>, dequeued: &DequeuedCount) -> Received<M> {
         debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
         let (received, wakers) = {
-            let mut state = self.state.lock();
+            let mut state = self.lock();
             (state.try_recv(batch, dequeued), state.grant())
         };
         wakers.wake();
@@ -59,7 +59,7 @@ impl<M> Mailbox<M> {
     ) -> Option<Envelope<M>> {
         // Register first: a push may need the waker as soon as the lock is released.
         self.register_waker(cx);
-        self.state.lock().recv_single_and_park(batch, dequeued)
+        self.lock_to_park().recv_single_and_park(batch, dequeued)
     }
 
     /// Receives the next message, batch or signal, or parks the consumer until there is one. Frees
@@ -72,7 +72,7 @@ impl<M> Mailbox<M> {
     ) -> Poll<Received<M>> {
         debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
         let (received, wakers) = {
-            let mut state = self.state.lock();
+            let mut state = self.lock_to_park();
             let received = state.try_recv(batch, dequeued);
             if matches!(received, Received::Empty) {
                 state.park(batch);
@@ -89,7 +89,7 @@ impl<M> Mailbox<M> {
     /// empty and closed.
     pub(crate) fn poll_has_work(&self, cx: &Context<'_>) -> Poll<bool> {
         self.register_waker(cx);
-        let mut state = self.state.lock();
+        let mut state = self.lock_to_park();
         if state.queue.len() > 0 || state.signals.is_some() {
             return Poll::Ready(true);
         }
@@ -117,7 +117,7 @@ impl<M> Mailbox<M> {
     /// Queues a signal behind the messages that are currently queued.
     pub(crate) fn push_signal(&self, signal: QueuedSignal<M>) {
         {
-            let mut state = self.state.lock();
+            let mut state = self.lock();
             let positions = state.queue.total_enqueued();
             state
                 .signals
@@ -129,20 +129,20 @@ impl<M> Mailbox<M> {
 
     /// Rejects all further messages and wakes the waiting senders. Queued messages are kept.
     pub(crate) fn close(&self) {
-        let wakers = self.state.lock().admission.close();
+        let wakers = self.lock().close();
         wakers.wake();
         self.wake_consumer();
     }
 
     /// Removes the next message from a closed mailbox, to be recorded as a dead letter.
     pub(crate) fn drain_one(&self) -> Option<Envelope<M>> {
-        self.state.lock().queue.pop()
+        self.lock().queue.pop()
     }
 
     /// Releases the messages in the consumer's batch that still count as queued, and returns their
     /// number. They will not be handled, so the caller must count them as dead letters.
     pub(crate) fn release_batch(&self) -> usize {
-        match &mut self.state.lock().queue {
+        match &mut self.lock().queue {
             Queue::Fifo {
                 in_batch,
                 total_removed,
@@ -157,7 +157,7 @@ impl<M> Mailbox<M> {
 
     /// Removes all queued signals, which will no longer be delivered.
     pub(crate) fn take_signals(&self) -> impl Iterator<Item = QueuedSignal<M>> + use<M> {
-        let signals = self.state.lock().signals.take();
+        let signals = self.lock().signals.take();
         match signals {
             Some(signals) => *signals,
             None => OrderedSignals::new(),
@@ -175,7 +175,7 @@ impl<M> Mailbox<M> {
     /// Batching must be disabled, or the consumer may already hold older messages.
     pub(crate) fn recall(&self) -> VecDeque<Envelope<M>> {
         let is_movable = |envelope: &mut Envelope<M>| !envelope.is_for_instance();
-        let (mut recalled, mut state) = (VecDeque::new(), self.state.lock());
+        let (mut recalled, mut state) = (VecDeque::new(), self.lock());
         let has_signals = state.signals.is_some();
         match &mut state.queue {
             _ if has_signals => {}

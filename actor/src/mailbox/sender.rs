@@ -23,7 +23,9 @@ use super::config::{MessageAttrs, Overflow};
 pub(crate) use super::envelope::RefusalReason;
 use super::envelope::{Attachment, Envelope};
 use super::queue::{FifoSlot, Queue};
-use super::state::{Mailbox, State};
+use super::side_queue::NoPermit;
+use super::state::{Extension, Mailbox, State};
+use crate::sync::SpinGuard;
 
 /// One in this many messages consumes a unit of the sender's tokio cooperative budget. The budget
 /// is sized for operations that take longer than queueing a message.
@@ -83,33 +85,46 @@ pub(crate) enum Reservation {
 type PushResult<M> = Result<Option<Evicted<M>>, Refused<M>>;
 
 impl<M> Mailbox<M> {
-    /// Queues a message, applying the overflow policy if the mailbox is full.
+    /// Queues a message, applying the overflow policy if the mailbox is full. Waits for a preempted
+    /// holder of the lock at most once, unless the mailbox can have no side queue.
     #[inline]
     pub(crate) fn push(&self, envelope: Envelope<M>) -> PushResult<M> {
-        self.push_envelope(envelope, false)
+        if self.side_queue().is_none()
+            && let Some(state) = self.state.try_lock_spinning()
+        {
+            return self.push_inner(state, envelope.message, || envelope.attachment, false);
+        }
+        self.push_contended(envelope)
+    }
+
+    #[cold]
+    fn push_contended(&self, envelope: Envelope<M>) -> PushResult<M> {
+        if self.extension.get().is_none() {
+            self.add_side_queue();
+        }
+        match self.side_queue().map(|it| (it, it.acquire())) {
+            Some((side_queue, Ok(()))) => {
+                self.wake_if_parked(side_queue.push(envelope));
+                Ok(None)
+            }
+            Some((side_queue, Err(NoPermit::Full))) => overflow(side_queue.overflow, envelope),
+            _ => self.push_slow(envelope.message, envelope.attachment, false),
+        }
     }
 
     /// Queues a message like `push`, but refuses it with `MustYield` if the calling task has
     /// exhausted its cooperative budget.
     #[inline]
     pub(crate) fn push_cooperative(&self, envelope: Envelope<M>) -> PushResult<M> {
-        self.push_envelope(envelope, true)
-    }
-
-    #[inline]
-    fn push_envelope(&self, envelope: Envelope<M>, cooperative: bool) -> PushResult<M> {
-        let Envelope {
-            message,
-            attachment,
-        } = envelope;
-        self.push_inner(message, || attachment, cooperative)
+        let state = self.state.lock();
+        self.push_inner(state, envelope.message, || envelope.attachment, true)
     }
 
     /// Queues a plain message, which has no metadata such as a deadline. Otherwise behaves like
     /// `push_cooperative`.
     #[inline]
     pub(crate) fn tell(&self, message: M) -> PushResult<M> {
-        self.push_inner(message, || None, true)
+        self.push_inner(self.state.lock(), message, || None, true)
     }
 
     /// Queues a message, trying the fast path first. `attachment` is evaluated lazily so that a
@@ -118,11 +133,11 @@ impl<M> Mailbox<M> {
     #[inline(always)]
     fn push_inner(
         &self,
+        mut state: SpinGuard<'_, State<M>>,
         message: M,
         attachment: impl FnOnce() -> Option<Arc<dyn Attachment>>,
         cooperative: bool,
     ) -> PushResult<M> {
-        let mut state = self.state.lock();
         if let Some(slot) = state.fast_path_slot() {
             let envelope = Envelope {
                 message,
@@ -156,7 +171,7 @@ impl<M> Mailbox<M> {
             Err(reason) => return Err(Refused { envelope, reason }),
         };
         let (result, should_wake, wakers) = {
-            let mut state = self.state.lock();
+            let mut state = self.lock_for_slot();
             // Safe under the lock: this runs only tokio's code, with a no-op waker.
             if cooperative && must_yield() {
                 let reason = RefusalReason::MustYield;
@@ -185,7 +200,7 @@ impl<M> Mailbox<M> {
         // Wakers may run user code, so they are cloned and dropped outside the lock.
         let mut waker = cx.waker().clone();
         let (poll, old_waker) = {
-            let state = &mut *self.state.lock();
+            let state = &mut *self.lock_for_slot();
             let queue = state.queue.occupancy();
             state.admission.poll_reserve(queue, reservation, &mut waker)
         };
@@ -204,7 +219,7 @@ impl<M> Mailbox<M> {
         }
         let attrs = self.classify(&envelope);
         let (result, should_wake, wakers) = {
-            let mut state = self.state.lock();
+            let mut state = self.lock();
             state.admission.cancel_reservation(reservation);
             let result = match attrs {
                 _ if state.admission.closed => Err(Refused {
@@ -229,7 +244,7 @@ impl<M> Mailbox<M> {
             return;
         }
         let (old_waker, wakers) = {
-            let mut state = self.state.lock();
+            let mut state = self.lock();
             (
                 state.admission.cancel_reservation(reservation),
                 state.grant(),
@@ -248,9 +263,9 @@ impl<M> Mailbox<M> {
 
     #[inline(never)]
     fn classify(&self, envelope: &Envelope<M>) -> Result<MessageAttrs, RefusalReason> {
-        match &self.classifier {
-            None => Ok(MessageAttrs::default()),
-            Some(classifier) => {
+        match self.extension.get() {
+            None | Some(Extension::SideQueue(_)) => Ok(MessageAttrs::default()),
+            Some(Extension::Classifier(classifier)) => {
                 let criticality = match &envelope.attachment {
                     Some(attachment) => attachment.criticality(),
                     None => Criticality::default(),
@@ -307,25 +322,13 @@ impl<M> State<M> {
             Ok(evicted) => return Ok(Some(evicted)),
             Err(envelope) => envelope,
         };
-        let full = |may_wait| RefusalReason::Full { may_wait };
-        match self.admission.overflow {
-            Overflow::Wait => Err(Refused {
-                envelope,
-                reason: full(true),
-            }),
-            Overflow::Reject => Err(Refused {
-                envelope,
-                reason: full(false),
-            }),
-            Overflow::DropNewest => Ok(Some(Evicted::single(envelope, EvictionReason::Overflow))),
-            Overflow::DropOldest => match self.displace(attrs.lane) {
-                Some(evicted) => {
-                    self.queue.push(envelope, attrs);
-                    Ok(Some(evicted))
-                }
-                None => Ok(Some(Evicted::single(envelope, EvictionReason::Overflow))),
-            },
+        if self.admission.overflow == Overflow::DropOldest
+            && let Some(evicted) = self.displace(attrs.lane)
+        {
+            self.queue.push(envelope, attrs);
+            return Ok(Some(evicted));
         }
+        overflow(self.admission.overflow, envelope)
     }
 
     /// Evicts the oldest messages until there is capacity for a message in `lane`.
@@ -350,6 +353,20 @@ impl<M> State<M> {
                 }))
         );
         enqueued && self.admission.take_consumer_parked()
+    }
+}
+
+/// Refuses or drops a message for which there is no room.
+fn overflow<M>(policy: Overflow, envelope: Envelope<M>) -> PushResult<M> {
+    match policy {
+        Overflow::Wait | Overflow::Reject => {
+            let may_wait = policy == Overflow::Wait;
+            let reason = RefusalReason::Full { may_wait };
+            Err(Refused { envelope, reason })
+        }
+        Overflow::DropNewest | Overflow::DropOldest => {
+            Ok(Some(Evicted::single(envelope, EvictionReason::Overflow)))
+        }
     }
 }
 

@@ -1,23 +1,74 @@
 //! The [`Mailbox`] type and the state behind its lock.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::OnceLock;
 use std::task::Waker;
+
+use once_cell::race::OnceBox;
 
 use super::admission::{Admission, Wakers};
 use super::config::{Classifier, MailboxConfig, MailboxPolicy, Overflow};
 use super::dequeued_count::DequeuedCount;
 use super::queue::Queue;
+use super::side_queue::SideQueue;
 use super::termination_signals::OrderedSignals;
-use crate::sync::SpinLock;
+use crate::sync::{SpinGuard, SpinLock};
 
 /// A bounded queue of messages with one consumer.
 pub(crate) struct Mailbox<M> {
+    /// Use [`lock`](Self::lock), unless the side queue does not matter.
     pub(super) state: SpinLock<State<M>>,
-    pub(super) classifier: Option<Box<Classifier<M>>>,
+    pub(super) extension: OnceBox<Extension<M>>,
     /// The consumer's waker. The consumer is always the same task, so the waker is stored once and
     /// woken by reference outside the lock. Cloning and dropping it for each message would cost as
     /// much as the queue operations.
     pub(super) consumer: OnceLock<Waker>,
+}
+
+/// The part of a mailbox that senders use without the lock. Most mailboxes have none.
+#[expect(clippy::large_enum_variant, reason = "the enum is always boxed")]
+pub(super) enum Extension<M> {
+    Classifier(Box<Classifier<M>>),
+    SideQueue(SideQueue<M>),
+}
+
+/// The locked state of a mailbox, including the messages that were sent to its side queue.
+pub(super) struct Locked<'a, M> {
+    state: SpinGuard<'a, State<M>>,
+    side_queue: Option<&'a SideQueue<M>>,
+}
+
+impl<M> Locked<'_, M> {
+    /// Rejects all further messages, and returns the wakers of the waiting senders.
+    pub(super) fn close(&mut self) -> Wakers {
+        if let Some(side_queue) = self.side_queue {
+            side_queue.close(&mut self.state);
+        }
+        self.state.admission.close()
+    }
+}
+
+impl<M> Deref for Locked<'_, M> {
+    type Target = State<M>;
+
+    fn deref(&self) -> &State<M> {
+        &self.state
+    }
+}
+
+impl<M> DerefMut for Locked<'_, M> {
+    fn deref_mut(&mut self) -> &mut State<M> {
+        &mut self.state
+    }
+}
+
+impl<M> Drop for Locked<'_, M> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(side_queue) = self.side_queue {
+            side_queue.issue_permits(&mut self.state);
+        }
+    }
 }
 
 pub(super) struct State<M> {
@@ -66,14 +117,64 @@ impl<M> Mailbox<M> {
         };
         Self {
             state: SpinLock::new(state),
-            classifier,
+            extension: classifier.map_or_else(OnceBox::new, |classifier| {
+                OnceBox::with_value(Box::new(Extension::Classifier(classifier)))
+            }),
             consumer: OnceLock::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn lock(&self) -> Locked<'_, M> {
+        let mut state = self.state.lock();
+        // It is added under the lock.
+        let side_queue = self.side_queue();
+        if let Some(side_queue) = side_queue {
+            side_queue.drain_into(&mut state);
+        }
+        Locked { state, side_queue }
+    }
+
+    /// Locks the mailbox for a consumer that parks if it finds nothing more.
+    #[inline]
+    pub(super) fn lock_to_park(&self) -> Locked<'_, M> {
+        if let Some(side_queue) = self.side_queue() {
+            side_queue.request_wakeup();
+        }
+        self.lock()
+    }
+
+    /// Locks the mailbox for a sender that needs a free slot.
+    pub(super) fn lock_for_slot(&self) -> Locked<'_, M> {
+        let mut locked = self.lock();
+        if let Some(side_queue) = locked.side_queue {
+            side_queue.reclaim_permit(&mut locked.state);
+        }
+        locked
+    }
+
+    #[inline]
+    pub(super) fn side_queue(&self) -> Option<&SideQueue<M>> {
+        match self.extension.get()? {
+            Extension::SideQueue(side_queue) => Some(side_queue),
+            Extension::Classifier(_) => None,
+        }
+    }
+
+    /// Adds a side queue, unless the mailbox has one or cannot use one.
+    #[cold]
+    pub(super) fn add_side_queue(&self) {
+        let mut state = self.state.lock();
+        if self.extension.get().is_none()
+            && let Some(side_queue) = SideQueue::new(&mut state)
+        {
+            (self.extension).get_or_init(|| Box::new(Extension::SideQueue(side_queue)));
         }
     }
 
     /// Returns the number of queued messages and the capacity, which is `usize::MAX` if unbounded.
     pub(crate) fn len_and_capacity(&self) -> (usize, usize) {
-        let state = self.state.lock();
+        let state = self.lock();
         let capacity = if state.admission.unbounded {
             usize::MAX
         } else {
@@ -86,7 +187,7 @@ impl<M> Mailbox<M> {
     /// that have not started yet, including those in `dequeued`.
     pub(crate) fn progress(&self, dequeued: &DequeuedCount) -> (Option<u64>, usize) {
         // Receiving updates both the queue length and `dequeued` under this lock.
-        let state = self.state.lock();
+        let state = self.lock();
         let len = state.queue.len();
         let total_enqueued = match &state.queue {
             Queue::Fifo { total_removed, .. } => Some(total_removed + len as u64),
@@ -98,13 +199,13 @@ impl<M> Mailbox<M> {
     /// Returns the fraction of the capacity in use, from 0 to 1, by message count or by bytes,
     /// whichever is higher. The message count is ignored if the mailbox is unbounded.
     pub(crate) fn utilization(&self) -> f64 {
-        let state = self.state.lock();
+        let state = self.lock();
         state.admission.utilization(state.queue.occupancy())
     }
 
     /// Returns the number of messages that have been shed.
     pub(crate) fn shed_count(&self) -> u64 {
-        match &self.state.lock().queue {
+        match &self.lock().queue {
             Queue::Fifo { .. } => 0,
             Queue::Lanes(lanes) => lanes.index.shed_count(),
         }
@@ -112,7 +213,7 @@ impl<M> Mailbox<M> {
 
     /// Returns whether the mailbox rejects new messages because it has been closed.
     pub(crate) fn is_closed(&self) -> bool {
-        self.state.lock().admission.closed
+        self.lock().admission.closed
     }
 }
 

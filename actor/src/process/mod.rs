@@ -13,7 +13,7 @@ pub(crate) use simulated::SimProcess;
 /// The spawner for all tasks of a system. The test kit uses it to pause or kill a node's tasks.
 ///
 /// Tasks are boxed because tokio instantiates its whole task harness for each future type.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct TaskSpawner {
     #[cfg(all(feature = "testkit", feature = "remote"))]
     pub(crate) simulated: Option<std::sync::Arc<SimProcess>>,

@@ -83,6 +83,9 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Enqueues `message` if the mailbox has capacity. Never waits, so it can be called from both
     /// sync and async code.
     ///
+    /// It takes the mailbox's lock until it has once waited for a thread that was preempted with
+    /// it. From then on, it takes none, unless the mailbox reorders, weighs or evicts messages.
+    ///
     /// # Errors
     ///
     /// Returns a [`TrySendError`], which contains the message, if the mailbox is full or the actor

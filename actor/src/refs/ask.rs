@@ -37,8 +37,7 @@ use crate::time::{TimerCallback, TimerId, instant_after};
 #[must_use = "an ask does nothing unless awaited"]
 pub struct Ask<'a, M, R: Send + 'static> {
     request: Request<'a, M>,
-    /// The reply slot. `None` once it has been consumed to take the reply.
-    slot: Option<Arc<ReplySlot<R>>>,
+    slot: Arc<ReplySlot<R>>,
     timing: Timing,
 }
 
@@ -93,7 +92,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
                 message: Some(message),
                 stage: Stage::Unsent,
             },
-            slot: Some(slot),
+            slot,
             timing: Timing {
                 timeout: DEFAULT_TIMEOUT,
                 outer_deadline: None,
@@ -116,9 +115,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     /// Sets the message's criticality, which a mailbox uses for [load
     /// shedding](crate::MailboxConfig::shed). Default: critical.
     pub fn criticality(self, criticality: Criticality) -> Self {
-        if let Some(slot) = &self.slot {
-            slot.set_criticality(criticality);
-        }
+        self.slot.set_criticality(criticality);
         self
     }
 
@@ -132,9 +129,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     pub(super) fn reset_for_retry(mut self, route: Route<'a, M>) -> Self {
         if let Some(message) = self.take_message() {
             // The timer may have fired while the ask was waiting for capacity.
-            if let Some(slot) = &self.slot {
-                slot.reset();
-            }
+            self.slot.reset();
             (self.request.route, self.request.message, self.request.stage) =
                 (route, Some(message), Stage::Unsent);
             (self.timing.has_waited, self.timing.wait_guard) = (false, None);
@@ -147,11 +142,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     pub(super) fn cancel(&mut self) -> Outcome {
         self.cancel_timer();
         self.request.cancel_reservation();
-        match &self.slot {
+        match self.request.stage {
             _ if self.is_unsent() => Outcome::Refused,
-            Some(slot) if self.request.stage == Stage::Sent => {
+            Stage::Sent => {
                 self.request.stage = Stage::Done;
-                slot.abandon()
+                self.slot.abandon()
             }
             _ => Outcome::Unknown,
         }
@@ -169,31 +164,12 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         self.request.message.take()
     }
 
-    fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
-        let slot = self.slot.take().expect("`Ask` polled after completion");
-        let slot = match self.timing.has_waited {
-            false => slot,
-            // Fast path: if no other reference remains, the result is final and needs no lock.
-            true => match Arc::try_unwrap(slot) {
-                Ok(slot) => return Poll::Ready(slot.into_result()),
-                Err(slot) => slot,
-            },
-        };
-        let initial_waker = match self.timing.has_waited {
-            false => Some(cx.waker().clone()),
-            true => None,
-        };
-        let result = slot.poll(cx, initial_waker);
-        self.slot = Some(slot);
-        result
-    }
-
     /// Ensures that the task is woken for the timeout. The first call only registers with a short
     /// timer that all asks share (a deferred wakeup): most replies arrive before it fires, and a
     /// separate timer adds about 50% to the cost of an ask.
     fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
         // With the default timeout and no deadline, arming the timer slightly late is harmless.
-        let has_default_timeout = matches!(&self.slot, Some(slot) if slot.deadline.is_unset());
+        let has_default_timeout = self.slot.deadline.is_unset();
         let is_deferred = !self.timing.has_waited
             && has_default_timeout
             && self
@@ -210,12 +186,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
 
     #[cold]
     fn arm_timer(&mut self) {
-        if let Some(slot) = &self.slot {
-            let target = || Arc::clone(&*self.request.route) as _;
-            let environment = self.request.route.environment();
-            self.timing
-                .arm_timer(environment, &target, &slot.deadline, slot);
-        }
+        let slot = &self.slot;
+        let target = || Arc::clone(&*self.request.route) as _;
+        let environment = self.request.route.environment();
+        self.timing
+            .arm_timer(environment, &target, &slot.deadline, slot);
     }
 
     /// Completes with `error`. Consumes cooperative budget first, so that a loop of refused asks
@@ -245,37 +220,52 @@ impl<M, R: Send + 'static> Unpin for Ask<'_, M, R> {}
 impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
     type Output = Result<R, AskError>;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        if this.request.stage == Stage::Unsent
-            && let Some(slot) = &this.slot
-            && let Err(error) = this.request.send(slot, &slot.deadline, &mut this.timing)
+        // The reply bypasses the other paths, which would copy it as often as an error.
+        if this.request.stage == Stage::Sent
+            && let Some(reply) = this.slot.take_reply()
         {
-            return this.on_refused(error, cx);
+            this.request.stage = Stage::Done;
+            return Poll::Ready(Ok(reply));
         }
-        if matches!(this.request.stage, Stage::Reserving(..))
-            && let Some(slot) = &this.slot
-            && let Poll::Ready(Err(error)) =
-                this.request.poll_reservation(slot, &mut this.timing, cx)
+        this.poll_slow(cx)
+    }
+}
+
+impl<M: Send + 'static, R: Send + 'static> Ask<'_, M, R> {
+    #[inline(never)]
+    fn poll_slow(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
+        if self.request.stage == Stage::Unsent
+            && let Err(error) = self
+                .request
+                .send(&self.slot, &self.slot.deadline, &mut self.timing)
         {
-            return this.finish(Err(error));
+            return self.on_refused(error, cx);
+        }
+        if matches!(self.request.stage, Stage::Reserving(..))
+            && let Poll::Ready(Err(error)) =
+                self.request
+                    .poll_reservation(&self.slot, &mut self.timing, cx)
+        {
+            return self.finish(Err(error));
         }
         assert!(
-            matches!(this.request.stage, Stage::Sent | Stage::Reserving(..)),
+            matches!(self.request.stage, Stage::Sent | Stage::Reserving(..)),
             "`Ask` polled after completion"
         );
-        match this.poll_reply(cx) {
-            Poll::Ready(Err(AskError::Expired))
-                if matches!(this.request.stage, Stage::Reserving(..)) =>
-            {
-                // The timeout expired while waiting for mailbox capacity.
-                this.finish(Err(AskError::Full))
+        let waker = (!self.timing.has_waited).then(|| cx.waker().clone());
+        if self.slot.poll_done(cx, waker).is_pending() {
+            self.schedule_timeout(cx);
+            return Poll::Pending;
+        }
+        match self.slot.take_result() {
+            // The timeout expired while waiting for mailbox capacity.
+            Err(AskError::Expired) if matches!(self.request.stage, Stage::Reserving(..)) => {
+                self.finish(Err(AskError::Full))
             }
-            Poll::Ready(result) => this.finish(result),
-            Poll::Pending => {
-                this.schedule_timeout(cx);
-                Poll::Pending
-            }
+            result => self.finish(result),
         }
     }
 }
@@ -285,10 +275,8 @@ impl<M, R: Send + 'static> Ask<'_, M, R> {
     #[inline(never)]
     fn abandon(&mut self) {
         self.cancel_timer();
-        if self.request.stage == Stage::Sent
-            && let Some(slot) = &self.slot
-        {
-            slot.abandon();
+        if self.request.stage == Stage::Sent {
+            self.slot.abandon();
         }
         self.request.cancel_reservation();
     }

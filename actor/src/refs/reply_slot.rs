@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
 use super::error::AskError;
+use crate::dispatcher::wake_caller;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::SpinLock;
@@ -180,19 +181,15 @@ impl<R> ReplySlot<R> {
         notification.deliver();
     }
 
-    /// Polls for the result. If the slot is known to have no waker yet, pass a clone in `waker` to
-    /// avoid locking twice. Wakers may run user code, so they are never cloned under the lock.
-    pub(crate) fn poll(
-        &self,
-        cx: &Context<'_>,
-        mut waker: Option<Waker>,
-    ) -> Poll<Result<R, AskError>> {
+    /// Polls until there is a result. If the slot is known to have no waker yet, pass a clone in
+    /// `waker` to avoid locking twice. Wakers may run user code, so they are never cloned under the
+    /// lock.
+    #[inline]
+    pub(crate) fn poll_done(&self, cx: &Context<'_>, mut waker: Option<Waker>) -> Poll<()> {
         loop {
             let mut state = self.state.lock();
-            if matches!(state.phase, Phase::Done(_))
-                && let Phase::Done(result) = std::mem::replace(&mut state.phase, Phase::Taken)
-            {
-                return Poll::Ready(result);
+            if matches!(state.phase, Phase::Done(_)) {
+                return Poll::Ready(());
             }
             match (&state.waker, waker) {
                 (Some(registered), None) if registered.will_wake(cx.waker()) => {
@@ -210,9 +207,21 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// Consumes the ask's shared state and returns its result, or `NoReply` if there is none.
-    pub(crate) fn into_result(self) -> Result<R, AskError> {
-        match self.state.into_inner().phase {
+    /// Takes the reply, if there is one.
+    #[inline]
+    pub(crate) fn take_reply(&self) -> Option<R> {
+        let phase = &mut self.state.lock().phase;
+        if matches!(phase, Phase::Done(Ok(_)))
+            && let Phase::Done(Ok(reply)) = std::mem::replace(phase, Phase::Taken)
+        {
+            return Some(reply);
+        }
+        None
+    }
+
+    /// Takes the result, or returns `NoReply` if there is none.
+    pub(crate) fn take_result(&self) -> Result<R, AskError> {
+        match std::mem::replace(&mut self.state.lock().phase, Phase::Taken) {
             Phase::Done(result) => result,
             Phase::Waiting | Phase::WaitingRemote | Phase::ReplyDropped | Phase::Taken => {
                 Err(AskError::NoReply)
@@ -273,7 +282,7 @@ impl<R> ReplySlot<R> {
         notification.deliver();
     }
 
-    #[inline]
+    #[inline(always)]
     fn complete(&self, state: &mut State<R>, result: Result<R, AskError>) -> Notification<R> {
         self.stage.store(stage::CLOSED, Ordering::Release);
         if let Some(sink) = state.sink.take() {
@@ -286,10 +295,11 @@ impl<R> ReplySlot<R> {
 }
 
 impl<R> Notification<R> {
+    #[inline(always)]
     fn deliver(self) {
         match self {
             Self::Noop | Self::Wake(None) => {}
-            Self::Wake(Some(waker)) => waker.wake(),
+            Self::Wake(Some(waker)) => wake_caller(waker),
             Self::Forward(sink, result) => sink.forward(result),
         }
     }

@@ -1,6 +1,7 @@
 //! The message loop of one instance.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -12,13 +13,13 @@ use super::interrupt::{Interrupt, interruptible};
 use super::task::{ActorTask, Lifecycle, TaskCore};
 use crate::behavior::{self, Actor, SelfStop};
 use crate::dead_letters::DeadLetterReason;
-use crate::environment::Environment;
 use crate::failure::{ActorResult, Failure};
 use crate::mailbox::{
     Attachment, Envelope, HandlerStatus, Received, RefusalReason, SignalPayload, StartDecision,
     poll_yield,
 };
 use crate::signal::Signal;
+use crate::time::TimeSlice;
 use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, message_spans};
 
 /// The control flags that the message loop must handle before the next message.
@@ -74,10 +75,20 @@ enum MailboxPoll<M> {
     /// The message loop must check the control flags and the already dequeued messages, and then
     /// poll the mailbox again.
     Retry,
-    Signal(Box<Signal>),
-    /// The mailbox is empty, so the instance can be passivated.
-    Passivate,
-    Drained,
+    Event(LoopEvent),
+}
+
+/// Waits for the next item. Unlike `poll_fn`, it is always inlined into the loop, because each copy
+/// of a message through the stack costs more than the mailbox's lock.
+struct Next<'a, A: Actor>(&'a mut ActorTask<A>);
+
+impl<A: Actor> Future for Next<'_, A> {
+    type Output = LoopItem<A::Msg>;
+
+    #[inline(always)]
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll_next(cx)
+    }
 }
 
 // The largest state of the loop's future determines the size of an idle actor, so state is stored
@@ -95,7 +106,7 @@ impl<A: Actor> ActorTask<A> {
                 let event = 'message: {
                     // The block keeps `next` out of the future's state across the handler's await.
                     let message = {
-                        let next = poll_fn(|cx| self.poll_next(cx)).await;
+                        let next = Next(self).await;
                         match next {
                             LoopItem::Message(message) => message,
                             LoopItem::Event(event) => break 'message event,
@@ -118,8 +129,8 @@ impl<A: Actor> ActorTask<A> {
                     if self.typed.ctx.self_stop == Some(SelfStop::Immediate) {
                         return Exit::Finished;
                     }
-                    let environment = &self.typed.ctx.cell.header.environment;
-                    if !self.core.current.time_slice.record_message(environment) {
+                    let origin = &self.typed.ctx.cell.header.environment.origin;
+                    if !self.core.current.time_slice.record_message(origin) {
                         continue 'next;
                     }
                     LoopEvent::Yield
@@ -132,6 +143,7 @@ impl<A: Actor> ActorTask<A> {
     }
 
     /// Waits for the next message or event. A message becomes the current message.
+    #[inline(always)]
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<LoopItem<A::Msg>> {
         loop {
             // Check the flags first, so that no queued message starts after a kill.
@@ -146,23 +158,20 @@ impl<A: Actor> ActorTask<A> {
             } else if let Some(envelope) = self.typed.ctx.batch.pop() {
                 self.typed.ctx.cell.header.stats.dequeued.record_started();
                 envelope
+            } else if std::mem::take(&mut self.core.current.wakeup_armed)
+                && self.typed.ctx.self_stop.is_none()
+            {
+                // The mailbox wakes the task for its next message. Only an actor that is stopping
+                // or passivating must confirm that nothing is queued.
+                ready!(self.poll_idle());
+                continue;
+            } else if let Some(envelope) = self.recv_first(cx) {
+                envelope
             } else {
                 match ready!(self.poll_mailbox(cx)) {
                     MailboxPoll::Message(envelope) => envelope,
                     MailboxPoll::Retry => continue,
-                    MailboxPoll::Signal(signal) => {
-                        return Poll::Ready(LoopItem::Event(LoopEvent::Control(Some(signal))));
-                    }
-                    // A kill also closes the mailbox, and may have arrived since the check above.
-                    MailboxPoll::Drained if self.typed.ctx.cell.header.has_flag(flag::KILL) => {
-                        continue;
-                    }
-                    MailboxPoll::Passivate => {
-                        return Poll::Ready(LoopItem::Event(LoopEvent::Passivate));
-                    }
-                    MailboxPoll::Drained => {
-                        return Poll::Ready(LoopItem::Event(LoopEvent::Drained));
-                    }
+                    MailboxPoll::Event(event) => return Poll::Ready(LoopItem::Event(event)),
                 }
             };
             let Envelope {
@@ -190,32 +199,29 @@ impl<A: Actor> ActorTask<A> {
         }
     }
 
-    fn poll_mailbox(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
-        // Skip the mailbox if a wakeup is armed, unless the actor is stopping or passivating and
-        // must confirm that nothing is queued.
-        if std::mem::take(&mut self.core.current.wakeup_armed) && self.typed.ctx.self_stop.is_none()
-        {
-            return self.poll_idle(cx);
+    /// Receives the first message of a time slice, if no other is queued.
+    #[inline(always)]
+    fn recv_first(&mut self, cx: &Context<'_>) -> Option<Envelope<A::Msg>> {
+        if !self.core.current.time_slice.is_new() {
+            return None;
         }
+        let (cell, batch) = (&self.typed.ctx.cell, &self.typed.ctx.batch);
+        let dequeued = &cell.header.stats.dequeued;
+        let envelope = cell.mailbox.recv_single_and_park(batch, dequeued, cx)?;
+        self.core.start_sampling(&cell.header, 0);
+        dequeued.record_started();
+        self.core.current.wakeup_armed = true;
+        Some(envelope)
+    }
+
+    #[inline(never)]
+    fn poll_mailbox(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
         // The first message of a time slice is not charged to the cooperative budget.
         let budget = match self.core.current.time_slice.is_new() {
             true => None,
             false => Some(ready!(poll_budget(cx))),
         };
         let dequeued = &self.typed.ctx.cell.header.stats.dequeued;
-        if !self.core.current.time_slice.is_busy()
-            && let Some(envelope) = self.typed.ctx.cell.mailbox.recv_single_and_park(
-                &self.typed.ctx.batch,
-                dequeued,
-                cx,
-            )
-        {
-            consume_budget(budget);
-            self.start_sampling();
-            self.typed.ctx.cell.header.stats.dequeued.record_started();
-            self.core.current.wakeup_armed = true;
-            return Poll::Ready(MailboxPoll::Message(envelope));
-        }
         let received = if self.core.current.time_slice.is_busy() {
             self.typed
                 .ctx
@@ -226,7 +232,7 @@ impl<A: Actor> ActorTask<A> {
             let mailbox = &self.typed.ctx.cell.mailbox;
             match mailbox.poll_recv(&mut self.typed.ctx.batch, dequeued, cx) {
                 Poll::Ready(received) => received,
-                Poll::Pending => return self.poll_idle(cx),
+                Poll::Pending => return self.poll_empty(cx),
             }
         };
         consume_budget(budget);
@@ -251,11 +257,16 @@ impl<A: Actor> ActorTask<A> {
             }
             Received::Signal(queued) => match queued.payload {
                 SignalPayload::Terminated(terminated) => {
-                    MailboxPoll::Signal(Box::new(Signal::Terminated(terminated)))
+                    let signal = Box::new(Signal::Terminated(terminated));
+                    MailboxPoll::Event(LoopEvent::Control(Some(signal)))
                 }
                 SignalPayload::Message(message) => MailboxPoll::Message(Envelope::new(message)),
             },
-            Received::Drained => MailboxPoll::Drained,
+            // A kill also closes the mailbox, and may have arrived since the flags were checked.
+            Received::Drained if self.typed.ctx.cell.header.has_flag(flag::KILL) => {
+                MailboxPoll::Retry
+            }
+            Received::Drained => MailboxPoll::Event(LoopEvent::Drained),
             Received::Empty => {
                 // More messages are likely after a busy time slice, so yield and check once more.
                 self.core.current.time_slice = TimeSlice::recheck();
@@ -272,27 +283,34 @@ impl<A: Actor> ActorTask<A> {
     }
 
     /// Ends the time slice when there is no message to handle. The task must already be registered
-    /// with the mailbox to be woken by the next message.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
-        self.core
-            .sampler
-            .end_slice(&self.typed.ctx.cell.header.stats);
+    /// with the mailbox to be woken by the next message. Is ready if a control flag is set.
+    #[inline]
+    fn poll_idle(&mut self) -> Poll<()> {
+        let header = &self.typed.ctx.cell.header;
+        self.core.sampler.end_slice(&header.stats);
         self.core.current.time_slice = TimeSlice::default();
         // Check the flags after parking, so that no wakeup is lost.
-        if self.typed.ctx.cell.header.has_flag(CONTROL_FLAGS) {
-            Poll::Ready(MailboxPoll::Retry)
-        } else if self.typed.ctx.self_stop == Some(SelfStop::Passivate)
-            && self.typed.ctx.stash_len() == 0
-        {
-            ready!(self.typed.ctx.poll_tasks_finished(cx));
-            // The last task may have just queued its result.
-            Poll::Ready(match self.typed.ctx.cell.mailbox.len_and_capacity().0 {
-                0 => MailboxPoll::Passivate,
-                _ => MailboxPoll::Retry,
-            })
-        } else {
-            Poll::Pending
+        match header.has_flag(CONTROL_FLAGS) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
         }
+    }
+
+    /// Goes idle after the mailbox was found empty, or passivates the instance if it has asked to.
+    fn poll_empty(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
+        if self.poll_idle().is_ready() {
+            return Poll::Ready(MailboxPoll::Retry);
+        }
+        let ctx = &mut self.typed.ctx;
+        if ctx.self_stop != Some(SelfStop::Passivate) || ctx.stash_len() > 0 {
+            return Poll::Pending;
+        }
+        ready!(ctx.poll_tasks_finished(cx));
+        // The last task may have just queued its result.
+        Poll::Ready(match ctx.cell.mailbox.len_and_capacity().0 {
+            0 => MailboxPoll::Event(LoopEvent::Passivate),
+            _ => MailboxPoll::Retry,
+        })
     }
 }
 
@@ -351,7 +369,7 @@ impl<'a> Lifecycle<'a> {
             .core
             .current
             .time_slice
-            .record_message(&self.core.cell.header().environment)
+            .record_message(&self.core.cell.header().environment.origin)
         {
             self.yield_time_slice().await;
         }
@@ -401,7 +419,7 @@ impl<'a> Lifecycle<'a> {
             .core
             .current
             .time_slice
-            .record_message(&header.environment)
+            .record_message(&header.environment.origin)
         {
             return Poll::Ready(());
         }
@@ -456,7 +474,7 @@ fn check_hook_result(
 
 /// Takes the child failure that was escalated to this actor, if any.
 pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
-    let mut children = cell.header().children.lock();
+    let mut children = cell.header().links().children.lock();
     children
         .as_mut()
         .and_then(|children| children.escalated.take())
@@ -464,7 +482,7 @@ pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
 
 /// Returns the next child signal, or `Err` if a child's failure was escalated to this actor.
 fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
-    let mut children = cell.header().children.lock();
+    let mut children = cell.header().links().children.lock();
     let Some(children) = children.as_mut() else {
         return Ok(None);
     };
@@ -597,80 +615,5 @@ impl ExpiredMessage {
             refusal,
             reason,
         );
-    }
-}
-
-/// The maximum length of a time slice, in microseconds. It is long enough for thousands of small
-/// messages, and short enough not to delay other tasks noticeably.
-const MAX_SLICE_MICROS: u32 = 100;
-/// The maximum number of messages per time slice. It applies even if the clock is paused.
-const MAX_SLICE_MESSAGES: u16 = 4_096;
-/// The maximum number of messages between clock reads. A read costs more than a message, so the
-/// clock is read after messages 2, 4, 8 and so on, until the gap reaches this limit.
-const MAX_MESSAGES_PER_CLOCK_READ: u16 = 64;
-
-/// After a time slice with this many messages, the actor yields and checks its mailbox again before
-/// it parks. Its senders are evidently active, and a second check is cheaper than a wakeup. An
-/// actor that receives one request at a time parks immediately.
-const BUSY_SLICE_MESSAGES: u16 = 16;
-
-/// A period in which the actor handles messages without yielding its thread.
-struct TimeSlice {
-    /// The start time in microseconds. It wraps after about an hour, far longer than any slice.
-    started_micros: u32,
-    messages: u16,
-    /// The message count at which the clock is read next.
-    next_clock_read: u16,
-    /// Whether the previous time slice was busy, so that the actor yielded and is now checking its
-    /// mailbox again instead of having parked.
-    is_recheck: bool,
-}
-
-impl Default for TimeSlice {
-    #[inline]
-    fn default() -> Self {
-        Self {
-            started_micros: 0,
-            messages: 0,
-            next_clock_read: 2,
-            is_recheck: false,
-        }
-    }
-}
-
-impl TimeSlice {
-    fn recheck() -> Self {
-        Self {
-            is_recheck: true,
-            ..Self::default()
-        }
-    }
-
-    /// Counts a message, and returns whether the time slice is used up.
-    #[inline]
-    fn record_message(&mut self, environment: &Environment) -> bool {
-        self.messages += 1;
-        self.messages >= self.next_clock_read && self.is_exhausted(environment)
-    }
-
-    fn is_exhausted(&mut self, environment: &Environment) -> bool {
-        let now = environment.uptime().as_micros() as u32;
-        if self.messages == 2 {
-            self.started_micros = now;
-        }
-        self.next_clock_read += self.messages.min(MAX_MESSAGES_PER_CLOCK_READ);
-        self.messages >= MAX_SLICE_MESSAGES
-            || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS
-    }
-
-    /// Returns whether no message has been handled in this time slice yet.
-    fn is_new(&self) -> bool {
-        self.messages == 0
-    }
-
-    /// Returns whether more messages are likely: the actor handled at least `BUSY_SLICE_MESSAGES`
-    /// messages in this time slice, or at least one if the previous time slice was busy.
-    fn is_busy(&self) -> bool {
-        self.messages >= BUSY_SLICE_MESSAGES || (self.is_recheck && self.messages > 0)
     }
 }

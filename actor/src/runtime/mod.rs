@@ -1,6 +1,6 @@
 //! Runs actors: spawning, the instance lifecycle and the message loop.
 //!
-//! This is the only module that spawns actor tasks. An actor's task creates its successive
+//! This is the only module that creates actor tasks. An actor's task creates its successive
 //! instances and feeds them messages from the actor's cell.
 
 mod dedicated_thread;

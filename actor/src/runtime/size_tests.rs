@@ -1,4 +1,4 @@
-//! Checks the memory footprint of an idle actor. A million actors should fit in a gigabyte.
+//! Checks the memory footprint of an idle actor. A million actors should fit in 700 MB.
 
 use super::spawn::WithCurrentActor;
 use super::task::ActorTask;
@@ -27,16 +27,11 @@ fn size_of_task<T, F, L>(_run: impl FnOnce(T, F) -> L) -> usize {
     size_of::<WithCurrentActor<L>>()
 }
 
+/// The limits are those of glibc's size classes: 8 bytes less than a multiple of 16.
 #[test]
-fn small_actor_fits_in_792_bytes() {
+fn task_and_cell_of_a_small_actor_fit_in_592_bytes() {
     let task = size_of_task(ActorTask::<Small>::run::<fn() -> Small>);
-    assert!(
-        task <= 400 - 128,
-        "the future must fit in 400 bytes together with a 128-byte tokio task, got {task}"
-    );
-    let cell = size_of::<ActorCell<Add>>();
-    assert!(
-        cell <= 392 - 16,
-        "the cell must fit in 392 bytes together with its two reference counts, got {cell}"
-    );
+    assert!(task <= 272 - 8, "the future has {task} bytes");
+    let cell = size_of::<ActorCell<Add>>() + 2 * size_of::<usize>();
+    assert!(cell <= 320 - 8, "the cell has {cell} bytes with its counts");
 }

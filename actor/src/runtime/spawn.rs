@@ -1,7 +1,7 @@
 //! Spawns an actor as a child of another actor or of the system's root.
 
 use std::fmt;
-use std::future::{Future, IntoFuture};
+use std::future::{Future, IntoFuture, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -261,7 +261,7 @@ impl SpawnOptions {
     fn take_header(&mut self) -> Result<CellHeader, SpawnError> {
         let environment = Arc::clone(self.parent.environment());
         environment.runtime().ok_or(SpawnError::NoRuntime)?;
-        let name = std::mem::take(&mut self.name).into_boxed_str();
+        let name = std::mem::take(&mut self.name).into();
         let parent = Some(Arc::clone(&self.parent));
         Ok(CellHeader::new(name, parent, environment, self.spec))
     }
@@ -271,13 +271,16 @@ impl SpawnOptions {
         cell: Arc<dyn AnyCell>,
         task: BoxFuture<'static, ()>,
     ) -> Result<(), SpawnError> {
-        let environment = self.parent.environment();
-        let runtime = environment.runtime().ok_or(SpawnError::NoRuntime)?;
+        let dispatcher = self.parent.environment().dispatcher();
+        let dispatcher = dispatcher.ok_or(SpawnError::NoRuntime)?;
         if self.dedicated_thread {
-            return run_on_thread(runtime, cell, task)
+            return run_on_thread(&dispatcher.runtime, cell, task)
                 .map_err(|error| SpawnError::Thread(Arc::new(error)));
         }
-        environment.spawner.spawn(runtime, task);
+        let task = dispatcher.task(task);
+        // From now on, the cell is the only way to the task while it is idle.
+        cell.register_waker(&std::task::Context::from_waker(&task.waker()));
+        task.schedule();
         Ok(())
     }
 }
@@ -311,7 +314,7 @@ where
         is_entity: false,
     };
     let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
-    *header.children.lock() = Some(Box::new(Children::new(strategy)));
+    *header.links().children.lock() = Some(Box::new(Children::new(strategy)));
     let cell = ActorCell::new(MailboxPolicy::default(), header, A::describe);
     // The root holds the environment, so a strong reference here would form a cycle and leak a
     // system that is dropped before it is used.
@@ -320,9 +323,34 @@ where
         let Some(cell) = root.upgrade() else { return };
         let (ready, _) = oneshot::channel();
         let task = new_task(&cell, factory, Some(ready));
-        cell.header.environment.spawner.spawn(runtime, task);
+        let guard = RootGuard(cell.to_any_cell());
+        // A tuple drops the guard first, while the tree is still complete.
+        let mut root = (guard, task);
+        let task = poll_fn(move |cx| {
+            let (_guard, task) = &mut root;
+            task.as_mut().poll(cx)
+        });
+        (cell.header.environment.spawner).spawn(runtime, Box::pin(task));
     });
     cell
+}
+
+/// Ends the dispatcher with the root's task, which is the only actor with a tokio task of its own.
+/// If the runtime drops that task, this drops the idle actors, which the runtime does not know.
+struct RootGuard(Arc<dyn AnyCell>);
+
+impl Drop for RootGuard {
+    fn drop(&mut self) {
+        let mut cells = vec![Arc::clone(&self.0)];
+        while let Some(cell) = cells.pop() {
+            cell.wake();
+            let children = cell.header().with_children(Children::in_start_order);
+            cells.extend(children.into_iter().flatten());
+        }
+        if let Some(dispatcher) = self.0.environment().dispatcher() {
+            dispatcher.close();
+        }
+    }
 }
 
 fn record_spawn(header: &CellHeader) {
@@ -336,9 +364,9 @@ fn attach_to_parent(
     child: &Arc<dyn AnyCell>,
 ) -> Result<(), SpawnError> {
     // `strategy` is user code, so it must run outside the lock.
-    let is_first = parent.header().children.lock().is_none();
+    let is_first = parent.header().links().children.lock().is_none();
     let mut initial_strategy = is_first.then(strategy);
-    let mut slot = parent.header().children.lock();
+    let mut slot = parent.header().links().children.lock();
     if parent.header().has_flag(flag::CLOSING | flag::FINALIZING) {
         return Err(SpawnError::ShuttingDown);
     }
@@ -506,7 +534,7 @@ impl<A: Actor> Context<A> {
     /// The strategy applies from the next failure until it is replaced, even across restarts of
     /// this actor.
     pub fn supervise(&mut self, strategy: Strategy) {
-        let mut slot = self.cell.header.children.lock();
+        let mut slot = self.cell.header.links().children.lock();
         let previous = match slot.as_mut() {
             Some(children) => Some(std::mem::replace(
                 &mut children.strategy,

@@ -176,7 +176,7 @@ impl TaskCore {
             header.stats.set_state(ActorState::Passivated);
         }
         Self {
-            current: CurrentMessage::new(header.spec.traced),
+            current: CurrentMessage::new(header.traced),
             cell,
             sampler: Sampler::default(),
             ready,
@@ -317,7 +317,7 @@ impl<'a> Lifecycle<'a> {
             }
             Exit::Stopped => self.terminate(StopReason::Stopped, true).await,
             Exit::Killed => self.terminate(StopReason::Killed, false).await,
-            Exit::Finished if self.core.cell.header().spec.restart != RestartType::Permanent => {
+            Exit::Finished if self.core.cell.header().restart != RestartType::Permanent => {
                 self.terminate(StopReason::Finished, true).await
             }
             Exit::Finished => {
@@ -563,7 +563,7 @@ impl<'a> Lifecycle<'a> {
     /// Advances the instance number and allows children to be spawned again.
     fn prepare_next_instance(&mut self) {
         self.actor.next_instance();
-        let mut children = self.core.cell.header().children.lock();
+        let mut children = self.core.cell.header().links().children.lock();
         self.core.cell.header().clear_flags(flag::CLOSING);
         if let Some(children) = children.as_mut() {
             children.reopen();

@@ -20,9 +20,11 @@ impl<T> Mutex<T> {
         self.0.lock().expect("loom models never poison a lock")
     }
 
-    pub(crate) fn into_inner(self) -> T {
-        self.0
-            .into_inner()
-            .expect("loom models never poison a lock")
+    pub(crate) fn try_lock_spinning(&self) -> Option<MutexGuard<'_, T>> {
+        Some(self.lock())
     }
+}
+
+pub(crate) fn back_off(_attempt: u32) {
+    loom::thread::yield_now();
 }

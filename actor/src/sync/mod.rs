@@ -7,8 +7,8 @@ mod checked;
 mod spin_lock;
 
 #[cfg(greenroom_loom)]
-pub(crate) use checked::{Mutex, Mutex as SpinLock, MutexGuard};
+pub(crate) use checked::{Mutex, Mutex as SpinLock, MutexGuard, MutexGuard as SpinGuard, back_off};
 #[cfg(not(greenroom_loom))]
 pub(crate) use parking_lot::{Mutex, MutexGuard};
 #[cfg(not(greenroom_loom))]
-pub(crate) use spin_lock::SpinLock;
+pub(crate) use spin_lock::{SpinGuard, SpinLock, back_off};

@@ -13,11 +13,16 @@
 use std::time::Duration;
 use std::{hint, thread};
 
-use spin::mutex::{SpinMutex, SpinMutexGuard};
+use spin::mutex::SpinMutex;
+pub(crate) use spin::mutex::SpinMutexGuard as SpinGuard;
 
 /// The number of attempts that are preceded by a spin, which doubles in length each time. Together
 /// they outlast a critical section whose thread is running.
 const SPIN_ATTEMPTS: u32 = 5;
+
+/// The length of the first spin. The holder can then take the lock several times in a row, which is
+/// faster than moving its cache line for each.
+const FIRST_SPINS: u32 = 8;
 
 /// The number of further attempts that are preceded by a yield to the OS scheduler.
 const YIELD_ATTEMPTS: u32 = 8;
@@ -37,38 +42,43 @@ impl<T> SpinLock<T> {
     }
 
     #[inline(always)]
-    pub(crate) fn lock(&self) -> SpinMutexGuard<'_, T> {
+    pub(crate) fn lock(&self) -> SpinGuard<'_, T> {
         match self.0.try_lock() {
             Some(guard) => guard,
             None => self.lock_contended(),
         }
     }
 
+    /// Returns `None` instead of yielding the thread.
+    #[inline(always)]
+    pub(crate) fn try_lock_spinning(&self) -> Option<SpinGuard<'_, T>> {
+        self.0.try_lock().or_else(|| self.retry(SPIN_ATTEMPTS))
+    }
+
     #[cold]
     #[inline(never)]
-    fn lock_contended(&self) -> SpinMutexGuard<'_, T> {
-        let mut attempt = 0;
+    fn lock_contended(&self) -> SpinGuard<'_, T> {
         loop {
-            back_off(attempt);
-            // A load leaves the holder its copy of the cache line, unlike a failed attempt to lock.
-            if !self.0.is_locked()
-                && let Some(guard) = self.0.try_lock()
-            {
+            if let Some(guard) = self.retry(u32::MAX) {
                 return guard;
             }
-            attempt = attempt.saturating_add(1);
         }
     }
 
-    pub(crate) fn into_inner(self) -> T {
-        self.0.into_inner()
+    #[cold]
+    fn retry(&self, attempts: u32) -> Option<SpinGuard<'_, T>> {
+        (0..attempts).find_map(|attempt| {
+            back_off(attempt);
+            // A load leaves the holder its copy of the cache line, unlike a failed attempt to lock.
+            (!self.0.is_locked()).then(|| self.0.try_lock())?
+        })
     }
 }
 
 /// Waits before the attempt with the given number, which counts from 0.
-fn back_off(attempt: u32) {
+pub(crate) fn back_off(attempt: u32) {
     if attempt < SPIN_ATTEMPTS {
-        (0..1 << attempt).for_each(|_| hint::spin_loop());
+        (0..FIRST_SPINS << attempt).for_each(|_| hint::spin_loop());
     } else if attempt < SPIN_ATTEMPTS + YIELD_ATTEMPTS {
         thread::yield_now();
     } else {
@@ -94,7 +104,7 @@ mod tests {
                 scope.spawn(|| (0..10_000).for_each(|_| *counter.lock() += 1));
             }
         });
-        assert_eq!(counter.into_inner(), 80_000);
+        assert_eq!(*counter.lock(), 80_000);
     }
 
     #[test]

@@ -2,8 +2,10 @@
 
 mod deferred_wakeups;
 mod driver;
+mod slice;
 mod wheel;
 
 pub(crate) use driver::{
     TimerCallback, TimerDriver, TimerId, instant_after, park_until, saturating_instant_add,
 };
+pub(crate) use slice::TimeSlice;

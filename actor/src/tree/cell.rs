@@ -164,7 +164,7 @@ impl<M: Send + 'static> ActorCell<M> {
     /// Records the sender's span if the actor traces its messages.
     #[inline]
     fn with_span(&self, mut envelope: Envelope<M>) -> Envelope<M> {
-        if self.header.spec.traced {
+        if self.header.traced {
             attach_current_span(&mut envelope.attachment);
         }
         envelope
@@ -279,7 +279,7 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
     }
 
     fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
-        if self.header.spec.traced {
+        if self.header.traced {
             return self.push_cooperative(Envelope::new(message));
         }
         self.handle_push_result(self.mailbox.tell(message))
@@ -388,7 +388,7 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
 impl CellHeader {
     fn watch(&self, watcher: Watcher) {
         let reason = {
-            let mut watchers = self.watchers.lock();
+            let mut watchers = self.links().watchers.lock();
             match &mut *watchers {
                 Watchers::Alive(callbacks) => {
                     let callbacks = callbacks.get_or_insert_default();
@@ -409,7 +409,7 @@ impl CellHeader {
     }
 
     fn unwatch(&self, watcher: WatcherId) {
-        let removed = match &mut *self.watchers.lock() {
+        let removed = match &mut *self.links().watchers.lock() {
             Watchers::Alive(slot) => {
                 let removed = slot
                     .as_mut()
@@ -440,11 +440,11 @@ impl CellHeader {
     }
 
     fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
-        self.wait_targets.lock().as_slice().to_vec()
+        (self.used_links()).map_or_else(Vec::new, |it| it.wait_targets.lock().as_slice().to_vec())
     }
 
     fn remove_wait_target(&self, address: usize) {
-        let target = self.wait_targets.lock().remove(address);
+        let target = self.links().wait_targets.lock().remove(address);
         drop(target);
     }
 
@@ -472,7 +472,7 @@ fn kill(cell: &Arc<dyn AnyCell>) {
 }
 
 fn add_wait_target(cell: &dyn AnyCell, target: Arc<dyn AnyActor>) {
-    cell.header().wait_targets.lock().add(target);
+    cell.header().links().wait_targets.lock().add(target);
     wait_graph::wake_halting_ancestors(cell);
 }
 

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use once_cell::race::OnceBox;
+use smol_str::SmolStr;
+
 use super::cell::AnyCell;
 use super::children::Children;
 use super::command::{ChildEvent, Command};
@@ -61,28 +64,40 @@ pub(crate) struct ChildSpec {
     pub(crate) is_entity: bool,
 }
 
+/// Senders read `traced` for each message, and the actor reads `flags` and writes `stats`. The
+/// order keeps these on different cache lines.
+#[repr(C)]
 pub(crate) struct CellHeader {
+    /// Whether each message gets a tracing span.
+    pub(crate) traced: bool,
+    /// Whether the actor's name is the key of an entity, which is user data.
+    pub(crate) is_entity: bool,
+    pub(crate) restart: RestartType,
     pub(crate) id: ActorId,
-    pub(crate) name: Box<str>,
+    pub(crate) name: SmolStr,
     pub(crate) parent: Option<Arc<dyn AnyCell>>,
+    links: OnceBox<Links>,
     pub(crate) environment: Arc<Environment>,
-    pub(crate) spec: ChildSpec,
+    flags: AtomicU16,
+    pub(crate) stats: ActorStats,
+}
+
+/// The state of supervision and watching, which an actor needs only once it has children or
+/// watchers, waits for long, fails or stops.
+#[derive(Default)]
+pub(crate) struct Links {
     pub(crate) control: Mutex<ControlChannel>,
     pub(crate) children: Mutex<Option<Box<Children>>>,
     pub(crate) watchers: Mutex<Watchers>,
     pub(crate) wait_targets: Mutex<WaitTargets>,
-    pub(crate) stats: ActorStats,
-    flags: AtomicU16,
+    /// Unless it is the system's.
+    stop_grace: Option<Duration>,
 }
 
-/// An actor's out-of-band channel for commands and child events. Allocated on first use.
+/// An actor's out-of-band channel for commands and child events. It is bounded: a command replaces
+/// the previous one, and there is at most one event of each kind per child.
 #[derive(Default)]
-pub(crate) struct ControlChannel(Option<Box<ControlState>>);
-
-/// The contents of a [`ControlChannel`]. It is bounded: a command replaces the previous one, and
-/// there is at most one event of each kind per child.
-#[derive(Default)]
-struct ControlState {
+pub(crate) struct ControlChannel {
     command: Option<Command>,
     events: Vec<ChildEvent>,
     /// The timer that ends the current stop or kill grace period, and its sequence number, which
@@ -92,49 +107,43 @@ struct ControlState {
 }
 
 impl ControlChannel {
-    fn state_mut(&mut self) -> &mut ControlState {
-        self.0.get_or_insert_default()
-    }
-
     pub(crate) fn set_command(&mut self, command: Command) {
-        self.state_mut().command = Some(command);
+        self.command = Some(command);
     }
 
     pub(crate) fn take_command(&mut self) -> Option<Command> {
-        self.0.as_mut()?.command.take()
+        self.command.take()
     }
 
     pub(crate) fn push_event(&mut self, event: ChildEvent) {
-        self.state_mut().events.push(event);
+        self.events.push(event);
     }
 
     pub(crate) fn take_events(&mut self) -> Vec<ChildEvent> {
-        let events = self.0.as_mut().map(|state| &mut state.events);
-        events.map(std::mem::take).unwrap_or_default()
+        std::mem::take(&mut self.events)
     }
 
     /// Returns the sequence number for a new timer of a stop or kill grace period. Older timers use
     /// it to detect that they have been replaced.
     pub(crate) fn next_timer_seq(&mut self) -> u32 {
-        let seq = &mut self.state_mut().timer_seq;
+        let seq = &mut self.timer_seq;
         *seq = seq.wrapping_add(1);
         *seq
     }
 
     /// Sets the active grace timer. Returns the previous one, which the caller must cancel.
     pub(crate) fn replace_grace_timer(&mut self, id: TimerId, seq: u32) -> Option<TimerId> {
-        let previous = self.state_mut().grace_timer.replace((id, seq));
+        let previous = self.grace_timer.replace((id, seq));
         previous.map(|(id, _)| id)
     }
 
     pub(crate) fn is_current_grace_timer(&self, seq: u32) -> bool {
-        let state = self.0.as_ref();
-        let timer = state.and_then(|state| state.grace_timer);
-        timer.is_some_and(|(_, current_seq)| current_seq == seq)
+        self.grace_timer
+            .is_some_and(|(_, current_seq)| current_seq == seq)
     }
 
     pub(crate) fn take_grace_timer(&mut self) -> Option<TimerId> {
-        self.0.as_mut()?.grace_timer.take().map(|(id, _)| id)
+        self.grace_timer.take().map(|(id, _)| id)
     }
 }
 
@@ -144,29 +153,62 @@ pub(crate) enum Watchers {
     Terminated(StopReason),
 }
 
+impl Default for Watchers {
+    fn default() -> Self {
+        Self::Alive(None)
+    }
+}
+
 /// The termination callback of each watcher.
 pub(crate) type WatcherCallbacks = BTreeMap<WatcherId, Box<dyn FnOnce(Terminated) + Send>>;
 
 impl CellHeader {
     pub(crate) fn new(
-        name: Box<str>,
+        name: SmolStr,
         parent: Option<Arc<dyn AnyCell>>,
         environment: Arc<Environment>,
         spec: ChildSpec,
     ) -> Self {
+        let links = match spec.stop_grace == environment.stop_grace {
+            true => OnceBox::new(),
+            false => OnceBox::with_value(Box::new(Links {
+                stop_grace: Some(spec.stop_grace),
+                ..Links::default()
+            })),
+        };
         Self {
             id: environment.next_id(),
             name,
             parent,
             environment,
-            spec,
-            control: Mutex::new(ControlChannel::default()),
-            children: Mutex::new(None),
-            watchers: Mutex::new(Watchers::Alive(None)),
-            wait_targets: Mutex::new(WaitTargets::default()),
+            restart: spec.restart,
+            traced: spec.traced,
+            is_entity: spec.is_entity,
             stats: ActorStats::default(),
             flags: AtomicU16::new(0),
+            links,
         }
+    }
+
+    /// Returns the links, and allocates them on first use.
+    pub(crate) fn links(&self) -> &Links {
+        self.links.get_or_init(Box::default)
+    }
+
+    /// Returns the links if they have been used. Code that only reads should not allocate them.
+    pub(crate) fn used_links(&self) -> Option<&Links> {
+        self.links.get()
+    }
+
+    /// Calls `read` under the lock of the children, if the actor has ever had any.
+    pub(crate) fn with_children<T>(&self, read: impl FnOnce(&Children) -> T) -> Option<T> {
+        self.used_links()?.children.lock().as_deref().map(read)
+    }
+
+    /// Returns how long a graceful stop may take.
+    pub(crate) fn stop_grace(&self) -> Duration {
+        let own = self.used_links().and_then(|links| links.stop_grace);
+        own.unwrap_or(self.environment.stop_grace)
     }
 
     pub(crate) fn path(&self) -> ActorPath {
@@ -197,12 +239,13 @@ impl CellHeader {
 
     /// Returns whether the actor has any watchers.
     pub(crate) fn is_watched(&self) -> bool {
-        matches!(&*self.watchers.lock(), Watchers::Alive(Some(_)))
+        (self.used_links())
+            .is_some_and(|it| matches!(&*it.watchers.lock(), Watchers::Alive(Some(_))))
     }
 
     /// Returns the reason why the actor terminated, or `None` if it is still alive.
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {
-        match &*self.watchers.lock() {
+        match &*self.used_links()?.watchers.lock() {
             Watchers::Alive(_) => None,
             Watchers::Terminated(reason) => Some(reason.clone()),
         }

@@ -33,7 +33,7 @@ struct PendingFailure {
 /// Handles all pending events from the children of `parent`.
 pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
     let events = {
-        let mut control = parent.header().control.lock();
+        let mut control = parent.header().links().control.lock();
         parent.header().clear_flags(flag::CHILD_EVENTS);
         control.take_events()
     };
@@ -115,7 +115,7 @@ fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: P
 /// Applies the parent's strategy to a child's failure, and executes the resulting directive.
 fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &PendingFailure) {
     let (header, failure) = (child.header(), &pending.failure);
-    if header.spec.restart == RestartType::Temporary {
+    if header.restart == RestartType::Temporary {
         let directive = Directive::Stop;
         tracing::warn!(
             child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
@@ -222,6 +222,7 @@ fn queue_signal(parent: &dyn AnyCell, signal: Signal) {
 fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) -> Option<T> {
     parent
         .header()
+        .links()
         .children
         .lock()
         .as_mut()
@@ -232,7 +233,7 @@ fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) ->
 /// its own grace period. If `parent` is killed, all remaining children are killed.
 pub(crate) async fn stop_children(parent: &dyn AnyCell) {
     let (cells, concurrently, deferred_drop) = {
-        let mut children = parent.header().children.lock();
+        let mut children = parent.header().links().children.lock();
         parent.header().set_flags(flag::CLOSING);
         let Some(children) = children.as_mut() else {
             return;
@@ -277,7 +278,7 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
 }
 
 fn is_child(parent: &dyn AnyCell, child: &dyn AnyCell) -> bool {
-    let (children, header) = (parent.header().children.lock(), child.header());
+    let (children, header) = (parent.header().links().children.lock(), child.header());
     let children = children.as_ref();
     children.is_some_and(|children| children.contains(&header.name, header.id))
 }

@@ -1,6 +1,6 @@
 //! The children of one actor, with unique names and a defined start order.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
@@ -15,11 +15,7 @@ use crate::id::ActorId;
 use crate::signal::Signal;
 use crate::supervision::{RestartHistory, Scope, Strategy};
 
-/// A child and its restart history.
-pub(crate) struct Child {
-    pub(crate) cell: Arc<dyn AnyCell>,
-    pub(crate) history: Option<Box<RestartHistory>>,
-}
+type Child = Arc<dyn AnyCell>;
 
 /// The children of one actor, and their supervision state.
 ///
@@ -27,6 +23,8 @@ pub(crate) struct Child {
 /// increases with each spawn.
 pub(crate) struct Children {
     table: HashTable<Child>,
+    /// The restart history of each child that has failed.
+    histories: BTreeMap<ActorId, RestartHistory>,
     hasher: DefaultHashBuilder,
     pub(crate) strategy: Arc<Strategy>,
     /// The restart history of all children, for strategies that restart them as a group.
@@ -57,6 +55,7 @@ impl Children {
     pub(crate) fn new(strategy: Strategy) -> Self {
         Self {
             table: HashTable::new(),
+            histories: BTreeMap::new(),
             hasher: DefaultHashBuilder::default(),
             strategy: Arc::new(strategy),
             shared_history: RestartHistory::default(),
@@ -71,15 +70,12 @@ impl Children {
     /// Adds a child. Returns `false` if its name is already in use.
     pub(crate) fn insert(&mut self, cell: &Arc<dyn AnyCell>) -> bool {
         let hash = self.hasher.hash_one(&*cell.header().name);
-        let has_same_name = |existing: &Child| existing.cell.header().name == cell.header().name;
-        let rehash = |existing: &Child| self.hasher.hash_one(&*existing.cell.header().name);
+        let has_same_name = |existing: &Child| existing.header().name == cell.header().name;
+        let rehash = |existing: &Child| self.hasher.hash_one(&*existing.header().name);
         match self.table.entry(hash, has_same_name, rehash) {
             Entry::Occupied(_) => false,
             Entry::Vacant(vacant) => {
-                vacant.insert(Child {
-                    cell: Arc::clone(cell),
-                    history: None,
-                });
+                vacant.insert(Arc::clone(cell));
                 true
             }
         }
@@ -89,8 +85,9 @@ impl Children {
         let hash = self.hasher.hash_one(name);
         let found = self
             .table
-            .find_entry(hash, |existing| existing.cell.header().id == id);
+            .find_entry(hash, |existing| existing.header().id == id);
         let (child, _) = found.ok()?.remove();
+        self.histories.remove(&id);
         self.shrink();
         Some(child)
     }
@@ -100,7 +97,7 @@ impl Children {
         if self.table.capacity() > 64 && self.table.len() < self.table.capacity() / 8 {
             let hasher = &self.hasher;
             self.table
-                .shrink_to_fit(|existing| hasher.hash_one(&*existing.cell.header().name));
+                .shrink_to_fit(|existing| hasher.hash_one(&*existing.header().name));
         }
     }
 
@@ -111,8 +108,11 @@ impl Children {
         &mut self,
         mut predicate: impl FnMut(&Arc<dyn AnyCell>) -> bool,
     ) -> Vec<Arc<dyn AnyCell>> {
-        let removed = self.table.extract_if(|child| predicate(&child.cell));
-        let mut removed: Vec<_> = removed.map(|child| child.cell).collect();
+        let removed = self.table.extract_if(|child| predicate(child));
+        let mut removed: Vec<_> = removed.collect();
+        for child in &removed {
+            self.histories.remove(&child.header().id);
+        }
         removed.sort_unstable_by_key(|child| child.header().id);
         self.shrink();
         removed
@@ -122,8 +122,8 @@ impl Children {
         let hash = self.hasher.hash_one(name);
         let found = self
             .table
-            .find(hash, |existing| *existing.cell.header().name == *name);
-        found.map(|child| Arc::clone(&child.cell))
+            .find(hash, |existing| *existing.header().name == *name);
+        found.cloned()
     }
 
     /// Returns the restart history that applies to `child`: its own for one-for-one strategies, and
@@ -132,13 +132,9 @@ impl Children {
         if self.strategy.scope() != Scope::OneForOne {
             return &mut self.shared_history;
         }
-        let hash = self.hasher.hash_one(&*child.name);
-        match self
-            .table
-            .find_mut(hash, |existing| existing.cell.header().id == child.id)
-        {
-            Some(child) => child.history.get_or_insert_default(),
-            None => &mut self.scratch_history,
+        match self.contains(&child.name, child.id) {
+            true => self.histories.entry(child.id).or_default(),
+            false => &mut self.scratch_history,
         }
     }
 
@@ -152,7 +148,7 @@ impl Children {
     /// Returns all children in arbitrary order.
     pub(crate) fn unordered(&self) -> Vec<Arc<dyn AnyCell>> {
         let children = self.table.iter();
-        children.map(|child| Arc::clone(&child.cell)).collect()
+        children.cloned().collect()
     }
 
     /// Discards the pending group restart, escalation and signals because the instance is

@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 
+use smol_str::SmolStr;
+
 use super::cell::AnyCell;
 use super::cell_header::flag;
 use super::child_events::handle_child_events;
@@ -33,7 +35,7 @@ pub(crate) enum Command {
 #[derive(Debug)]
 pub(crate) struct ChildEvent {
     pub(crate) child: ActorId,
-    pub(crate) name: Box<str>,
+    pub(crate) name: SmolStr,
     pub(crate) kind: ChildEventKind,
 }
 
@@ -90,7 +92,7 @@ pub(crate) async fn wait_for_command(
         }
         let command = match flags & flag::COMMAND {
             0 => None,
-            _ => header.control.lock().take_command(),
+            _ => header.links().control.lock().take_command(),
         };
         // A halt request supersedes an earlier command, unless that terminates the actor.
         if flags & flag::HALT != 0 && !matches!(command, Some(Command::Terminate)) {

@@ -84,7 +84,7 @@ impl GroupRestart {
         let (mut superseded, mut added) = (None, Vec::new());
         for member in members {
             let id = member.header().id;
-            self.affected.insert(id, member.header().spec.restart);
+            self.affected.insert(id, member.header().restart);
             if self.request == Some(Request::Start(id)) {
                 self.to_start.remove(&id);
                 superseded = Some(Arc::clone(member));
@@ -196,7 +196,7 @@ impl GroupRestart {
 
 impl GroupRestartStep {
     fn halt(member: Arc<dyn AnyCell>) -> Self {
-        match member.header().spec.restart {
+        match member.header().restart {
             RestartType::Temporary => Self::Stop(member),
             RestartType::Permanent | RestartType::Transient => Self::Halt(member),
         }
@@ -241,7 +241,7 @@ pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> 
     let Some(parent) = &member.header().parent else {
         return false;
     };
-    let children = parent.header().children.lock();
+    let children = parent.header().links().children.lock();
     let group = children
         .as_ref()
         .and_then(|children| children.group_restart.as_ref());
@@ -251,7 +251,7 @@ pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> 
 /// Sends a supervisor's command to `child` and wakes it.
 pub(crate) fn send_command(child: &dyn AnyCell, command: Command) {
     let header = child.header();
-    header.control.lock().set_command(command);
+    header.links().control.lock().set_command(command);
     header.set_flags(flag::COMMAND);
     child.wake();
 }

@@ -42,7 +42,7 @@ struct GraceTimer {
 /// control flag `flag` that asks the actor to stop. Leaves no timer behind if the actor has already
 /// terminated.
 pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag: u16) {
-    let control = cell.header().control.lock();
+    let control = cell.header().links().control.lock();
     enter_stage(cell, control, stage, flag);
     if cell.header().stop_reason().is_some() {
         cancel_grace_timer(&**cell);
@@ -59,7 +59,7 @@ fn enter_stage(
 ) {
     let header = cell.header();
     let grace = match stage {
-        StopStage::Stopping | StopStage::Halting => header.spec.stop_grace,
+        StopStage::Stopping | StopStage::Halting => header.stop_grace(),
         StopStage::Killing => header.environment.kill_grace,
     };
     let seq = control.next_timer_seq();
@@ -81,7 +81,7 @@ fn enter_stage(
 /// Cancels the grace period timer, because the actor has responded in time.
 pub(crate) fn cancel_grace_timer(cell: &dyn AnyCell) {
     let header = cell.header();
-    let timer = header.control.lock().take_grace_timer();
+    let timer = header.links().control.lock().take_grace_timer();
     if let Some(id) = timer {
         header.environment.timer_driver.cancel(id);
     }
@@ -93,7 +93,7 @@ impl TimerCallback for GraceTimer {
             return;
         };
         let header = cell.header();
-        let control = header.control.lock();
+        let control = header.links().control.lock();
         if !control.is_current_grace_timer(self.seq) {
             return;
         }
@@ -106,7 +106,7 @@ impl TimerCallback for GraceTimer {
             }
         }
         tracing::warn!(
-            actor = %header.path(), grace = ?header.spec.stop_grace,
+            actor = %header.path(), grace = ?header.stop_grace(),
             "actor did not stop within its stop grace period, and is interrupted"
         );
         cell.wake();
@@ -127,6 +127,7 @@ fn spawn_abandon(cell: &Arc<dyn AnyCell>) {
 fn abandon(cell: &dyn AnyCell) {
     let header = cell.header();
     let children = header
+        .links()
         .children
         .lock()
         .as_ref()
@@ -171,7 +172,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     detach_from_parent(header, reason.clone());
     // Publish the termination only after detaching, so that a watcher can reuse the name at once.
     let terminated = Watchers::Terminated(reason.clone());
-    let watchers = std::mem::replace(&mut *header.watchers.lock(), terminated);
+    let watchers = std::mem::replace(&mut *header.links().watchers.lock(), terminated);
     cancel_grace_timer(cell);
     // Drain the signals that were queued before the termination became visible.
     cell.drain_mailbox();
@@ -184,7 +185,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
             suppress_panic(|| callback(Terminated { id, path, reason }));
         }
     }
-    let wait_targets = std::mem::take(&mut *header.wait_targets.lock());
+    let wait_targets = std::mem::take(&mut *header.links().wait_targets.lock());
     drop(wait_targets);
     if let Some(parent) = &header.parent {
         parent.wake();
@@ -217,7 +218,7 @@ fn push_child_event(header: &CellHeader, parent: &dyn AnyCell, kind: ChildEventK
         name: header.name.clone(),
         kind,
     };
-    parent.header().control.lock().push_event(event);
+    parent.header().links().control.lock().push_event(event);
     parent.header().set_flags(flag::CHILD_EVENTS);
 }
 
@@ -230,7 +231,7 @@ fn detach_from_parent(header: &CellHeader, reason: StopReason) {
         return;
     };
     let child = {
-        let mut children = parent.header().children.lock();
+        let mut children = parent.header().links().children.lock();
         let child = children
             .as_mut()
             .and_then(|children| children.remove(&header.name, header.id));

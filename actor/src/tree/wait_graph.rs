@@ -48,7 +48,7 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
 /// wait target, because that would slow down every spawn.
 fn starting_children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
     let is_starting = |cell: &dyn AnyCell| cell.header().stats.state() == ActorState::Starting;
-    let mut children = match &*cell.header().children.lock() {
+    let mut children = match &*cell.header().links().children.lock() {
         Some(children) if is_starting(cell) => children.in_start_order(),
         _ => Vec::new(),
     };
@@ -61,7 +61,7 @@ fn halted_group_members(cell: &dyn AnyCell) -> Vec<ActorId> {
     let mut halted = Vec::new();
     let mut header = cell.header();
     while let Some(parent) = &header.parent {
-        if let Some(children) = &*parent.header().children.lock()
+        if let Some(children) = &*parent.header().links().children.lock()
             && let Some(group) = &children.group_restart
             && group.contains(header.id)
         {

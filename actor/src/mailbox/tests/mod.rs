@@ -12,6 +12,7 @@ mod model;
 mod overflow;
 mod properties;
 mod shedding;
+mod side_queue;
 mod signals;
 mod waiting;
 

@@ -1,6 +1,7 @@
 //! Property tests that compare the mailbox with the reference model under random operations.
 
 use proptest::prelude::*;
+use proptest::sample::Index;
 
 use super::super::Overflow;
 use super::model::{Item, Model, ModelConfig, to_eviction, weights};
@@ -17,6 +18,8 @@ enum Op {
     Recv,
     PushSignal,
     Close,
+    /// What a sender does if it finds the lock contended.
+    AddSideQueue,
 }
 
 /// A mailbox and its reservations, run in lockstep with the model.
@@ -197,8 +200,15 @@ impl Harness {
 
     fn assert_invariants(&self) {
         let state = self.mailbox.state.lock();
-        assert_eq!(state.queue.len(), self.model.len());
-        assert_eq!(state.admission.reserved as usize, self.model.granted.len());
+        let (queued, reserved) = (state.queue.len(), state.admission.reserved as usize);
+        if self.mailbox.side_queue().is_some() && !self.model.closed {
+            assert_eq!(queued + reserved, self.model.config.capacity);
+        } else {
+            assert_eq!(
+                (queued, reserved),
+                (self.model.len(), self.model.granted.len())
+            );
+        }
         assert!(
             state.queue.len() + state.admission.reserved as usize
                 <= state.admission.capacity as usize
@@ -236,6 +246,8 @@ fn any_config() -> impl Strategy<Value = ModelConfig> {
 fn fifo_config() -> impl Strategy<Value = ModelConfig> {
     let overflow = prop_oneof![
         3 => Just(Overflow::Wait),
+        1 => Just(Overflow::Reject),
+        1 => Just(Overflow::DropNewest),
         1 => Just(Overflow::DropOldest),
     ];
     (1..6usize, overflow).prop_map(|(capacity, overflow)| ModelConfig {
@@ -263,7 +275,12 @@ fn op() -> impl Strategy<Value = Op> {
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
     let ops = || proptest::collection::vec(op(), 0..120);
-    (ops(), proptest::bool::weighted(0.3), ops()).prop_map(|(mut ops, close, after)| {
+    let side_queue_at = proptest::option::of(any::<Index>());
+    let parts = (ops(), side_queue_at, proptest::bool::weighted(0.3), ops());
+    parts.prop_map(|(mut ops, side_queue_at, close, after)| {
+        if let Some(at) = side_queue_at {
+            ops.insert(at.index(ops.len() + 1), Op::AddSideQueue);
+        }
         if close {
             ops.push(Op::Close);
         }
@@ -302,6 +319,7 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
             Op::Recv => harness.recv(&mut batch),
             Op::PushSignal => harness.push_signal(number),
             Op::Close => harness.close(),
+            Op::AddSideQueue => harness.mailbox.add_side_queue(),
         }
         harness.assert_invariants();
     }

@@ -68,7 +68,7 @@ impl Resident {
         // Without a message to handle, it waits for its tasks, its stash or its `stopped` hook.
         let limit = match header.stats.is_active() || cell.len_and_capacity().0 > 0 {
             true => handoff_timeout,
-            false => header.spec.stop_grace + (self.active_at.max(since) - since),
+            false => header.stop_grace() + (self.active_at.max(since) - since),
         };
         if header.stats.is_active() {
             self.active_at = now;

@@ -323,7 +323,7 @@ impl<M: Send + 'static> Router<M> {
 
     /// Returns the entities on this node, in no particular order.
     pub(super) fn cells(&self) -> Vec<Arc<dyn AnyCell>> {
-        let children = self.supervisor.header().children.lock();
+        let children = self.supervisor.header().links().children.lock();
         children
             .as_ref()
             .map(|it| it.unordered())
@@ -331,7 +331,7 @@ impl<M: Send + 'static> Router<M> {
     }
 
     pub(super) fn cell(&self, key: &str) -> Option<Arc<dyn AnyCell>> {
-        let children = self.supervisor.header().children.lock();
+        let children = self.supervisor.header().links().children.lock();
         children.as_ref()?.find(&escape(key))
     }
 

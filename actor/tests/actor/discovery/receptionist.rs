@@ -220,7 +220,7 @@ async fn terminated_subscriber_is_removed_without_leaking_tasks() {
     assert!(receptionist.register(&RECORDERS, &a));
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(counts.recv().await, None, "all senders should be dropped");
-    assert_eq!(tasks(), before + 1, "only the recorder should add a task");
+    assert_eq!(tasks(), before, "the registration should add no task");
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 

@@ -1,5 +1,7 @@
 //! Fairness: no actor or sender monopolizes a thread, provided that its handlers return.
 
+mod dispatcher;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Waker;

@@ -1,0 +1,388 @@
+//! Runs actors on a pool of tokio tasks, so that an idle actor has none.
+//!
+//! # Design
+//!
+//! An actor that is woken gets a *runner*: a tokio task that polls it once and returns to the pool.
+//! Each runnable actor thus has a task of its own, and tokio decides when and where it runs.
+//!
+//! Most actors are woken by another actor that is about to become idle. Tokio would run three such
+//! tasks in a row, and then wake another thread, which costs more than the messages. So a runner
+//! takes the last actor that it has woken back from that actor's runner, its *standby*, and polls
+//! the actor itself, until its time slice ends. Go's scheduler does the same with `runnext`. The
+//! standby stays scheduled and is reused for the next actor, so it takes over if a handler calls
+//! `block_in_place`. A runtime with one thread has nothing to gain, and keeps its FIFO order.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker};
+use std::{array, ptr};
+
+use async_task::{Runnable, ScheduleInfo, WithInfo};
+use futures::future::BoxFuture;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::coop;
+use tokio::time::Instant;
+
+use crate::failure::suppress_panic;
+use crate::process::TaskSpawner;
+use crate::sync::{Mutex, SpinLock};
+use crate::time::TimeSlice;
+
+/// The number of pools, among which the waking threads are spread. Must be a power of two.
+const POOLS: usize = 16;
+
+/// The most idle runners in one pool. If more actors are runnable at once, each further one costs
+/// the spawn of a tokio task.
+const MAX_IDLE_RUNNERS: usize = 1_024;
+
+thread_local! {
+    static CHAIN: Chain = const {
+        Chain {
+            dispatcher: Cell::new(0),
+            standby: Cell::new(None),
+            generation: Cell::new(0),
+            has_woken: Cell::new(false),
+            yielded: Cell::new(None),
+        }
+    };
+}
+
+/// The runners of one system.
+pub(crate) struct Dispatcher {
+    pub(crate) runtime: Handle,
+    spawner: TaskSpawner,
+    /// Whether a runner also polls the actors that its actor wakes.
+    chains: bool,
+    origin: Instant,
+    pools: [Pool; POOLS],
+    /// The actors that have lost their runner because the runtime shuts down. A waker must not drop
+    /// them, because its caller may hold any lock. `None` once the dispatcher is closed.
+    canceled: Mutex<Option<Vec<Runnable>>>,
+}
+
+/// Idle runners, or `None` once the dispatcher is closed. Aligned to avoid false sharing.
+#[repr(align(128))]
+struct Pool(SpinLock<Option<Vec<Arc<Runner>>>>);
+
+/// The part of a runner that wakers use.
+struct Runner {
+    slot: SpinLock<Slot>,
+    waker: OnceLock<Waker>,
+}
+
+struct Slot {
+    state: RunnerState,
+    actor: Option<Runnable>,
+    /// How often the runner has left the pool.
+    generation: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RunnerState {
+    /// In a pool, or about to be.
+    Idle,
+    /// Tokio will poll it.
+    Scheduled,
+    /// Its task must end, or has ended.
+    Closed,
+}
+
+/// The state of the runner that the current thread polls.
+struct Chain {
+    /// The address of its dispatcher, or 0 if the thread polls no runner.
+    dispatcher: Cell<usize>,
+    /// The runner of the last actor that was woken.
+    standby: Cell<Option<Arc<Runner>>>,
+    /// The generation of `standby` at that time.
+    generation: Cell<u32>,
+    /// Whether the current actor has woken another.
+    has_woken: Cell<bool>,
+    /// The current actor, if it was woken while it ran.
+    yielded: Cell<Option<Runnable>>,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(runtime: Handle, spawner: TaskSpawner) -> Self {
+        Self {
+            chains: runtime.runtime_flavor() != RuntimeFlavor::CurrentThread,
+            runtime,
+            spawner,
+            origin: Instant::now(),
+            pools: array::from_fn(|_| Pool(SpinLock::new(Some(Vec::new())))),
+            canceled: Mutex::new(Some(Vec::new())),
+        }
+    }
+
+    /// Returns the task of an actor. Call `schedule` on it to start it.
+    pub(crate) fn task(self: &Arc<Self>, task: BoxFuture<'static, ()>) -> Runnable {
+        let dispatcher = Arc::clone(self);
+        let schedule = move |actor, info| schedule(&dispatcher, actor, info);
+        let mut task = DropWithoutPanic(Some(task));
+        let task = poll_fn(move |cx| task.poll(cx));
+        let (runnable, handle) = async_task::spawn(task, WithInfo(schedule));
+        handle.detach();
+        runnable
+    }
+
+    /// Ends the idle runners, and drops the actors whose runners the runtime has dropped. From now
+    /// on, a runner ends when its actor is idle.
+    pub(crate) fn close(&self) {
+        for pool in &self.pools {
+            let idle = pool.0.lock().take();
+            idle.into_iter().flatten().for_each(|runner| runner.close());
+        }
+        loop {
+            let mut canceled = self.canceled.lock();
+            let Some(actor) = canceled.as_mut().and_then(Vec::pop) else {
+                *canceled = None;
+                return;
+            };
+            // This may wake further actors.
+            drop(canceled);
+            drop(actor);
+        }
+    }
+
+    fn cancel(&self, actor: Runnable) {
+        let mut canceled = self.canceled.lock();
+        match &mut *canceled {
+            Some(canceled) => canceled.push(actor),
+            None => drop((canceled, actor)),
+        }
+    }
+
+    fn address(&self) -> usize {
+        ptr::from_ref(self).addr()
+    }
+}
+
+/// Gives a runner to an actor that was woken.
+fn schedule(dispatcher: &Arc<Dispatcher>, actor: Runnable, info: ScheduleInfo) {
+    let mut actor = Some(actor);
+    // This fails in the destructor of another thread-local, which may send a message.
+    let _ = CHAIN.try_with(|chain| {
+        if chain.dispatcher.get() == dispatcher.address()
+            && let Some(actor) = actor.take()
+        {
+            match info.woken_while_running {
+                true => chain.yielded.set(Some(actor)),
+                false => chain.push(dispatcher, actor),
+            }
+        }
+    });
+    if let Some(actor) = actor {
+        start_runner(dispatcher, actor);
+    }
+}
+
+/// Wakes a task that waits for a reply. Unless that is an actor, it must not wait for the actor
+/// that the current runner would poll next.
+#[inline]
+pub(crate) fn wake_caller(waker: Waker) {
+    let had_woken = CHAIN.try_with(|chain| chain.has_woken.take());
+    waker.wake();
+    if had_woken.is_ok() && !CHAIN.with(|chain| chain.has_woken.get()) {
+        CHAIN.with(|chain| chain.standby.set(None));
+    }
+}
+
+impl Chain {
+    /// Gives `actor` to the standby if that is free, and otherwise to a new standby.
+    fn push(&self, dispatcher: &Arc<Dispatcher>, actor: Runnable) {
+        self.has_woken.set(true);
+        let standby = self.standby.take();
+        let reused = match &standby {
+            Some(standby) => standby.reuse(self.generation.get(), actor),
+            None => Err(actor),
+        };
+        let Err(actor) = reused else {
+            return self.standby.set(standby);
+        };
+        let (standby, generation) = start_runner(dispatcher, actor);
+        self.standby.set(Some(standby));
+        self.generation.set(generation);
+    }
+
+    /// Takes the last actor back from the standby, unless that has started to run it.
+    fn pop(&self) -> Option<Runnable> {
+        let standby = self.standby.take()?;
+        let mut slot = standby.slot.lock();
+        let actor = slot
+            .is_standby(self.generation.get())
+            .then(|| slot.actor.take());
+        drop(slot);
+        self.standby.set(Some(standby));
+        actor?
+    }
+}
+
+/// Schedules an idle or new runner for `actor`, and returns it with its generation.
+fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> (Arc<Runner>, u32) {
+    // Fibonacci hashing of an address that identifies the thread.
+    let thread = CHAIN.try_with(|chain| ptr::from_ref(chain).addr());
+    let hash = (thread.unwrap_or_default() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    let pool = (hash >> (u64::BITS - POOLS.ilog2())) as usize;
+    let idle = &dispatcher.pools[pool].0;
+    let idle = idle.lock().as_mut().and_then(Vec::pop);
+    if let Some(runner) = idle {
+        let mut slot = runner.slot.lock();
+        if slot.state == RunnerState::Idle {
+            let generation = slot.generation.wrapping_add(1);
+            *slot = Slot::scheduled(actor, generation);
+            drop(slot);
+            runner.wake();
+            return (runner, generation);
+        }
+    }
+    (spawn_runner(dispatcher, pool, actor), 0)
+}
+
+#[cold]
+fn spawn_runner(dispatcher: &Arc<Dispatcher>, pool: usize, actor: Runnable) -> Arc<Runner> {
+    let runner = Arc::new(Runner {
+        slot: SpinLock::new(Slot::scheduled(actor, 0)),
+        waker: OnceLock::new(),
+    });
+    let task = RunnerTask {
+        runner: Arc::clone(&runner),
+        dispatcher: Arc::clone(dispatcher),
+        pool,
+    };
+    let task = Box::pin(poll_fn(move |cx| task.poll(cx)));
+    dispatcher.spawner.spawn(&dispatcher.runtime, task);
+    runner
+}
+
+impl Slot {
+    fn scheduled(actor: Runnable, generation: u32) -> Self {
+        Self {
+            state: RunnerState::Scheduled,
+            actor: Some(actor),
+            generation,
+        }
+    }
+
+    fn is_standby(&self, generation: u32) -> bool {
+        self.state == RunnerState::Scheduled && self.generation == generation
+    }
+}
+
+impl Runner {
+    /// Takes `actor` if this runner is still scheduled, and has none.
+    fn reuse(&self, generation: u32, actor: Runnable) -> Result<(), Runnable> {
+        let mut slot = self.slot.lock();
+        if !slot.is_standby(generation) || slot.actor.is_some() {
+            return Err(actor);
+        }
+        slot.actor = Some(actor);
+        Ok(())
+    }
+
+    fn close(&self) {
+        self.slot.lock().state = RunnerState::Closed;
+        self.wake();
+    }
+
+    fn wake(&self) {
+        // It is in a pool only after its first poll.
+        self.waker.get().into_iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+/// The tokio task of a runner.
+struct RunnerTask {
+    runner: Arc<Runner>,
+    dispatcher: Arc<Dispatcher>,
+    /// The index of the pool to which it returns.
+    pool: usize,
+}
+
+impl RunnerTask {
+    fn poll(&self, cx: &Context<'_>) -> Poll<()> {
+        self.runner.waker.get_or_init(|| cx.waker().clone());
+        let actor = {
+            let mut slot = self.runner.slot.lock();
+            match slot.state {
+                RunnerState::Idle => return Poll::Pending,
+                RunnerState::Closed => return Poll::Ready(()),
+                RunnerState::Scheduled => slot.state = RunnerState::Idle,
+            }
+            slot.actor.take()
+        };
+        if let Some(yielded) = actor.and_then(|actor| CHAIN.with(|chain| self.run(chain, actor))) {
+            let mut slot = self.runner.slot.lock();
+            *slot = Slot::scheduled(yielded, slot.generation.wrapping_add(1));
+            drop(slot);
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        match &mut *self.dispatcher.pools[self.pool].0.lock() {
+            Some(idle) if idle.len() < MAX_IDLE_RUNNERS => idle.push(Arc::clone(&self.runner)),
+            _ => return Poll::Ready(()),
+        }
+        Poll::Pending
+    }
+
+    /// Polls `actor`, and then each actor that was last woken by the one before. Returns an actor
+    /// that must run again after the other tasks.
+    #[inline]
+    fn run(&self, chain: &Chain, mut actor: Runnable) -> Option<Runnable> {
+        let outer = (chain.dispatcher).replace(self.dispatcher.address());
+        let _entered = Entered { chain, outer };
+        chain.standby.set(None);
+        let mut time_slice = TimeSlice::default();
+        loop {
+            actor.run();
+            let (yielded, has_woken) = (chain.yielded.take(), chain.has_woken.take());
+            if yielded.is_some()
+                || !(has_woken && self.dispatcher.chains && coop::has_budget_remaining())
+                || time_slice.record_message(&self.dispatcher.origin)
+            {
+                return yielded;
+            }
+            actor = chain.pop()?;
+        }
+    }
+}
+
+impl Drop for RunnerTask {
+    fn drop(&mut self) {
+        let mut slot = self.runner.slot.lock();
+        slot.state = RunnerState::Closed;
+        let actor = slot.actor.take();
+        drop(slot);
+        if let Some(actor) = actor {
+            self.dispatcher.cancel(actor);
+        }
+    }
+}
+
+/// Ends a chain. There is an `outer` dispatcher if a handler drives another runtime.
+struct Entered<'a> {
+    chain: &'a Chain,
+    outer: usize,
+}
+
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        self.chain.dispatcher.set(self.outer);
+        self.chain.standby.set(None);
+    }
+}
+
+/// `async-task` aborts the process if a destructor panics, and an actor's may.
+struct DropWithoutPanic(Option<BoxFuture<'static, ()>>);
+
+impl DropWithoutPanic {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        (self.0.as_mut()).map_or(Poll::Ready(()), |task| task.as_mut().poll(cx))
+    }
+}
+
+impl Drop for DropWithoutPanic {
+    fn drop(&mut self) {
+        let task = self.0.take();
+        suppress_panic(move || drop(task));
+    }
+}

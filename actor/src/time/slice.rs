@@ -1,0 +1,80 @@
+//! Limits how long actors keep their thread.
+
+use tokio::time::Instant;
+
+/// The maximum length of a time slice, in microseconds. It is long enough for thousands of small
+/// messages, and short enough not to delay other tasks noticeably.
+const MAX_SLICE_MICROS: u32 = 100;
+/// The maximum number of messages per time slice. It applies even if the clock is paused.
+const MAX_SLICE_MESSAGES: u32 = 4_096;
+/// The maximum number of messages between clock reads. A read costs more than a message, so the
+/// clock is read after messages 2, 4, 8 and so on, until the gap reaches this limit.
+const MAX_MESSAGES_PER_CLOCK_READ: u32 = 64;
+
+/// After a time slice with this many messages, the actor yields and checks its mailbox again before
+/// it parks. Its senders are evidently active, and a second check is cheaper than a wakeup. An
+/// actor that receives one request at a time parks immediately.
+const BUSY_SLICE_MESSAGES: u32 = 16;
+
+/// A period in which the actor handles messages without yielding its thread.
+pub(crate) struct TimeSlice {
+    /// The start time in microseconds. It wraps after about an hour, far longer than any slice.
+    started_micros: u32,
+    /// As wide as the load that reads it, which would otherwise wait for the last store.
+    messages: u32,
+    /// The message count at which the clock is read next.
+    next_clock_read: u16,
+    /// Whether the previous time slice was busy, so that the actor yielded and is now checking its
+    /// mailbox again instead of having parked.
+    is_recheck: bool,
+}
+
+impl Default for TimeSlice {
+    #[inline]
+    fn default() -> Self {
+        Self {
+            started_micros: 0,
+            messages: 0,
+            next_clock_read: 2,
+            is_recheck: false,
+        }
+    }
+}
+
+impl TimeSlice {
+    pub(crate) fn recheck() -> Self {
+        Self {
+            is_recheck: true,
+            ..Self::default()
+        }
+    }
+
+    /// Counts a message, and returns whether the time slice is used up. `origin` must be the same
+    /// in each call.
+    #[inline]
+    pub(crate) fn record_message(&mut self, origin: &Instant) -> bool {
+        self.messages += 1;
+        self.messages >= self.next_clock_read.into() && self.is_exhausted(origin)
+    }
+
+    fn is_exhausted(&mut self, origin: &Instant) -> bool {
+        let now = origin.elapsed().as_micros() as u32;
+        if self.messages == 2 {
+            self.started_micros = now;
+        }
+        self.next_clock_read += self.messages.min(MAX_MESSAGES_PER_CLOCK_READ) as u16;
+        self.messages >= MAX_SLICE_MESSAGES
+            || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS
+    }
+
+    /// Returns whether no message has been handled in this time slice yet.
+    pub(crate) fn is_new(&self) -> bool {
+        self.messages == 0
+    }
+
+    /// Returns whether more messages are likely: the actor handled at least `BUSY_SLICE_MESSAGES`
+    /// messages in this time slice, or at least one if the previous time slice was busy.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.messages >= BUSY_SLICE_MESSAGES || (self.is_recheck && self.messages > 0)
+    }
+}
