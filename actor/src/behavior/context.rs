@@ -148,6 +148,31 @@ impl<A: Actor> Context<A> {
         Arc::clone(&self.cell).into_ref()
     }
 
+    /// Returns the number of messages that wait behind the current one, without stashed ones. An
+    /// actor can use it to put off work until it has handled a burst.
+    ///
+    /// ```
+    /// # use greenroom::prelude::*;
+    /// struct Writer(Vec<String>);
+    ///
+    /// impl Actor for Writer {
+    ///     type Msg = String;
+    ///
+    ///     async fn handle(&mut self, line: String, ctx: &mut Context<Self>) -> ActorResult {
+    ///         self.0.push(line);
+    ///         if ctx.mailbox_len() == 0 || self.0.len() == 100 {
+    ///             println!("{}", std::mem::take(&mut self.0).join("\n"));
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// ```
+    #[must_use]
+    #[doc(alias = "message_queue_len")]
+    pub fn mailbox_len(&self) -> usize {
+        self.batch.len() + self.cell.mailbox.len_and_capacity().0
+    }
+
     /// Returns this actor's path in the supervision tree.
     #[must_use]
     pub fn path(&self) -> ActorPath {

@@ -454,14 +454,11 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
         visitor: V,
     ) -> Result<V::Value> {
         // A unit variant may have gained defaulted fields, so it reads as an empty map.
-        let mut empty = Deserializer::new(b"\xa0");
-        let source = if self.has_data {
-            self.deserializer
-        } else {
-            &mut empty
+        let fields = Some(fields.len());
+        let value = match self.has_data {
+            true => self.deserializer.entries(fields, visitor),
+            false => Deserializer::new(b"\xa0").entries(fields, visitor),
         };
-        source
-            .entries(Some(fields.len()), visitor)
-            .map_err(|error| error.in_field(self.name))
+        value.map_err(|error| error.in_field(self.name))
     }
 }

@@ -1,6 +1,7 @@
 //! Maps the serde data model to minicbor's encoder.
 
 use std::any::type_name;
+use std::convert::Infallible;
 
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
@@ -24,8 +25,21 @@ pub(super) enum Mode {
     Inspect,
 }
 
+/// Unlike minicbor's writer for `Vec`, it is inlined, so that a header byte needs no `memcpy` call.
+struct Output<'o>(&'o mut Vec<u8>);
+
+impl minicbor::encode::Write for Output<'_> {
+    type Error = Infallible;
+
+    #[inline(always)]
+    fn write_all(&mut self, bytes: &[u8]) -> std::result::Result<(), Infallible> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+}
+
 pub(super) struct Serializer<'o> {
-    cbor: Encoder<&'o mut Vec<u8>>,
+    cbor: Encoder<Output<'o>>,
     mode: Mode,
     depth: usize,
 }
@@ -34,7 +48,7 @@ impl<'o> Serializer<'o> {
     #[inline]
     pub(super) fn new(output: &'o mut Vec<u8>, mode: Mode) -> Self {
         Self {
-            cbor: Encoder::new(output),
+            cbor: Encoder::new(Output(output)),
             mode,
             depth: 0,
         }
@@ -42,7 +56,7 @@ impl<'o> Serializer<'o> {
 
     #[inline]
     fn position(&self) -> usize {
-        self.cbor.writer().len()
+        self.cbor.writer().0.len()
     }
 
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
@@ -81,11 +95,11 @@ impl<'o> Serializer<'o> {
     /// Inserts a CBOR tag before the content of a `Some`, written at output offset `start`, if it
     /// would otherwise read back as `None`.
     fn mark_some(&mut self, start: usize) -> Result {
-        let mut value = Decoder::new(&self.cbor.writer()[start..]);
+        let mut value = Decoder::new(&self.cbor.writer().0[start..]);
         let kind = value.datatype()?;
         if kind == Type::Null || kind == Type::Tag && value.tag()? == SOME {
-            let value = self.cbor.writer_mut().split_off(start);
-            self.cbor.tag(SOME)?.writer_mut().extend(value);
+            let value = self.cbor.writer_mut().0.split_off(start);
+            self.cbor.tag(SOME)?.writer_mut().0.extend(value);
         }
         Ok(())
     }
@@ -93,9 +107,10 @@ impl<'o> Serializer<'o> {
     /// Unwraps the byte string at output offset `start`, so that the already encoded CBOR of a
     /// `RawValue` is embedded as it is.
     fn splice_raw(&mut self, start: usize) -> Result {
-        let string = self.cbor.writer_mut().split_off(start);
+        let string = self.cbor.writer_mut().0.split_off(start);
         self.cbor
             .writer_mut()
+            .0
             .extend(Decoder::new(&string).bytes()?);
         Ok(())
     }
@@ -315,7 +330,7 @@ impl Compound<'_, '_> {
     }
 
     fn sort(&mut self) -> Result {
-        let output = self.serializer.cbor.writer_mut();
+        let output = &mut *self.serializer.cbor.writer_mut().0;
         let body = output.split_off(self.body);
         let (mut decoder, mut items) = (Decoder::new(&body), Vec::new());
         for _ in 0..self.count {
@@ -335,13 +350,13 @@ impl Compound<'_, '_> {
     /// up to two bytes each.
     fn pack_bytes(self) -> Result {
         let cbor = &mut self.serializer.cbor;
-        let (mut rest, mut bytes) = (&cbor.writer()[self.body..], Vec::new());
+        let (mut rest, mut bytes) = (&cbor.writer().0[self.body..], Vec::new());
         while let [byte @ 0..0x18, tail @ ..] | [0x18, byte, tail @ ..] = rest {
             bytes.push(*byte);
             rest = tail;
         }
         if rest.is_empty() {
-            cbor.writer_mut().truncate(self.start);
+            cbor.writer_mut().0.truncate(self.start);
             cbor.tag(U8_ARRAY)?.bytes(&bytes)?;
         }
         Ok(())

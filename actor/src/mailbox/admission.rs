@@ -99,6 +99,14 @@ impl Admission {
         )
     }
 
+    /// Reserves a slot that is known to be free, unless the mailbox is closed or evicts messages.
+    #[inline]
+    pub(super) fn try_reserve(&mut self) -> bool {
+        let reserves = !self.closed && self.overflow != Overflow::DropOldest;
+        self.reserved += u32::from(reserves);
+        reserves
+    }
+
     /// Tries to reserve mailbox capacity for one message. Both the returned waker and the one left
     /// in `waker` must be dropped after the mailbox's lock is released.
     pub(super) fn poll_reserve(

@@ -197,6 +197,13 @@ impl<M> Mailbox<M> {
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
+        if matches!(reservation, Reservation::Idle | Reservation::AlwaysWait) {
+            let mut state = self.lock_for_slot();
+            if state.has_capacity() && state.admission.try_reserve() {
+                *reservation = Reservation::Granted;
+                return Poll::Ready(Ok(()));
+            }
+        }
         // Wakers may run user code, so they are cloned and dropped outside the lock.
         let mut waker = cx.waker().clone();
         let (poll, old_waker) = {
@@ -209,7 +216,36 @@ impl<M> Mailbox<M> {
     }
 
     /// Queues a message in the slot held by `reservation`. Falls back to `push` if none is held.
+    #[inline]
     pub(crate) fn push_reserved(
+        &self,
+        reservation: &mut Reservation,
+        envelope: Envelope<M>,
+    ) -> PushResult<M> {
+        if *reservation == Reservation::Granted {
+            let mut guard = self.state.lock();
+            let state = &mut *guard;
+            // The message takes the place of the reservation, so nothing else changes.
+            if let Queue::Fifo {
+                first, messages, ..
+            } = &mut state.queue
+                && !state.admission.closed
+                && self.side_queue().is_none()
+            {
+                FifoSlot::next(first, messages).write(envelope);
+                state.admission.reserved -= 1;
+                *reservation = Reservation::Idle;
+                let should_wake = state.admission.take_consumer_parked();
+                drop(guard);
+                self.wake_if_parked(should_wake);
+                return Ok(None);
+            }
+        }
+        self.push_reserved_slow(reservation, envelope)
+    }
+
+    #[cold]
+    fn push_reserved_slow(
         &self,
         reservation: &mut Reservation,
         envelope: Envelope<M>,

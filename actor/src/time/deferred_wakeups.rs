@@ -1,8 +1,7 @@
 //! Wakes pending tasks after a short delay, using one shared timer for all of them.
 
-use std::array;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use super::driver::TimerCallback;
@@ -10,14 +9,15 @@ use crate::failure::suppress_panic;
 use crate::sync::SpinLock;
 
 /// The maximum number of tasks that can be registered at once. Must be a power of two.
-const SLOTS: usize = 64;
+const SLOTS: usize = 2_048;
 
 /// A fixed-size table of wakers, indexed by a hash of the task's address.
 ///
 /// A task that sends many asks in sequence finds itself already registered. The cost is therefore
 /// one timer per round of wakeups instead of one per ask.
 pub(super) struct DeferredWakeups {
-    slots: [SpinLock<Option<Waker>>; SLOTS],
+    /// Allocated on first use, which a system on a single thread never reaches.
+    slots: OnceLock<Box<[SpinLock<Option<Waker>>]>>,
     /// Whether the timer that wakes the registered tasks is scheduled.
     timer_scheduled: AtomicBool,
 }
@@ -37,7 +37,7 @@ pub(super) enum RegisterOutcome {
 impl DeferredWakeups {
     pub(super) fn new() -> Self {
         Self {
-            slots: array::from_fn(|_| SpinLock::new(None)),
+            slots: OnceLock::new(),
             timer_scheduled: AtomicBool::new(false),
         }
     }
@@ -69,7 +69,8 @@ impl DeferredWakeups {
     fn slot_for(&self, waker: &Waker) -> &SpinLock<Option<Waker>> {
         // Fibonacci hashing, because alignment makes the low bits of task addresses identical.
         let hash = (waker.data().addr() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        &self.slots[(hash >> (u64::BITS - SLOTS.ilog2())) as usize]
+        let empty = || (0..SLOTS).map(|_| SpinLock::new(None)).collect();
+        &self.slots.get_or_init(empty)[(hash >> (u64::BITS - SLOTS.ilog2())) as usize]
     }
 }
 
@@ -77,7 +78,7 @@ impl TimerCallback for DeferredWakeups {
     fn fire(self: Arc<Self>) {
         // Clear the flag before scanning, so that a later registration schedules a new timer.
         self.timer_scheduled.swap(false, Ordering::AcqRel);
-        for slot in &self.slots {
+        for slot in self.slots.get().into_iter().flatten() {
             let registered = slot.lock().take();
             registered.into_iter().for_each(wake);
         }
