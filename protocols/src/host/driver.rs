@@ -288,7 +288,8 @@ impl<H: Host> Actor for Driver<H> {
             self.machine.handle_timeout(now);
         }
         // Flush after the messages that are already queued, so that their outputs are batched.
-        self.flush_pending = self.flush_pending || ctx.myself().try_tell(DriverMsg::Flush).is_ok();
+        self.flush_pending = self.flush_pending
+            || ctx.mailbox_len() > 0 && ctx.myself().try_tell(DriverMsg::Flush).is_ok();
         match self.flush_pending {
             true => Ok(()),
             false => deadline::none(self.flush(ctx)).await,
