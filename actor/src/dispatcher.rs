@@ -29,7 +29,7 @@ use crate::process::TaskSpawner;
 use crate::sync::{Mutex, SpinLock};
 use crate::time::TimeSlice;
 
-/// The number of pools, among which the waking threads are spread. Must be a power of two.
+/// The number of pools. Each thread prefers one of them. Must be a power of two.
 const POOLS: usize = 16;
 
 /// The most idle runners in one pool. If more actors are runnable at once, each further one costs
@@ -219,12 +219,9 @@ impl Chain {
 
 /// Schedules an idle or new runner for `actor`, and returns it with its generation.
 fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> (Arc<Runner>, u32) {
-    // Fibonacci hashing of an address that identifies the thread.
-    let thread = CHAIN.try_with(|chain| ptr::from_ref(chain).addr());
-    let hash = (thread.unwrap_or_default() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    let pool = (hash >> (u64::BITS - POOLS.ilog2())) as usize;
-    let idle = &dispatcher.pools[pool].0;
-    let idle = idle.lock().as_mut().and_then(Vec::pop);
+    let own = pool_of_thread();
+    let mut pools = (0..POOLS).map(|offset| &dispatcher.pools[(own + offset) % POOLS].0);
+    let idle = pools.find_map(|pool| pool.lock().as_mut()?.pop());
     if let Some(runner) = idle {
         let mut slot = runner.slot.lock();
         if slot.state == RunnerState::Idle {
@@ -235,11 +232,19 @@ fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> (Arc<Runner>, 
             return (runner, generation);
         }
     }
-    (spawn_runner(dispatcher, pool, actor), 0)
+    (spawn_runner(dispatcher, actor), 0)
+}
+
+#[inline]
+fn pool_of_thread() -> usize {
+    // Fibonacci hashing of an address that identifies the thread.
+    let thread = CHAIN.try_with(|chain| ptr::from_ref(chain).addr());
+    let hash = (thread.unwrap_or_default() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    (hash >> (u64::BITS - POOLS.ilog2())) as usize
 }
 
 #[cold]
-fn spawn_runner(dispatcher: &Arc<Dispatcher>, pool: usize, actor: Runnable) -> Arc<Runner> {
+fn spawn_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> Arc<Runner> {
     let runner = Arc::new(Runner {
         slot: SpinLock::new(Slot::scheduled(actor, 0)),
         waker: OnceLock::new(),
@@ -247,7 +252,6 @@ fn spawn_runner(dispatcher: &Arc<Dispatcher>, pool: usize, actor: Runnable) -> A
     let task = RunnerTask {
         runner: Arc::clone(&runner),
         dispatcher: Arc::clone(dispatcher),
-        pool,
     };
     let task = Box::pin(poll_fn(move |cx| task.poll(cx)));
     dispatcher.spawner.spawn(&dispatcher.runtime, task);
@@ -294,8 +298,6 @@ impl Runner {
 struct RunnerTask {
     runner: Arc<Runner>,
     dispatcher: Arc<Dispatcher>,
-    /// The index of the pool to which it returns.
-    pool: usize,
 }
 
 impl RunnerTask {
@@ -317,7 +319,7 @@ impl RunnerTask {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        match &mut *self.dispatcher.pools[self.pool].0.lock() {
+        match &mut *self.dispatcher.pools[pool_of_thread()].0.lock() {
             Some(idle) if idle.len() < MAX_IDLE_RUNNERS => idle.push(Arc::clone(&self.runner)),
             _ => return Poll::Ready(()),
         }
