@@ -38,6 +38,24 @@ fn unbounded_mailbox_accepts_more_than_its_permits() {
     assert!(Consumer::new(&mailbox).take_all().into_iter().eq(0..5_000));
 }
 
+#[test]
+fn close_waits_for_the_message_of_a_sender_with_a_permit() {
+    let mailbox = mailbox::<u32>(|config| config.capacity(3));
+    mailbox.add_side_queue();
+    let side_queue = mailbox.side_queue().unwrap();
+    assert!(side_queue.acquire().is_ok());
+    let received = thread::scope(|scope| {
+        let closer = scope.spawn(|| {
+            mailbox.close();
+            Consumer::new(&mailbox).take_all()
+        });
+        thread::park_timeout(Duration::from_millis(20));
+        side_queue.push(Envelope::new(1));
+        closer.join().unwrap()
+    });
+    assert_eq!(received, [1]);
+}
+
 /// Sends with and without the lock until the mailbox is closed, and returns how many it accepted.
 fn send_until_closed(mailbox: &Mailbox<(usize, u32)>, sender: usize) -> u32 {
     let mut accepted = 0;
