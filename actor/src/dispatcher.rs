@@ -5,15 +5,16 @@
 //! An actor that is woken gets a *runner*: a tokio task that polls it once and returns to the pool.
 //! Each runnable actor thus has a task of its own, and tokio decides when and where it runs.
 //!
-//! Most actors are woken by another actor that is about to become idle. Tokio would run three such
-//! tasks in a row, and then wake another thread, which costs more than the messages. So a runner
-//! takes the last actor that it has woken back from that actor's runner, its *standby*, and polls
-//! the actor itself, until its time slice ends. Go's scheduler does the same with `runnext`. The
-//! standby stays scheduled and is reused for the next actor, so it takes over if a handler calls
+//! In an exchange of messages, each actor is woken by one that is about to become idle. Tokio runs
+//! three such tasks in a row, and then wakes another thread, which costs more than the messages. So
+//! from the third actor on, a runner takes the last actor that it has woken back from that actor's
+//! runner, its *standby*, and polls the actor itself, like `runnext` in Go's scheduler. The standby
+//! stays scheduled and is reused for the next actor, so it takes over if a handler calls
 //! `block_in_place`. A runtime with one thread has nothing to gain, and keeps its FIFO order.
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::{array, ptr};
@@ -21,7 +22,7 @@ use std::{array, ptr};
 use async_task::{Runnable, ScheduleInfo, WithInfo};
 use futures::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::coop;
+use tokio::task::{coop, yield_now};
 use tokio::time::Instant;
 
 use crate::failure::suppress_panic;
@@ -36,12 +37,21 @@ const POOLS: usize = 16;
 /// the spawn of a tokio task.
 const MAX_IDLE_RUNNERS: usize = 1_024;
 
+/// How many actors must have woken each other before a runner polls the next one itself. That can
+/// overtake a task that the current actor has woken, so it starts only where tokio gets slow.
+const MIN_CHAIN_DEPTH: u8 = 2;
+
+/// How long a runner polls further actors. Tokio polls sockets and timers only after 61 tasks, or
+/// once it has none, so this is much shorter than the time slice of one actor.
+const MAX_CHAIN_MICROS: u32 = 10;
+
 thread_local! {
     static CHAIN: Chain = const {
         Chain {
             dispatcher: Cell::new(0),
             standby: Cell::new(None),
             generation: Cell::new(0),
+            depth: Cell::new(0),
             has_woken: Cell::new(false),
             yielded: Cell::new(None),
         }
@@ -74,6 +84,8 @@ struct Runner {
 struct Slot {
     state: RunnerState,
     actor: Option<Runnable>,
+    /// How many actors in a row have led to the wakeup of this one.
+    depth: u8,
     /// How often the runner has left the pool.
     generation: u32,
 }
@@ -96,6 +108,8 @@ struct Chain {
     standby: Cell<Option<Arc<Runner>>>,
     /// The generation of `standby` at that time.
     generation: Cell<u32>,
+    /// The [`Slot::depth`] of the runner.
+    depth: Cell<u8>,
     /// Whether the current actor has woken another.
     has_woken: Cell<bool>,
     /// The current actor, if it was woken while it ran.
@@ -172,16 +186,16 @@ fn schedule(dispatcher: &Arc<Dispatcher>, actor: Runnable, info: ScheduleInfo) {
         }
     });
     if let Some(actor) = actor {
-        start_runner(dispatcher, actor);
+        start_runner(dispatcher, actor, 0);
     }
 }
 
-/// Wakes a task that waits for a reply. Unless that is an actor, it must not wait for the actor
-/// that the current runner would poll next.
+/// Calls `wake`, which passes a reply on. Unless that wakes an actor, the task that it wakes must
+/// not wait for the actor that the current runner would poll next.
 #[inline]
-pub(crate) fn wake_caller(waker: Waker) {
+pub(crate) fn wake_caller(wake: impl FnOnce()) {
     let had_woken = CHAIN.try_with(|chain| chain.has_woken.take());
-    waker.wake();
+    wake();
     if had_woken.is_ok() && !CHAIN.with(|chain| chain.has_woken.get()) {
         CHAIN.with(|chain| chain.standby.set(None));
     }
@@ -199,7 +213,8 @@ impl Chain {
         let Err(actor) = reused else {
             return self.standby.set(standby);
         };
-        let (standby, generation) = start_runner(dispatcher, actor);
+        let (standby, generation) =
+            start_runner(dispatcher, actor, self.depth.get().saturating_add(1));
         self.standby.set(Some(standby));
         self.generation.set(generation);
     }
@@ -218,7 +233,7 @@ impl Chain {
 }
 
 /// Schedules an idle or new runner for `actor`, and returns it with its generation.
-fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> (Arc<Runner>, u32) {
+fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable, depth: u8) -> (Arc<Runner>, u32) {
     let own = pool_of_thread();
     let mut pools = (0..POOLS).map(|offset| &dispatcher.pools[(own + offset) % POOLS].0);
     let idle = pools.find_map(|pool| pool.lock().as_mut()?.pop());
@@ -226,13 +241,13 @@ fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> (Arc<Runner>, 
         let mut slot = runner.slot.lock();
         if slot.state == RunnerState::Idle {
             let generation = slot.generation.wrapping_add(1);
-            *slot = Slot::scheduled(actor, generation);
+            *slot = Slot::scheduled(actor, depth, generation);
             drop(slot);
             runner.wake();
             return (runner, generation);
         }
     }
-    (spawn_runner(dispatcher, actor), 0)
+    (spawn_runner(dispatcher, actor, depth), 0)
 }
 
 #[inline]
@@ -244,9 +259,9 @@ fn pool_of_thread() -> usize {
 }
 
 #[cold]
-fn spawn_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> Arc<Runner> {
+fn spawn_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable, depth: u8) -> Arc<Runner> {
     let runner = Arc::new(Runner {
-        slot: SpinLock::new(Slot::scheduled(actor, 0)),
+        slot: SpinLock::new(Slot::scheduled(actor, depth, 0)),
         waker: OnceLock::new(),
     });
     let task = RunnerTask {
@@ -259,10 +274,11 @@ fn spawn_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable) -> Arc<Runner> {
 }
 
 impl Slot {
-    fn scheduled(actor: Runnable, generation: u32) -> Self {
+    fn scheduled(actor: Runnable, depth: u8, generation: u32) -> Self {
         Self {
             state: RunnerState::Scheduled,
             actor: Some(actor),
+            depth,
             generation,
         }
     }
@@ -301,22 +317,21 @@ struct RunnerTask {
 }
 
 impl RunnerTask {
-    fn poll(&self, cx: &Context<'_>) -> Poll<()> {
+    fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.runner.waker.get_or_init(|| cx.waker().clone());
-        let actor = {
+        let (actor, depth) = {
             let mut slot = self.runner.slot.lock();
             match slot.state {
                 RunnerState::Idle => return Poll::Pending,
                 RunnerState::Closed => return Poll::Ready(()),
                 RunnerState::Scheduled => slot.state = RunnerState::Idle,
             }
-            slot.actor.take()
+            (slot.actor.take(), slot.depth)
         };
-        if let Some(yielded) = actor.and_then(|actor| CHAIN.with(|chain| self.run(chain, actor))) {
+        let run = |actor| CHAIN.with(|chain| self.run(chain, actor, depth, cx));
+        if let Some(next) = actor.and_then(run) {
             let mut slot = self.runner.slot.lock();
-            *slot = Slot::scheduled(yielded, slot.generation.wrapping_add(1));
-            drop(slot);
-            cx.waker().wake_by_ref();
+            *slot = Slot::scheduled(next, depth, slot.generation.wrapping_add(1));
             return Poll::Pending;
         }
         match &mut *self.dispatcher.pools[pool_of_thread()].0.lock() {
@@ -327,23 +342,38 @@ impl RunnerTask {
     }
 
     /// Polls `actor`, and then each actor that was last woken by the one before. Returns an actor
-    /// that must run again after the other tasks.
+    /// that must run after the other tasks, for which it has woken `cx`.
     #[inline]
-    fn run(&self, chain: &Chain, mut actor: Runnable) -> Option<Runnable> {
+    fn run(
+        &self,
+        chain: &Chain,
+        mut actor: Runnable,
+        depth: u8,
+        cx: &mut Context<'_>,
+    ) -> Option<Runnable> {
         let outer = (chain.dispatcher).replace(self.dispatcher.address());
         let _entered = Entered { chain, outer };
         chain.standby.set(None);
+        chain.depth.set(depth);
         let mut time_slice = TimeSlice::default();
         loop {
             actor.run();
-            let (yielded, has_woken) = (chain.yielded.take(), chain.has_woken.take());
-            if yielded.is_some()
-                || !(has_woken && self.dispatcher.chains && coop::has_budget_remaining())
-                || time_slice.record_message(&self.dispatcher.origin)
-            {
-                return yielded;
+            let has_woken = chain.has_woken.take();
+            if let Some(yielded) = chain.yielded.take() {
+                cx.waker().wake_by_ref();
+                return Some(yielded);
+            }
+            if !has_woken || depth < MIN_CHAIN_DEPTH || !self.dispatcher.chains {
+                return None;
             }
             actor = chain.pop()?;
+            if time_slice.record_within(MAX_CHAIN_MICROS, &self.dispatcher.origin)
+                || !coop::has_budget_remaining()
+            {
+                // Unlike a plain wakeup, this lets an otherwise idle thread poll its sockets.
+                _ = pin!(yield_now()).poll(cx);
+                return Some(actor);
+            }
         }
     }
 }

@@ -85,8 +85,8 @@ pub(crate) enum Reservation {
 type PushResult<M> = Result<Option<Evicted<M>>, Refused<M>>;
 
 impl<M> Mailbox<M> {
-    /// Queues a message, applying the overflow policy if the mailbox is full. Waits for a preempted
-    /// holder of the lock at most once, unless the mailbox can have no side queue.
+    /// Queues a message, applying the overflow policy if the mailbox is full. If it must wait for
+    /// the lock, it opens the side queue for the next time.
     #[inline]
     pub(crate) fn push(&self, envelope: Envelope<M>) -> PushResult<M> {
         if self.side_queue().is_none()
@@ -99,8 +99,8 @@ impl<M> Mailbox<M> {
 
     #[cold]
     fn push_contended(&self, envelope: Envelope<M>) -> PushResult<M> {
-        if self.extension.get().is_none() {
-            self.add_side_queue();
+        if self.side_queue().is_none() {
+            self.open_side_queue();
         }
         match self.side_queue().map(|it| (it, it.acquire())) {
             Some((side_queue, Ok(()))) => {

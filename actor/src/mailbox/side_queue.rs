@@ -3,16 +3,16 @@
 //! # Design
 //!
 //! If the thread that holds a mailbox's lock is preempted, a sender waits for milliseconds. The
-//! first sender that this happens to adds a lock-free queue to the mailbox, which stays. A
-//! lock-free queue for every mailbox would triple the cost of a tell and the size of an actor.
+//! first sender that this happens to opens a lock-free queue beside the lock. One for every mailbox
+//! would multiply the cost of a tell and the size of an actor.
 //!
 //! All free capacity is then reserved for the side queue, in the form of permits, so the capacity
 //! stays exact and the fast path under the lock is off. Whoever locks the mailbox first moves the
 //! side queue's messages into it, which keeps each sender's order, and turns the capacity that it
-//! has freed into permits before it unlocks.
+//! has freed into permits before it unlocks. The side queue closes once only the lock is used.
 
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32};
 
 use crossbeam_queue::SegQueue;
 
@@ -21,51 +21,68 @@ use super::envelope::Envelope;
 use super::state::State;
 use crate::sync::back_off;
 
+/// After this many sends in a row under the lock, the side queue closes. They take a few
+/// milliseconds longer than on the fast path, which is as long as one wait for a preempted thread.
+pub(super) const MAX_UNUSED_SENDS: u32 = 1 << 16;
+
+/// The value of `permits` while the side queue is closed.
+const CLOSED: i64 = -1;
+
+/// The methods that take the mailbox's `State` are called under its lock.
 pub(super) struct SideQueue<M> {
     messages: SegQueue<Envelope<M>>,
-    permits: AtomicU32,
-    /// The permits, plus those that were taken for messages that have not been moved yet. Used only
-    /// under the mailbox's lock.
+    permits: AtomicI64,
+    /// The permits, plus those that were taken for messages that have not been moved yet.
     issued: AtomicU32,
+    /// The sends under the lock since a message was last moved.
+    unused_sends: AtomicU32,
     /// Whether a sender has woken the consumer since it last asked for that.
     has_woken: AtomicBool,
-    /// Whether the lack of a permit means that the mailbox is full.
-    is_exact: AtomicBool,
+    is_bounded: bool,
     pub(super) overflow: Overflow,
 }
 
 /// Why a message has no permit.
 pub(super) enum NoPermit {
     Full,
-    /// The mailbox is unbounded or closed, so the sender must lock it.
+    /// The mailbox is unbounded or the side queue is closed, so the sender must take the lock.
     Unknown,
 }
 
 impl<M> SideQueue<M> {
-    /// Returns a side queue that has all free capacity, unless the mailbox is closed or its senders
-    /// evict messages.
-    pub(super) fn new(state: &mut State<M>) -> Option<Self> {
-        if state.admission.closed || state.admission.overflow == Overflow::DropOldest {
-            return None;
-        }
-        let queue = Self {
+    /// Returns a closed side queue.
+    pub(super) fn new(state: &State<M>) -> Self {
+        Self {
             messages: SegQueue::new(),
-            permits: AtomicU32::new(0),
+            permits: AtomicI64::new(CLOSED),
             issued: AtomicU32::new(0),
+            unused_sends: AtomicU32::new(0),
             has_woken: AtomicBool::new(false),
-            is_exact: AtomicBool::new(!state.admission.unbounded),
+            is_bounded: !state.admission.unbounded,
             overflow: state.admission.overflow,
-        };
-        queue.issue_permits(state);
-        Some(queue)
+        }
+    }
+
+    /// Changes only under the mailbox's lock.
+    #[inline]
+    pub(super) fn is_open(&self) -> bool {
+        self.permits.load(Acquire) != CLOSED
+    }
+
+    pub(super) fn open(&self, state: &mut State<M>) {
+        if !self.is_open() {
+            self.unused_sends.store(0, Relaxed);
+            self.request_wakeup();
+            self.permits.store(self.reserve(state).into(), Release);
+        }
     }
 
     /// Takes a permit, which the caller must use for [`push`](Self::push).
     pub(super) fn acquire(&self) -> Result<(), NoPermit> {
-        let acquired = (self.permits).fetch_update(AcqRel, Acquire, |it| it.checked_sub(1));
-        match acquired {
+        let take = |permits: i64| (permits > 0).then(|| permits - 1);
+        match self.permits.fetch_update(AcqRel, Acquire, take) {
             Ok(_) => Ok(()),
-            Err(_) if self.is_exact.load(Acquire) => Err(NoPermit::Full),
+            Err(0) if self.is_bounded => Err(NoPermit::Full),
             Err(_) => Err(NoPermit::Unknown),
         }
     }
@@ -89,29 +106,26 @@ impl<M> SideQueue<M> {
             state.queue.push(envelope, MessageAttrs::default());
             moved += 1;
         }
-        self.settle(state, moved);
+        if moved > 0 {
+            self.unused_sends.store(0, Relaxed);
+            self.settle(state, moved);
+        }
     }
 
     /// Turns the mailbox's free capacity into permits.
     #[cold]
     pub(super) fn issue_permits(&self, state: &mut State<M>) {
-        let (admission, issued) = (&mut state.admission, self.issued.load(Relaxed));
-        let used = match admission.unbounded {
-            true => issued,
-            false => state.queue.len() as u32 + admission.reserved,
-        };
-        let free = admission.capacity.saturating_sub(used);
-        if free > 0 && !admission.closed {
-            admission.reserved += free;
-            self.issued.store(issued + free, Relaxed);
-            self.permits.fetch_add(free, Release);
+        if self.is_open() {
+            self.permits.fetch_add(self.reserve(state).into(), Release);
         }
     }
 
     /// Turns a permit back into free capacity, for a sender that holds the lock.
     #[cold]
     pub(super) fn reclaim_permit(&self, state: &mut State<M>) {
-        if self.acquire().is_ok() {
+        if self.unused_sends.fetch_add(1, Relaxed) >= MAX_UNUSED_SENDS {
+            self.close(state);
+        } else if self.acquire().is_ok() {
             self.settle(state, 1);
         }
     }
@@ -119,14 +133,27 @@ impl<M> SideQueue<M> {
     /// Revokes the permits, and waits for the messages of those that were taken.
     #[cold]
     pub(super) fn close(&self, state: &mut State<M>) {
-        self.is_exact.store(false, Release);
-        self.settle(state, self.permits.swap(0, AcqRel));
+        let permits = self.permits.swap(CLOSED, AcqRel);
+        self.settle(state, u32::try_from(permits).unwrap_or_default());
         let mut attempt = 0;
         while self.issued.load(Relaxed) > 0 {
             back_off(attempt);
             attempt = attempt.saturating_add(1);
             self.drain_into(state);
         }
+    }
+
+    /// Reserves the mailbox's free capacity, and returns it.
+    fn reserve(&self, state: &mut State<M>) -> u32 {
+        let (admission, issued) = (&mut state.admission, self.issued.load(Relaxed));
+        let used = match self.is_bounded {
+            true => state.queue.len() as u32 + admission.reserved,
+            false => issued,
+        };
+        let free = admission.capacity.saturating_sub(used);
+        admission.reserved += free;
+        self.issued.store(issued + free, Relaxed);
+        free
     }
 
     /// Ends the reservation of `count` permits.

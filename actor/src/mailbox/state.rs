@@ -127,7 +127,7 @@ impl<M> Mailbox<M> {
     #[inline]
     pub(super) fn lock(&self) -> Locked<'_, M> {
         let mut state = self.state.lock();
-        // It is added under the lock.
+        // It opens under the lock.
         let side_queue = self.side_queue();
         if let Some(side_queue) = side_queue {
             side_queue.drain_into(&mut state);
@@ -153,22 +153,24 @@ impl<M> Mailbox<M> {
         locked
     }
 
+    /// Returns the side queue if it is open.
     #[inline]
     pub(super) fn side_queue(&self) -> Option<&SideQueue<M>> {
         match self.extension.get()? {
-            Extension::SideQueue(side_queue) => Some(side_queue),
-            Extension::Classifier(_) => None,
+            Extension::SideQueue(side_queue) if side_queue.is_open() => Some(side_queue),
+            _ => None,
         }
     }
 
-    /// Adds a side queue, unless the mailbox has one or cannot use one.
+    /// Opens the side queue, unless the mailbox is closed, has lanes or evicts messages.
     #[cold]
-    pub(super) fn add_side_queue(&self) {
-        let mut state = self.state.lock();
-        if self.extension.get().is_none()
-            && let Some(side_queue) = SideQueue::new(&mut state)
-        {
-            (self.extension).get_or_init(|| Box::new(Extension::SideQueue(side_queue)));
+    pub(super) fn open_side_queue(&self) {
+        let state = &mut *self.state.lock();
+        if !state.admission.closed && state.admission.overflow != Overflow::DropOldest {
+            let new = || Box::new(Extension::SideQueue(SideQueue::new(state)));
+            if let Extension::SideQueue(side_queue) = self.extension.get_or_init(new) {
+                side_queue.open(state);
+            }
         }
     }
 

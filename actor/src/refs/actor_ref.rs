@@ -83,8 +83,9 @@ impl<M: Send + 'static> ActorRef<M> {
     /// Enqueues `message` if the mailbox has capacity. Never waits, so it can be called from both
     /// sync and async code.
     ///
-    /// It takes the mailbox's lock until it has once waited for a thread that was preempted with
-    /// it. From then on, it takes none, unless the mailbox reorders, weighs or evicts messages.
+    /// It takes the mailbox's lock, whose holder may be preempted. After one such wait, further
+    /// calls bypass the lock while they keep coming. They do not in a mailbox that reorders, weighs
+    /// or evicts messages, and only for 1,024 messages at a time in an unbounded one.
     ///
     /// # Errors
     ///

@@ -299,8 +299,8 @@ impl<R> Notification<R> {
     fn deliver(self) {
         match self {
             Self::Noop | Self::Wake(None) => {}
-            Self::Wake(Some(waker)) => wake_caller(waker),
-            Self::Forward(sink, result) => sink.forward(result),
+            Self::Wake(Some(waker)) => wake_caller(|| waker.wake()),
+            Self::Forward(sink, result) => wake_caller(|| sink.forward(result)),
         }
     }
 }

@@ -31,6 +31,8 @@ fn size_of_task<T, F, L>(_run: impl FnOnce(T, F) -> L) -> usize {
 #[test]
 fn task_and_cell_of_a_small_actor_fit_in_592_bytes() {
     let task = size_of_task(ActorTask::<Small>::run::<fn() -> Small>);
+    // Most factories are smaller than this function pointer.
+    let task = task - size_of::<fn() -> Small>();
     assert!(task <= 272 - 8, "the future has {task} bytes");
     let cell = size_of::<ActorCell<Add>>() + 2 * size_of::<usize>();
     assert!(cell <= 320 - 8, "the cell has {cell} bytes with its counts");

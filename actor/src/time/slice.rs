@@ -53,18 +53,23 @@ impl TimeSlice {
     /// in each call.
     #[inline]
     pub(crate) fn record_message(&mut self, origin: &Instant) -> bool {
-        self.messages += 1;
-        self.messages >= self.next_clock_read.into() && self.is_exhausted(origin)
+        self.record_within(MAX_SLICE_MICROS, origin)
     }
 
-    fn is_exhausted(&mut self, origin: &Instant) -> bool {
+    /// Like `record_message`, for a time slice of `max_micros`.
+    #[inline]
+    pub(crate) fn record_within(&mut self, max_micros: u32, origin: &Instant) -> bool {
+        self.messages += 1;
+        self.messages >= self.next_clock_read.into() && self.is_exhausted(max_micros, origin)
+    }
+
+    fn is_exhausted(&mut self, max_micros: u32, origin: &Instant) -> bool {
         let now = origin.elapsed().as_micros() as u32;
         if self.messages == 2 {
             self.started_micros = now;
         }
         self.next_clock_read += self.messages.min(MAX_MESSAGES_PER_CLOCK_READ) as u16;
-        self.messages >= MAX_SLICE_MESSAGES
-            || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS
+        self.messages >= MAX_SLICE_MESSAGES || now.wrapping_sub(self.started_micros) >= max_micros
     }
 
     /// Returns whether no message has been handled in this time slice yet.

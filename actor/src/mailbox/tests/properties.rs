@@ -19,7 +19,7 @@ enum Op {
     PushSignal,
     Close,
     /// What a sender does if it finds the lock contended.
-    AddSideQueue,
+    OpenSideQueue,
 }
 
 /// A mailbox and its reservations, run in lockstep with the model.
@@ -279,7 +279,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     let parts = (ops(), side_queue_at, proptest::bool::weighted(0.3), ops());
     parts.prop_map(|(mut ops, side_queue_at, close, after)| {
         if let Some(at) = side_queue_at {
-            ops.insert(at.index(ops.len() + 1), Op::AddSideQueue);
+            ops.insert(at.index(ops.len() + 1), Op::OpenSideQueue);
         }
         if close {
             ops.push(Op::Close);
@@ -319,7 +319,7 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
             Op::Recv => harness.recv(&mut batch),
             Op::PushSignal => harness.push_signal(number),
             Op::Close => harness.close(),
-            Op::AddSideQueue => harness.mailbox.add_side_queue(),
+            Op::OpenSideQueue => harness.mailbox.open_side_queue(),
         }
         harness.assert_invariants();
     }

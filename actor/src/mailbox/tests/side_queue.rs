@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use super::super::side_queue::MAX_UNUSED_SENDS;
 use super::*;
 
 const FULL: RefusalReason = RefusalReason::Full { may_wait: true };
@@ -33,15 +34,33 @@ fn only_the_first_push_waits_for_a_holder_that_is_not_running() {
 #[test]
 fn unbounded_mailbox_accepts_more_than_its_permits() {
     let mailbox = mailbox::<u32>(MailboxConfig::unbounded);
-    mailbox.add_side_queue();
+    mailbox.open_side_queue();
     (0..5_000).for_each(|message| push_ok(&mailbox, message));
     assert!(Consumer::new(&mailbox).take_all().into_iter().eq(0..5_000));
 }
 
 #[test]
+fn side_queue_closes_once_it_is_unused_and_can_open_again() {
+    let mailbox = mailbox::<u32>(|config| config.capacity(2));
+    let mut consumer = Consumer::new(&mailbox);
+    for _ in 0..2 {
+        mailbox.open_side_queue();
+        for message in 0..=MAX_UNUSED_SENDS {
+            assert!(mailbox.side_queue().is_some());
+            assert!(mailbox.tell(message).is_ok());
+            assert_eq!(consumer.take(), [message]);
+        }
+        assert!(mailbox.side_queue().is_none());
+        (1..=2).for_each(|message| push_ok(&mailbox, message));
+        assert_eq!(push(&mailbox, 3), Err((3, FULL)));
+        assert_eq!(consumer.take_all(), [1, 2]);
+    }
+}
+
+#[test]
 fn close_waits_for_the_message_of_a_sender_with_a_permit() {
     let mailbox = mailbox::<u32>(|config| config.capacity(3));
-    mailbox.add_side_queue();
+    mailbox.open_side_queue();
     let side_queue = mailbox.side_queue().unwrap();
     assert!(side_queue.acquire().is_ok());
     let received = thread::scope(|scope| {
@@ -88,7 +107,7 @@ fn accepted_messages_wake_the_consumer_and_arrive_in_order_before_the_end() {
             let senders = [0, 1, 2].map(|it| scope.spawn(move || send_until_closed(mailbox, it)));
             for step in 0..40 {
                 if step == round % 10 {
-                    mailbox.add_side_queue();
+                    mailbox.open_side_queue();
                 }
                 let before = wakeups.count();
                 if consumer.would_park(&waker) {

@@ -1,6 +1,7 @@
-//! Actors share tokio tasks. None of them may wait for another because of that.
+//! Actors share tokio tasks, and in a long exchange of messages, one task polls several of them.
 
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -48,6 +49,15 @@ fn send(worker: &ActorRef<Job>, run: impl FnOnce() + Send + 'static) {
     worker.try_tell(job(run)).expect("the mailbox has room");
 }
 
+/// Runs `last` in an actor at the end of so many that its runner polls the next one too.
+fn relay(actors: &[ActorRef<Job>], last: Job) {
+    let forward = |next, actor: &ActorRef<Job>| {
+        let actor = actor.clone();
+        job(move || actor.try_tell(next).expect("the mailbox has room"))
+    };
+    actors.iter().rev().fold(last, forward).0();
+}
+
 #[tokio::test(start_paused = true)]
 async fn idle_actors_hold_no_task_and_a_shutdown_leaves_none() {
     let metrics = tokio::runtime::Handle::current().metrics();
@@ -89,7 +99,7 @@ fn dropped_runtime_kills_its_idle_actors() {
 #[test]
 fn handler_can_block_in_place_until_the_actor_that_it_has_woken_has_run() {
     runtime(1).block_on(async {
-        let [first, second, third] = workers(&System::new("test")).await;
+        let [relays @ .., third] = workers::<5>(&System::new("test")).await;
         let (done, is_done) = mpsc::channel();
         let wait_for_third = move || {
             let (ran, has_run) = mpsc::channel();
@@ -98,58 +108,94 @@ fn handler_can_block_in_place_until_the_actor_that_it_has_woken_has_run() {
                 has_run.recv_timeout(PATIENCE)
             }));
         };
-        send(&first, move || send(&second, wait_for_third));
+        relay(&relays, job(wait_for_third));
         assert_eq!(is_done.recv(), Ok(Ok(())));
     });
 }
 
 #[test]
-fn blocked_handler_holds_up_neither_a_reply_nor_another_actor() {
-    runtime(3).block_on(async {
-        let [first, other, blocked] = workers(&System::new("test")).await;
-        for replies in [false, true] {
-            let (first, other, blocked) = (first.clone(), other.clone(), blocked.clone());
-            let ((release, released), (done, is_done)) = (mpsc::channel(), mpsc::channel());
-            let block = move || _ = done.send(released.recv_timeout(PATIENCE));
-            if replies {
-                // On a worker thread, which then runs the asker next.
-                tokio::spawn(async move {
-                    let tell_and_reply = |reply: Reply<()>| {
-                        job(move || {
-                            send(&blocked, block);
-                            reply.send(());
-                        })
-                    };
-                    _ = first.ask(tell_and_reply).timeout(PATIENCE * 2).await;
-                    _ = release.send(());
-                });
-            } else {
-                send(&first, move || {
-                    send(&other, move || _ = release.send(()));
-                    send(&blocked, block);
-                });
+fn blocked_handler_holds_up_nothing_else_that_its_sender_has_woken() {
+    #[derive(Debug, Clone, Copy)]
+    enum Woken {
+        Actor,
+        Caller,
+        TaskOfShortExchange,
+    }
+
+    let wake_and_block = async |woken, actors: [ActorRef<Job>; 6]| {
+        let [relays @ .., other, blocked, keeper] = actors;
+        let ((release, released), (done, is_done)) = (mpsc::channel(), mpsc::channel());
+        let block = move || {
+            send(&blocked, move || {
+                _ = done.send(released.recv_timeout(PATIENCE))
+            })
+        };
+        let wakeup = match woken {
+            Woken::Actor => {
+                relay(
+                    &relays,
+                    job(move || {
+                        send(&other, move || _ = release.send(()));
+                        block();
+                    }),
+                );
+                return is_done;
             }
-            assert_eq!(is_done.recv(), Ok(Ok(())), "replies: {replies}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    });
+            Woken::Caller => {
+                let reply = |reply: Reply<()>| {
+                    job(move || {
+                        block();
+                        reply.send(());
+                    })
+                };
+                let ask = keeper.ask(|it| job(move || relay(&relays, reply(it))));
+                ask.timeout(PATIENCE * 2).await.is_ok()
+            }
+            Woken::TaskOfShortExchange => {
+                let (wake, is_woken) = tokio::sync::oneshot::channel();
+                relay(
+                    &relays[..1],
+                    job(move || {
+                        block();
+                        _ = wake.send(());
+                    }),
+                );
+                is_woken.await.is_ok()
+            }
+        };
+        assert!(wakeup && release.send(()).is_ok());
+        is_done
+    };
+    for woken in [Woken::Actor, Woken::Caller, Woken::TaskOfShortExchange] {
+        let runtime = runtime(3);
+        let actors = runtime.block_on(async { workers(&System::new("test")).await });
+        let is_done = runtime.block_on(runtime.spawn(wake_and_block(woken, actors)));
+        assert_eq!(is_done.unwrap().recv(), Ok(Ok(())), "{woken:?}");
+    }
 }
 
 #[test]
-fn endless_exchange_leaves_the_thread_to_other_tasks() {
-    fn bounce(from: ActorRef<Job>, to: ActorRef<Job>) {
+fn endless_exchange_lets_its_thread_poll_sockets_and_timers() {
+    fn bounce(from: ActorRef<Job>, to: ActorRef<Job>, count: Arc<AtomicU64>) {
+        count.fetch_add(1, Ordering::Relaxed);
         // This fails once the runtime is dropped.
-        _ = to.clone().try_tell(job(move || bounce(to, from)));
+        _ = to.clone().try_tell(job(move || bounce(to, from, count)));
     }
 
-    let (runtime, (ran, has_run)) = (runtime(1), mpsc::channel());
+    let (runtime, (sender, gaps), count) = (runtime(1), mpsc::channel(), Arc::default());
     let [ping, pong] = runtime.block_on(async { workers(&System::new("test")).await });
-    bounce(ping, pong);
+    bounce(ping, pong, Arc::clone(&count));
     runtime.spawn(async move {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        _ = ran.send(());
+        // Tokio resumes a task that yields after it has polled them.
+        while sender.send(count.swap(0, Ordering::Relaxed)).is_ok() {
+            tokio::task::yield_now().await;
+        }
     });
-    let has_run = has_run.recv_timeout(PATIENCE);
+    let gaps = Vec::from_iter((0..20).map_while(|_| gaps.recv_timeout(PATIENCE).ok()));
     runtime.shutdown_background();
-    assert_eq!(has_run, Ok(()));
+    // Less than 4 messages for each of the 61 tasks after which tokio polls them anyway.
+    assert!(
+        gaps.len() == 20 && gaps[1..].iter().all(|gap| *gap < 240),
+        "{gaps:?}"
+    );
 }
