@@ -288,10 +288,15 @@ impl Case {
                     return Ok(sent);
                 }
                 sink.tell([elapsed.as_nanos().try_into()?; WORDS]).await?;
+                sent += 1;
                 for _ in 1..SAMPLE_INTERVAL {
+                    // Among many senders, each send can wait for long.
+                    if sent < SAMPLE_INTERVAL && origin.elapsed() >= duration {
+                        return Ok(sent);
+                    }
                     sink.tell([0; WORDS]).await?;
+                    sent += 1;
                 }
-                sent += SAMPLE_INTERVAL;
             }
         };
         let senders = JoinSet::from_iter((0..self.senders).map(|_| send(sink.clone())));
