@@ -49,13 +49,13 @@ fn send(worker: &ActorRef<Job>, run: impl FnOnce() + Send + 'static) {
     worker.try_tell(job(run)).expect("the mailbox has room");
 }
 
-/// Runs `last` in an actor at the end of so many that its runner polls the next one too.
-fn relay(actors: &[ActorRef<Job>], last: Job) {
+/// Runs `last` after a message has made `hops` hops among `actors`.
+fn relay(actors: &[ActorRef<Job>], hops: usize, last: Job) {
     let forward = |next, actor: &ActorRef<Job>| {
         let actor = actor.clone();
         job(move || actor.try_tell(next).expect("the mailbox has room"))
     };
-    actors.iter().rev().fold(last, forward).0();
+    actors.iter().cycle().take(hops).fold(last, forward).0();
 }
 
 #[tokio::test(start_paused = true)]
@@ -108,7 +108,7 @@ fn handler_can_block_in_place_until_the_actor_that_it_has_woken_has_run() {
                 has_run.recv_timeout(PATIENCE)
             }));
         };
-        relay(&relays, job(wait_for_third));
+        relay(&relays, 4, job(wait_for_third));
         assert_eq!(is_done.recv(), Ok(Ok(())));
     });
 }
@@ -122,7 +122,7 @@ fn blocked_handler_holds_up_nothing_else_that_its_sender_has_woken() {
         TaskOfShortExchange,
     }
 
-    let wake_and_block = async |woken, actors: [ActorRef<Job>; 6]| {
+    let wake_and_block = async |woken, hops, actors: [ActorRef<Job>; 6]| {
         let [relays @ .., other, blocked, keeper] = actors;
         let ((release, released), (done, is_done)) = (mpsc::channel(), mpsc::channel());
         let block = move || {
@@ -134,6 +134,7 @@ fn blocked_handler_holds_up_nothing_else_that_its_sender_has_woken() {
             Woken::Actor => {
                 relay(
                     &relays,
+                    hops,
                     job(move || {
                         send(&other, move || _ = release.send(()));
                         block();
@@ -148,13 +149,14 @@ fn blocked_handler_holds_up_nothing_else_that_its_sender_has_woken() {
                         reply.send(());
                     })
                 };
-                let ask = keeper.ask(|it| job(move || relay(&relays, reply(it))));
+                let ask = keeper.ask(|it| job(move || relay(&relays, hops, reply(it))));
                 ask.timeout(PATIENCE * 2).await.is_ok()
             }
             Woken::TaskOfShortExchange => {
                 let (wake, is_woken) = tokio::sync::oneshot::channel();
                 relay(
-                    &relays[..1],
+                    &relays,
+                    1,
                     job(move || {
                         block();
                         _ = wake.send(());
@@ -166,11 +168,13 @@ fn blocked_handler_holds_up_nothing_else_that_its_sender_has_woken() {
         assert!(wakeup && release.send(()).is_ok());
         is_done
     };
-    for woken in [Woken::Actor, Woken::Caller, Woken::TaskOfShortExchange] {
+    // A runner yields after some of these lengths.
+    let cases = [Woken::Actor, Woken::Caller, Woken::TaskOfShortExchange];
+    for (woken, hops) in cases.into_iter().cycle().zip(20..32) {
         let runtime = runtime(3);
         let actors = runtime.block_on(async { workers(&System::new("test")).await });
-        let is_done = runtime.block_on(runtime.spawn(wake_and_block(woken, actors)));
-        assert_eq!(is_done.unwrap().recv(), Ok(Ok(())), "{woken:?}");
+        let is_done = runtime.block_on(runtime.spawn(wake_and_block(woken, hops, actors)));
+        assert_eq!(is_done.unwrap().recv(), Ok(Ok(())), "{woken:?} {hops}");
     }
 }
 
