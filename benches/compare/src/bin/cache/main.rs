@@ -1,6 +1,6 @@
 //! Benchmarks remote hits of the distributed cache against Redis.
 //!
-//! `benches/README.md` has the method.
+//! `benches/services.md` has the method.
 
 mod greenroom;
 mod redis;

@@ -1,7 +1,5 @@
 //! Command-line options.
 
-use std::path::PathBuf;
-
 use clap::Parser;
 
 use crate::scenario::{Load, Scenario};
@@ -31,7 +29,7 @@ pub(crate) struct Cli {
     /// Run a smoke test with N messages or actors per round (an even number). Verifies the results
     /// but prints no measurements
     #[arg(long, value_name = "N", value_parser = parse_messages,
-          conflicts_with_all = ["json", "svg"])]
+          conflicts_with = "json")]
     pub(crate) messages: Option<Load>,
 
     /// Run only these systems (comma-separated)
@@ -45,10 +43,6 @@ pub(crate) struct Cli {
     /// Print one JSON object per line instead of tables
     #[arg(long)]
     pub(crate) json: bool,
-
-    /// Also write an SVG chart to FILE
-    #[arg(long, value_name = "FILE")]
-    pub(crate) svg: Option<PathBuf>,
 
     /// Run one round of this system in the current process and print the measurement
     #[arg(long, value_name = "SYSTEM", hide = true, value_parser = parse_system)]

@@ -1,4 +1,4 @@
-//! Number formatting for tables and charts.
+//! Number formatting for tables.
 
 use crate::allocations::Allocations;
 use crate::scenario::Metric;

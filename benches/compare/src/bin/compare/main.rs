@@ -3,7 +3,6 @@
 //! `benches/README.md` describes the method.
 
 mod allocations;
-mod chart;
 mod cli;
 mod format;
 mod harness;
@@ -20,7 +19,6 @@ mod systems;
 mod table;
 mod tally;
 
-use std::fs;
 use std::process::ExitCode;
 
 use clap::Parser as _;
@@ -65,10 +63,6 @@ fn run(cli: &Cli) -> Result<(), BoxError> {
         print!("{}", json_lines::render(&series));
     } else {
         print!("{}", table::render(&series, &machine, cli.rounds));
-    }
-    if let Some(path) = &cli.svg {
-        fs::write(path, chart::render(&series, &machine))
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     }
     Ok(())
 }

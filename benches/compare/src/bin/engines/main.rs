@@ -1,6 +1,6 @@
 //! Compares storage engines for the state of durable entities. Needs Linux.
 //!
-//! `benches/README.md` has the method and results.
+//! `benches/services.md` has the method and results.
 
 mod engines;
 #[path = "../../../../src/bin/scale/usage.rs"]

@@ -1,6 +1,6 @@
 //! Benchmarks sagas and two-phase commit against steno and plain PostgreSQL.
 //!
-//! `benches/README.md` has the method and results.
+//! `benches/services.md` has the method and results.
 
 mod sagas;
 mod steno;

@@ -26,7 +26,11 @@ const PROBE_INTERVAL: Duration = Duration::from_micros(200);
 
 /// A bounded queue, whose consumer passes each message to a function.
 pub(super) trait Mailbox: Clone + Send + Sync + 'static {
-    fn spawn(handle: impl Handler) -> impl Future<Output = Result<Self, BoxError>> + Send;
+    /// Starts the consumer, in `system` if it is an actor.
+    fn spawn(
+        system: &System,
+        handle: impl Handler,
+    ) -> impl Future<Output = Result<Self, BoxError>> + Send;
 
     /// Returns whether the message was accepted.
     fn try_send(&self, value: u64) -> bool;
@@ -41,10 +45,14 @@ impl<F: FnMut(u64) + Send + 'static> Handler for F {}
 /// Measures how long a send that must not wait takes. The other senders flood the mailbox if
 /// `is_full`, and otherwise keep it at most half full.
 pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResult {
+    let system = System::new("bench");
     // One count for each sender, and the last for the probe.
     let handled: Arc<[AtomicU64; SENDERS + 1]> = Arc::default();
     let counts = Arc::clone(&handled);
-    let mailbox = M::spawn(move |sender| _ = counts[sender as usize].fetch_add(1, Relaxed)).await?;
+    let mailbox = M::spawn(&system, move |sender| {
+        _ = counts[sender as usize].fetch_add(1, Relaxed)
+    })
+    .await?;
     let (counts, target) = (Arc::clone(&handled), mailbox.clone());
     let (latencies, accepted) = spawn_blocking(move || {
         let is_done = AtomicBool::new(false);
@@ -91,13 +99,13 @@ pub(super) async fn try_tell<M: Mailbox>(load: Load, is_full: bool) -> RoundResu
 /// Measures the time from a send to its handler, for an actor that shares the workers with actors
 /// that are never idle. The sender is a thread outside the runtime, like a device or a callback.
 pub(super) async fn quiet_actor<M: Mailbox>(load: Load) -> RoundResult {
-    let mut senders = tokio::task::JoinSet::new();
+    let (system, mut senders) = (System::new("bench"), tokio::task::JoinSet::new());
     for _ in 0..SATURATED_ACTORS {
-        let mailbox = M::spawn(|value| _ = std::hint::black_box(value)).await?;
+        let mailbox = M::spawn(&system, |value| _ = std::hint::black_box(value)).await?;
         senders.spawn(async move { while mailbox.send(0).await {} });
     }
     let (times, handled_at) = mpsc::channel();
-    let quiet = M::spawn(move |_| _ = times.send(clock::now())).await?;
+    let quiet = M::spawn(&system, move |_| _ = times.send(clock::now())).await?;
     let latencies = spawn_blocking(move || {
         let send = |started| Some(quiet.try_send(0).then(|| handled_at.recv())?.ok()? - started);
         probe(load, send).into_iter().collect::<Option<_>>()
@@ -122,12 +130,8 @@ fn probe<T>(load: Load, mut measure: impl FnMut(Instant) -> T) -> Vec<T> {
     load.values().map(probe).collect()
 }
 
-/// An actor with the default mailbox, in a system of its own.
-#[derive(Clone)]
-pub(super) struct ActorMailbox {
-    actor: ActorRef<u64>,
-    _system: System,
-}
+/// An actor with the default mailbox.
+pub(super) type ActorMailbox = ActorRef<u64>;
 
 struct Sink<F>(F);
 
@@ -141,28 +145,23 @@ impl<F: Handler> Actor for Sink<F> {
 }
 
 impl Mailbox for ActorMailbox {
-    async fn spawn(handle: impl Handler) -> Result<Self, BoxError> {
-        let system = System::new("bench");
-        let actor = system.spawn_value(Sink(handle)).await?;
-        Ok(Self {
-            actor,
-            _system: system,
-        })
+    async fn spawn(system: &System, handle: impl Handler) -> Result<Self, BoxError> {
+        Ok(system.spawn_value(Sink(handle)).await?)
     }
 
     fn try_send(&self, value: u64) -> bool {
-        self.actor.try_tell(value).is_ok()
+        self.try_tell(value).is_ok()
     }
 
     async fn send(&self, value: u64) -> bool {
-        self.actor.tell(value).await.is_ok()
+        self.tell(value).await.is_ok()
     }
 }
 
 pub(super) type Channel = tokio::sync::mpsc::Sender<u64>;
 
 impl Mailbox for Channel {
-    async fn spawn(mut handle: impl Handler) -> Result<Self, BoxError> {
+    async fn spawn(_: &System, mut handle: impl Handler) -> Result<Self, BoxError> {
         let (sender, mut receiver) = tokio::sync::mpsc::channel(CAPACITY);
         tokio::spawn(async move {
             while let Some(value) = receiver.recv().await {
