@@ -16,7 +16,7 @@
 //! that grew during a slow write would not prevent that: the next write would take longer, and
 //! reads would still wait for the same disk.
 //!
-//! `benches/README.md` has the measurements behind the choice of `lsm-tree`.
+//! `benches/services.md` has the measurements behind the choice of `lsm-tree`.
 
 mod map;
 mod scratch;
