@@ -26,6 +26,7 @@ use tokio::task::{coop, yield_now};
 use tokio::time::Instant;
 
 use crate::failure::suppress_panic;
+use crate::fibonacci_hash::slot_of;
 use crate::process::TaskSpawner;
 use crate::sync::{Mutex, SpinLock};
 use crate::time::TimeSlice;
@@ -252,10 +253,8 @@ fn start_runner(dispatcher: &Arc<Dispatcher>, actor: Runnable, depth: u8) -> (Ar
 
 #[inline]
 fn pool_of_thread() -> usize {
-    // Fibonacci hashing of an address that identifies the thread.
     let thread = CHAIN.try_with(|chain| ptr::from_ref(chain).addr());
-    let hash = (thread.unwrap_or_default() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    (hash >> (u64::BITS - POOLS.ilog2())) as usize
+    slot_of(thread.unwrap_or_default(), POOLS)
 }
 
 #[cold]

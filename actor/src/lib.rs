@@ -15,6 +15,7 @@ mod entities;
 mod environment;
 mod erased_key;
 mod failure;
+mod fibonacci_hash;
 pub mod guide;
 mod id;
 mod inspect;

@@ -12,6 +12,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "process",
     "id",
     "erased_key",
+    "fibonacci_hash",
     "failure",
     "trace",
     "signal",

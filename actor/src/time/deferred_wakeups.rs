@@ -6,6 +6,7 @@ use std::task::Waker;
 
 use super::driver::TimerCallback;
 use crate::failure::suppress_panic;
+use crate::fibonacci_hash::slot_of;
 use crate::sync::SpinLock;
 
 /// The maximum number of tasks that can be registered at once. Must be a power of two.
@@ -67,10 +68,8 @@ impl DeferredWakeups {
     }
 
     fn slot_for(&self, waker: &Waker) -> &SpinLock<Option<Waker>> {
-        // Fibonacci hashing, because alignment makes the low bits of task addresses identical.
-        let hash = (waker.data().addr() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let empty = || (0..SLOTS).map(|_| SpinLock::new(None)).collect();
-        &self.slots.get_or_init(empty)[(hash >> (u64::BITS - SLOTS.ilog2())) as usize]
+        &self.slots.get_or_init(empty)[slot_of(waker.data().addr(), SLOTS)]
     }
 }
 

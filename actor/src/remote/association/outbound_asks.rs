@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 
 use super::wire_reply::PendingReply;
+use crate::fibonacci_hash::hash;
 use crate::refs::AskError;
 use crate::sync::SpinLock;
 
@@ -21,12 +22,6 @@ struct State {
 
 /// The minimum number of pending asks at which the table is scanned to remove abandoned ones.
 const MIN_SWEEP_THRESHOLD: usize = 1_000;
-
-/// Hashes a reply ID by Fibonacci hashing. This node chooses the IDs, so a peer cannot make them
-/// collide.
-const fn hash(reply_id: u64) -> u64 {
-    reply_id.wrapping_mul(0x9E37_79B9_7F4A_7C15)
-}
 
 impl OutboundAsks {
     /// Creates an empty table. IDs start from `random`, so that a reply meant for an earlier
