@@ -150,12 +150,10 @@ fn remove_if_unused(entity: Arc<dyn AnyCell>) {
     let Some(supervisor) = &header.parent else {
         return;
     };
-    let removed = {
-        let mut children = supervisor.header().links().children.lock();
-        let children = children.as_mut().filter(|_| is_unused(&entity, 1));
-        children.and_then(|children| children.remove(&header.name, header.id))
-    };
-    if removed.is_some() {
+    let removed = (supervisor.header()).with_children(|children| {
+        is_unused(&entity, 1).then(|| children.remove(&header.name, header.id))?
+    });
+    if removed.flatten().is_some() {
         entity.stop();
     }
 }

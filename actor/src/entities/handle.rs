@@ -137,9 +137,7 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<ActorRef<M>> {
-        let children = self.supervisor.header.links().children.lock();
-        let cell = children.as_ref()?.find(name)?;
-        drop(children);
+        let cell = self.supervisor.header.with_children(|it| it.find(name))??;
         let actor = cell.into_any_ref().downcast().ok()?;
         Some(*actor)
     }
@@ -160,9 +158,7 @@ impl<K, M> Entities<K, M> {
     /// Returns the number of entities on this node that are not passivated.
     #[must_use]
     pub fn active_count(&self) -> usize {
-        let children = self.supervisor.header.links().children.lock();
-        let entities = children.as_ref().map(|children| children.unordered());
-        drop(children);
+        let entities = self.supervisor.header.with_children(|it| it.unordered());
         let states = entities
             .iter()
             .flatten()
@@ -190,9 +186,7 @@ impl<K, M> Entities<K, M> {
 
     /// Kills all current entities. A later [`get`](Self::get) creates a new entity for its key.
     pub fn kill_all(&self) {
-        let children = self.supervisor.header.links().children.lock();
-        let entities = children.as_ref().map(|children| children.in_start_order());
-        drop(children);
+        let entities = (self.supervisor.header).with_children(|it| it.in_start_order());
         entities
             .into_iter()
             .flatten()

@@ -182,9 +182,8 @@ where
             let (parent, factory_spec) = (Arc::clone(supervisor), Arc::clone(&spec));
             let factory = move || {
                 let text = key.to_string();
-                let children = parent.header.links().children.lock();
-                let entity = children.as_ref().and_then(|it| it.find(&escape(&text)));
-                drop(children);
+                let entity = (parent.header).with_children(|it| it.find(&escape(&text)));
+                let entity = entity.flatten();
                 entity.inspect(|entity| eviction.record_activation(entity));
                 (factory_spec.factory)(&key)
             };

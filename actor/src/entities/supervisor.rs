@@ -51,11 +51,8 @@ impl EntitySupervisor {
 
     /// Removes unreferenced entities, then passivates idle ones.
     fn sweep(&mut self, ctx: &Context<Self>) {
-        let children = &ctx.cell.header.links().children;
-        let unused = children
-            .lock()
-            .as_mut()
-            .map(|children| children.extract_if(|entity| is_unused(entity, 0)));
+        let unused = (ctx.cell.header)
+            .with_children(|children| children.extract_if(|entity| is_unused(entity, 0)));
         for entity in unused.into_iter().flatten() {
             entity.stop();
         }
@@ -63,14 +60,7 @@ impl EntitySupervisor {
     }
 
     fn start_drain(&mut self, predicate: &KeyPredicate, reply: Reply<()>, ctx: &Context<Self>) {
-        let all_children = ctx
-            .cell
-            .header
-            .links()
-            .children
-            .lock()
-            .as_ref()
-            .map(|children| children.unordered());
+        let all_children = ctx.cell.header.with_children(|it| it.unordered());
         let mut entities = all_children.unwrap_or_default();
         entities.retain(|entity| predicate(&unescape_key(&entity.header().name)));
         // A seeded run must be reproducible.

@@ -20,7 +20,9 @@ use crate::mailbox::{
 };
 use crate::signal::Signal;
 use crate::time::TimeSlice;
-use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, message_spans};
+use crate::tree::{
+    ActorCell, AnyCell, CellHeader, Children, flag, handle_child_events, message_spans,
+};
 
 /// The control flags that the message loop must handle before the next message.
 const CONTROL_FLAGS: u16 =
@@ -474,22 +476,16 @@ fn check_hook_result(
 
 /// Takes the child failure that was escalated to this actor, if any.
 pub(super) fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
-    let mut children = cell.header().links().children.lock();
-    children
-        .as_mut()
-        .and_then(|children| children.escalated.take())
+    (cell.header()).with_children(|children| children.escalated.take())?
 }
 
 /// Returns the next child signal, or `Err` if a child's failure was escalated to this actor.
 fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
-    let mut children = cell.header().links().children.lock();
-    let Some(children) = children.as_mut() else {
-        return Ok(None);
-    };
-    match children.escalated.take() {
+    let next = |children: &mut Children| match children.escalated.take() {
         Some(failure) => Err(Exit::Escalated(failure)),
         None => Ok(children.signals.pop_front()),
-    }
+    };
+    cell.header().with_children(next).unwrap_or(Ok(None))
 }
 
 /// The state of the message that is being handled, kept so that a failure can be reported.

@@ -344,7 +344,7 @@ impl Drop for RootGuard {
         let mut cells = vec![Arc::clone(&self.0)];
         while let Some(cell) = cells.pop() {
             cell.wake();
-            let children = cell.header().with_children(Children::in_start_order);
+            let children = cell.header().with_children(|it| it.in_start_order());
             cells.extend(children.into_iter().flatten());
         }
         if let Some(dispatcher) = self.0.environment().dispatcher() {

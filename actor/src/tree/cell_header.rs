@@ -200,9 +200,10 @@ impl CellHeader {
         self.links.get()
     }
 
-    /// Calls `read` under the lock of the children, if the actor has ever had any.
-    pub(crate) fn with_children<T>(&self, read: impl FnOnce(&Children) -> T) -> Option<T> {
-        self.used_links()?.children.lock().as_deref().map(read)
+    /// Calls `f` under the lock of the children, if the actor has ever had any. `f` must not run or
+    /// drop user code; it should return any values that need to be dropped.
+    pub(crate) fn with_children<T>(&self, f: impl FnOnce(&mut Children) -> T) -> Option<T> {
+        self.used_links()?.children.lock().as_deref_mut().map(f)
     }
 
     /// Returns how long a graceful stop may take.

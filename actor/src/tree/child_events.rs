@@ -13,7 +13,6 @@ use std::task::Poll;
 
 use super::cell::AnyCell;
 use super::cell_header::{CellHeader, flag};
-use super::children::Children;
 use super::command::{ChildEvent, ChildEventKind, Command};
 use super::group_restart::{GroupRestart, GroupRestartStep, RemovedMember, send_command};
 use super::termination::{self, StopStage};
@@ -75,21 +74,23 @@ fn advance_group_restart(
     parent: &dyn AnyCell,
     update: impl FnOnce(&mut GroupRestart) -> (GroupRestartStep, RemovedMember),
 ) {
-    let progress = with_children(parent, |children| {
-        children.group_restart.as_mut().map(|group| update(group))
-    });
+    let progress = parent
+        .header()
+        .with_children(|children| children.group_restart.as_mut().map(|group| update(group)));
     let Some(Some((step, removed))) = progress else {
         return;
     };
     suppress_panic(move || drop(removed));
     if step.execute() {
-        let group = with_children(parent, |children| children.group_restart.take());
+        let group = parent
+            .header()
+            .with_children(|children| children.group_restart.take());
         suppress_panic(move || drop(group));
     }
 }
 
 fn on_child_failed(parent: &dyn AnyCell, id: ActorId, name: &str, mut pending: PendingFailure) {
-    let found = with_children(parent, |children| {
+    let found = parent.header().with_children(|children| {
         let group = children.group_restart.as_ref();
         let will_halt = group.is_some_and(|group| group.will_halt(id));
         (children.find(name), will_halt)
@@ -123,7 +124,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         );
         return send_command(&**child, Command::Terminate);
     }
-    let Some((strategy, history)) = with_children(parent, |children| {
+    let Some((strategy, history)) = parent.header().with_children(|children| {
         let history = children.history_mut(header);
         let history = match pending.stopping {
             // The failure of a stopping child does not change the history.
@@ -150,7 +151,9 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         directive => directive,
     };
     if !pending.stopping {
-        with_children(parent, |children| *children.history_mut(header) = history);
+        parent
+            .header()
+            .with_children(|children| *children.history_mut(header) = history);
     }
     tracing::warn!(
         child = %header.path(), failure = format_args!("{failure:#}"), ?directive,
@@ -179,7 +182,9 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
 /// Fails `parent` with a child's failure. A running handler may finish first, within the same grace
 /// period as in a group restart.
 fn escalate(parent: &dyn AnyCell, child: &CellHeader, failure: Failure) {
-    let superseded = with_children(parent, |children| children.escalate(failure));
+    let superseded = parent
+        .header()
+        .with_children(|children| children.escalate(failure));
     parent.header().set_flags(flag::SIGNALS);
     drop(superseded);
     let stop_flags = flag::STOP | flag::KILL | flag::HALT | flag::FINALIZING;
@@ -196,7 +201,7 @@ fn restart_group(
     scope: Scope,
     delay: std::time::Duration,
 ) {
-    let Some(mut members) = with_children(parent, |children| {
+    let Some(mut members) = parent.header().with_children(|children| {
         let group = GroupRestart::new(children.strategy.stops_concurrently);
         children
             .group_restart
@@ -212,21 +217,11 @@ fn restart_group(
 }
 
 fn queue_signal(parent: &dyn AnyCell, signal: Signal) {
-    let superseded = with_children(parent, |children| children.push_signal(signal));
+    let superseded = parent
+        .header()
+        .with_children(|children| children.push_signal(signal));
     parent.header().set_flags(flag::SIGNALS);
     drop(superseded);
-}
-
-/// Calls `f` under the `children` lock. `f` must not run or drop user code; it should return any
-/// values that need to be dropped.
-fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) -> Option<T> {
-    parent
-        .header()
-        .links()
-        .children
-        .lock()
-        .as_mut()
-        .map(|children| f(children))
 }
 
 /// Stops the children in reverse start order, or concurrently if the strategy says so, each within
@@ -278,7 +273,7 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
 }
 
 fn is_child(parent: &dyn AnyCell, child: &dyn AnyCell) -> bool {
-    let (children, header) = (parent.header().links().children.lock(), child.header());
-    let children = children.as_ref();
-    children.is_some_and(|children| children.contains(&header.name, header.id))
+    let header = child.header();
+    (parent.header()).with_children(|children| children.contains(&header.name, header.id))
+        == Some(true)
 }

@@ -241,11 +241,10 @@ pub(crate) fn group_restart_terminates(member: &dyn AnyCell, branch: Branch) -> 
     let Some(parent) = &member.header().parent else {
         return false;
     };
-    let children = parent.header().links().children.lock();
-    let group = children
-        .as_ref()
-        .and_then(|children| children.group_restart.as_ref());
-    group.is_some_and(|group| group.terminates(branch))
+    let terminates = parent.header().with_children(|children| {
+        (children.group_restart.as_ref()).is_some_and(|group| group.terminates(branch))
+    });
+    terminates == Some(true)
 }
 
 /// Sends a supervisor's command to `child` and wakes it.

@@ -126,12 +126,7 @@ fn spawn_abandon(cell: &Arc<dyn AnyCell>) {
 /// Terminates an actor whose task is stuck, and kills its children.
 fn abandon(cell: &dyn AnyCell) {
     let header = cell.header();
-    let children = header
-        .links()
-        .children
-        .lock()
-        .as_ref()
-        .map(|children| children.in_start_order());
+    let children = header.with_children(|children| children.in_start_order());
     // If the task ever resumes it must terminate, even if it was only being halted for a restart.
     header.set_flags(flag::KILL);
     if !finalize(cell, &StopReason::Abandoned) {

@@ -48,10 +48,11 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
 /// wait target, because that would slow down every spawn.
 fn starting_children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
     let is_starting = |cell: &dyn AnyCell| cell.header().stats.state() == ActorState::Starting;
-    let mut children = match &*cell.header().links().children.lock() {
-        Some(children) if is_starting(cell) => children.in_start_order(),
-        _ => Vec::new(),
-    };
+    if !is_starting(cell) {
+        return Vec::new();
+    }
+    let children = cell.header().with_children(|it| it.in_start_order());
+    let mut children = children.unwrap_or_default();
     children.retain(|child| is_starting(&**child));
     children
 }
@@ -61,12 +62,13 @@ fn halted_group_members(cell: &dyn AnyCell) -> Vec<ActorId> {
     let mut halted = Vec::new();
     let mut header = cell.header();
     while let Some(parent) = &header.parent {
-        if let Some(children) = &*parent.header().links().children.lock()
-            && let Some(group) = &children.group_restart
-            && group.contains(header.id)
-        {
-            halted.extend(group.halted_members());
-        }
+        parent.header().with_children(|children| {
+            if let Some(group) = &children.group_restart
+                && group.contains(header.id)
+            {
+                halted.extend(group.halted_members());
+            }
+        });
         header = parent.header();
     }
     halted

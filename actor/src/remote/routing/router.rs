@@ -323,16 +323,12 @@ impl<M: Send + 'static> Router<M> {
 
     /// Returns the entities on this node, in no particular order.
     pub(super) fn cells(&self) -> Vec<Arc<dyn AnyCell>> {
-        let children = self.supervisor.header().links().children.lock();
-        children
-            .as_ref()
-            .map(|it| it.unordered())
-            .unwrap_or_default()
+        let cells = self.supervisor.header().with_children(|it| it.unordered());
+        cells.unwrap_or_default()
     }
 
     pub(super) fn cell(&self, key: &str) -> Option<Arc<dyn AnyCell>> {
-        let children = self.supervisor.header().links().children.lock();
-        children.as_ref()?.find(&escape(key))
+        (self.supervisor.header()).with_children(|it| it.find(&escape(key)))?
     }
 
     pub(super) fn watch(&self, id: ActorId, watcher: Watcher) {
