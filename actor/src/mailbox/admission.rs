@@ -99,14 +99,6 @@ impl Admission {
         )
     }
 
-    /// Reserves a slot that is known to be free, unless the mailbox is closed or evicts messages.
-    #[inline]
-    pub(super) fn try_reserve(&mut self) -> bool {
-        let reserves = !self.closed && self.overflow != Overflow::DropOldest;
-        self.reserved += u32::from(reserves);
-        reserves
-    }
-
     /// Tries to reserve mailbox capacity for one message. Both the returned waker and the one left
     /// in `waker` must be dropped after the mailbox's lock is released.
     pub(super) fn poll_reserve(
@@ -121,7 +113,10 @@ impl Admission {
         }
         let poll = match *reservation {
             Reservation::Granted => Poll::Ready(Ok(())),
-            Reservation::Idle | Reservation::AlwaysWait => self.reserve(queue, reservation, waker),
+            Reservation::Idle | Reservation::AlwaysWait => match self.reserve(queue, reservation) {
+                Poll::Pending => self.enqueue_waiter(reservation, waker),
+                ready @ Poll::Ready(_) => ready,
+            },
             Reservation::Waiting(waiter_id) => {
                 let waiters = self.waiters.get_or_insert_with(Box::default);
                 if waiters.claim(waiter_id) {
@@ -137,14 +132,16 @@ impl Admission {
         (poll, None)
     }
 
-    fn reserve(
+    /// Applies the overflow policy to a sender that is not waiting yet. Is pending if it must wait.
+    #[inline]
+    pub(super) fn reserve(
         &mut self,
         queue: Occupancy<'_>,
         reservation: &mut Reservation,
-        waker: &mut Waker,
     ) -> Poll<Result<(), RefusalReason>> {
         let always_wait = *reservation == Reservation::AlwaysWait;
         match self.overflow {
+            _ if self.closed => Poll::Ready(Err(RefusalReason::Stopped)),
             Overflow::DropOldest if !always_wait => Poll::Ready(Ok(())),
             _ if self.has_capacity(queue) => {
                 self.reserved += 1;
@@ -155,7 +152,7 @@ impl Admission {
                 Poll::Ready(Err(RefusalReason::Full { may_wait: false }))
             }
             Overflow::DropNewest if !always_wait => Poll::Ready(Err(RefusalReason::Overflow)),
-            _ => self.enqueue_waiter(reservation, waker),
+            _ => Poll::Pending,
         }
     }
 

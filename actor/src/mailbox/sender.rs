@@ -197,11 +197,12 @@ impl<M> Mailbox<M> {
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
+        // Most senders need not wait, and so need no waker.
         if matches!(reservation, Reservation::Idle | Reservation::AlwaysWait) {
-            let mut state = self.lock_for_slot();
-            if state.has_capacity() && state.admission.try_reserve() {
-                *reservation = Reservation::Granted;
-                return Poll::Ready(Ok(()));
+            let state = &mut *self.lock_for_slot();
+            let reserved = (state.admission).reserve(state.queue.occupancy(), reservation);
+            if reserved.is_ready() {
+                return reserved;
             }
         }
         // Wakers may run user code, so they are cloned and dropped outside the lock.
