@@ -102,9 +102,12 @@ impl<S: Storage> GroupCommitWriter<S> {
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         self.pending_bytes += ops.iter().map(WriteOp::size).sum::<usize>();
-        self.pending_ops.extend(ops);
+        match self.pending_ops.is_empty() {
+            true => self.pending_ops = ops,
+            false => self.pending_ops.extend(ops),
+        }
         self.waiters.push(waiter);
-        if !self.flush_pending {
+        if !self.flush_pending && ctx.mailbox_len() > 0 {
             // Flush after the writes that are already queued. If the mailbox is full, there is
             // enough to batch, so flush now.
             self.flush_pending = ctx.myself().try_tell(WriterMsg::Flush).is_ok();
@@ -136,10 +139,7 @@ impl<S: Storage> GroupCommitWriter<S> {
     }
 
     async fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let (ops, waiters) = (
-            std::mem::take(&mut self.pending_ops),
-            std::mem::take(&mut self.waiters),
-        );
+        let ops = std::mem::take(&mut self.pending_ops);
         self.pending_bytes = 0;
         if self.failure.is_none() && !ops.is_empty() {
             self.scans.observe(&ops);
@@ -152,7 +152,7 @@ impl<S: Storage> GroupCommitWriter<S> {
             *self.timing.lock() = WriteTiming { last, started_at };
         }
         let result = self.failure.clone().map_or(Ok(()), Err);
-        for waiter in waiters {
+        for waiter in self.waiters.drain(..) {
             let result = result.clone();
             match waiter {
                 // The caller may have dropped its receiver.

@@ -28,6 +28,7 @@ pub use memory::{MemoryDisk, MemoryStorage};
 pub(crate) use offline::OfflineStore;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
+pub(crate) use record_format::record_buffer;
 pub use record_format::{CorruptRecord, CorruptionKind};
 pub(crate) use scan::{MAX_SCAN_BACKLOG, Page, Scan};
 pub(crate) use state_directory::StateDirectory;

@@ -177,7 +177,7 @@ impl<'a> OfflineStore<'a> {
 
     /// Stages `batch` for the journal with ID `journal`.
     pub(crate) fn stage_batch(&mut self, journal: u64, batch: WriteBatch) {
-        batch.into_ops(journal).for_each(|op| self.push(op));
+        (batch.into_ops(journal).into_iter()).for_each(|op| self.push(op));
     }
 
     /// Stages the deletion of the journal with ID `journal`.

@@ -45,6 +45,11 @@ pub enum CorruptionKind {
     MisdirectedWrite(RecordKey),
 }
 
+/// Returns a buffer for a record of up to `size` bytes, which the trailer will not reallocate.
+pub(crate) fn record_buffer(size: usize) -> Vec<u8> {
+    Vec::with_capacity(size + TRAILER_LEN)
+}
+
 pub(super) fn append_trailer(key: RecordKey, mut record: Vec<u8>) -> Vec<u8> {
     record.reserve_exact(TRAILER_LEN);
     record.extend_from_slice(&key.to_bytes());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::mem::take;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -89,13 +90,10 @@ pub struct Journal {
 
 /// A list of changes to a [`Journal`] that are applied atomically and in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct WriteBatch(Vec<BatchOp>);
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum BatchOp {
-    Put(u8, u64, Vec<u8>),
-    DeleteRange(u8, RangeInclusive<u64>),
-}
+pub struct WriteBatch(
+    /// The keys have no journal yet, and the records no trailer.
+    Vec<WriteOp>,
+);
 
 /// An error from reading, writing or claiming a journal.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -237,34 +235,42 @@ impl WriteBatch {
     /// Stores `record` at `index` in `keyspace`, replacing any existing record. Keyspace 255 is
     /// reserved for the journal's [owner](Journal::claim).
     pub fn put(&mut self, keyspace: u8, index: u64, record: Vec<u8>) {
-        self.0.push(BatchOp::Put(keyspace, index, record));
+        (self.0).push(WriteOp::Put(key_in_batch(keyspace, index), record));
     }
 
     /// Converts this batch to storage operations on the journal with ID `journal`.
-    pub(super) fn into_ops(self, journal: u64) -> impl Iterator<Item = WriteOp> {
-        let key = move |keyspace, index| RecordKey {
-            journal,
-            keyspace,
-            index,
-        };
-        self.0.into_iter().map(move |op| match op {
-            BatchOp::Put(keyspace, index, record) => {
-                let key = key(keyspace, index);
-                WriteOp::Put(key, append_trailer(key, record))
+    pub(super) fn into_ops(mut self, journal: u64) -> Vec<WriteOp> {
+        let in_journal = |key: &RecordKey| RecordKey { journal, ..*key };
+        for op in &mut self.0 {
+            match op {
+                WriteOp::Put(key, record) => {
+                    *key = in_journal(key);
+                    *record = append_trailer(*key, take(record));
+                }
+                WriteOp::DeleteRange(keys) => {
+                    *keys = in_journal(keys.start())..=in_journal(keys.end())
+                }
             }
-            BatchOp::DeleteRange(keyspace, indices) => {
-                let (first, last) = indices.into_inner();
-                WriteOp::DeleteRange(key(keyspace, first)..=key(keyspace, last))
-            }
-        })
+        }
+        self.0
     }
 
     /// Deletes the records at `indices` in `keyspace`.
     pub fn delete_range(&mut self, keyspace: u8, indices: impl RangeBounds<u64>) {
         let indices = to_inclusive(&indices);
         if !indices.is_empty() {
-            self.0.push(BatchOp::DeleteRange(keyspace, indices));
+            let [first, last] =
+                [indices.start(), indices.end()].map(|it| key_in_batch(keyspace, *it));
+            self.0.push(WriteOp::DeleteRange(first..=last));
         }
+    }
+}
+
+const fn key_in_batch(keyspace: u8, index: u64) -> RecordKey {
+    RecordKey {
+        journal: 0,
+        keyspace,
+        index,
     }
 }
 
@@ -379,29 +385,31 @@ impl Journal {
     /// If cancelled, nothing is written.
     pub async fn submit(&self, batch: WriteBatch) -> Result<PendingWrite, JournalError> {
         let (tx, rx) = oneshot::channel();
-        self.enqueue(WriteWaiter::Task(tx), batch).await?;
+        let write = WriterMsg::Write(batch.into_ops(self.id), WriteWaiter::Task(tx));
+        self.enqueue(write).await?;
         Ok(PendingWrite(rx))
     }
 
     /// Enqueues `batch` like [`submit`](Self::submit), but reports the result to `notify` with
     /// `seq`, which avoids one task per write. The calling actor must [watch](Self::watch) the
-    /// journal.
-    pub(crate) async fn submit_from_actor(
+    /// journal. Usually that needs no wait, and the result is `None`.
+    #[must_use = "the batch is lost unless the future completes"]
+    pub(crate) fn submit_from_actor(
         &self,
         notify: ActorRef<WriteCompleted>,
         seq: u64,
         batch: WriteBatch,
-    ) -> Result<(), JournalError> {
-        self.enqueue(WriteWaiter::Actor(notify, seq), batch).await
+    ) -> Option<BoxFuture<'_, Result<(), JournalError>>> {
+        let write = WriterMsg::Write(batch.into_ops(self.id), WriteWaiter::Actor(notify, seq));
+        let write = self.writer.try_tell(write).err()?.into_message();
+        Some(Box::pin(async {
+            self.enqueue(write.ok_or(JournalError::Closed)?).await
+        }))
     }
 
-    async fn enqueue(&self, waiter: WriteWaiter, batch: WriteBatch) -> Result<(), JournalError> {
-        let write = WriterMsg::Write(batch.into_ops(self.id).collect(), waiter);
-        self.writer
-            .tell(write)
-            .timeout(STORAGE_TIMEOUT)
-            .await
-            .map_err(|_| JournalError::Closed)
+    async fn enqueue(&self, write: WriterMsg) -> Result<(), JournalError> {
+        let sent = self.writer.tell(write).timeout(STORAGE_TIMEOUT).await;
+        sent.map_err(|_| JournalError::Closed)
     }
 
     /// Returns the cluster ID under which this claimed journal was last restored, or 0.

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crc32c::crc32c;
+use futures::future::BoxFuture;
 use greenroom::{Actor, ActorRef, Context};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
@@ -30,6 +31,7 @@ use super::snapshot_directory::{SnapshotDirectory, SnapshotId};
 use super::snapshot_file::{SnapshotFile, extend_digest};
 use crate::journal::{
     Journal, JournalError, OfflineStore, Storage, StorageError, WriteBatch, WriteCompleted,
+    record_buffer,
 };
 
 /// The keyspace for metadata. Its records are:
@@ -60,8 +62,8 @@ const ROLLED_BACK: u64 = 4;
 /// transferred chunks align with the receiver's records.
 pub(super) const CHUNK_SIZE: usize = 64 << 10;
 
-/// The approximate encoded size of an entry with a short command, in bytes.
-const ENTRY_SIZE_HINT: usize = 32;
+/// The approximate encoded size of an entry without its command, or of an [`EndMarker`], in bytes.
+const ENTRY_SIZE_HINT: usize = 16;
 
 /// The total size of applied commands after which the preceding ones are evicted from memory. Up to
 /// twice as much stays, for followers that are slightly behind.
@@ -102,7 +104,12 @@ fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StartError> {
 }
 
 fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
-    postcard::to_allocvec(record).expect("Raft metadata is serializable")
+    encode_with_size(record, 0)
+}
+
+/// Encodes a `record` of about `size` bytes.
+fn encode_with_size<T: Serialize + ?Sized>(record: &T, size: usize) -> Vec<u8> {
+    postcard::to_extend(record, record_buffer(size)).expect("Raft records are serializable")
 }
 
 /// Converts an error of the files of a snapshot.
@@ -527,7 +534,7 @@ impl ReplicaJournal {
 
     fn put_end_marker(&self, batch: &mut WriteBatch) {
         let end: EndMarker = (self.last_index(), self.header_checksum);
-        batch.put(META_KEYSPACE, 3, encode(&end));
+        batch.put(META_KEYSPACE, 3, encode_with_size(&end, ENTRY_SIZE_HINT));
     }
 
     /// Delivers `on_closed` to the calling actor when the journal closes.
@@ -536,12 +543,13 @@ impl ReplicaJournal {
     }
 
     /// Submits `write` to the journal. `notify` receives the result once it is durable or has
-    /// failed.
-    pub(super) async fn write(
+    /// failed. Returns a future if the submission must wait.
+    #[must_use = "the write is lost unless the future completes"]
+    pub(super) fn write(
         &mut self,
         write: StorageWrite<Bytes>,
         notify: ActorRef<WriteCompleted>,
-    ) -> Result<(), JournalError> {
+    ) -> Option<BoxFuture<'_, Result<(), JournalError>>> {
         let mut batch = WriteBatch::default();
         let seq = write.seq;
         let (last, previous_snapshot) = (self.last_index(), self.snapshot_index());
@@ -581,7 +589,7 @@ impl ReplicaJournal {
             self.put_entries(first, first <= last, &mut batch);
         }
         self.put_end_marker(&mut batch);
-        self.journal.submit_from_actor(notify, seq, batch).await
+        self.journal.submit_from_actor(notify, seq, batch)
     }
 
     /// Adds to `batch` the deletion of the journal records whose log entries have all been
@@ -617,9 +625,14 @@ impl ReplicaJournal {
         self.first_indices.push_back(first);
         let offset = first.saturating_sub(self.state.compacted.index + 1);
         let entries = &self.state.entries[offset as usize..];
-        let record = Vec::with_capacity(entries.len() * ENTRY_SIZE_HINT);
-        let record = postcard::to_extend(entries, record).expect("log entries are serializable");
-        batch.put(ENTRIES_KEYSPACE, first, record);
+        let sizes = entries
+            .iter()
+            .map(|it| it.command_size as usize + ENTRY_SIZE_HINT);
+        batch.put(
+            ENTRIES_KEYSPACE,
+            first,
+            encode_with_size(entries, sizes.sum()),
+        );
     }
 
     /// Returns the index of the first entry in the record that holds the entry at `index`.

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::Either;
+use futures::future::{BoxFuture, Either};
+use futures::{FutureExt, TryFutureExt};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
@@ -258,14 +258,15 @@ impl ReplicaHost {
         self.halted.get_or_init(|| error).clone().into()
     }
 
-    async fn persist(&mut self, write: StorageWrite<Bytes>) -> ActorResult {
+    /// Submits `write`. Returns a future if that must wait.
+    fn persist(&mut self, write: StorageWrite<Bytes>) -> Option<BoxFuture<'_, ActorResult>> {
         let notify = self
             .write_completions
             .clone()
             .expect("`started` sets the recipient");
         self.disk_watchdog.submitted_seq = write.seq;
         self.stats.write_submitted(write.seq);
-        Ok(self.journal.write(write, notify).await?)
+        Some(self.journal.write(write, notify)?.err_into().boxed())
     }
 
     /// Applies `committed`, or defers it while the state machine is away.
@@ -630,12 +631,13 @@ impl Host for ReplicaHost {
         output: Output<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> impl Future<Output = ActorResult> + Send {
-        let future = match output {
-            Output::Persist(write) => self.persist(write).boxed(),
-            Output::Event(event) => self.handle_event(event).boxed(),
-            output => return Either::Left(ready(self.handle_sync_output(output, ctx))),
-        };
-        Either::Right(future)
+        match output {
+            Output::Persist(write) => {
+                (self.persist(write)).map_or(Either::Left(ready(Ok(()))), Either::Right)
+            }
+            Output::Event(event) => Either::Right(self.handle_event(event).boxed()),
+            output => Either::Left(ready(self.handle_sync_output(output, ctx))),
+        }
     }
 }
 

@@ -267,7 +267,9 @@ impl DecisionStore {
                 let mut batch = WriteBatch::default();
                 records.append(&record, &mut batch);
                 let notify = write_completions.clone().expect("`attach` has been called");
-                journal.submit_from_actor(notify, seq, batch).await?;
+                if let Some(submit) = journal.submit_from_actor(notify, seq, batch) {
+                    submit.await?;
+                }
             }
             Self::Log { log, name, epoch } => {
                 let (log, name) = (log.clone(), EndpointName::clone(name));
