@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::ready;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use futures::{FutureExt, TryFutureExt};
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, AskError, Outcome, Reply, Topic};
 use greenroom_machine::NodeName;
@@ -150,37 +151,16 @@ impl RaftHandle {
         self.driver.ask(request).await
     }
 
-    async fn propose_command(&self, command: Bytes) -> Result<AnyValue, ProposeError> {
-        check_size(&command)?;
-        let response = self.ask(|reply| ReplicaMsg::Propose(command, reply));
-        let Some(leader_changed) = self.lease.leader_changed() else {
-            return response.await;
-        };
-        // A command forwarded to a failed leader never gets a response, and the leader change
-        // reveals that sooner than a timeout. Boxed, because proposals on the leader do not need
-        // this future.
-        let abandoned = leader_changed
-            .then(|()| sleep(LEADER_CHANGE_GRACE_PERIOD))
-            .boxed();
-        match select(pin!(response), abandoned).await {
-            Either::Left((response, _)) => response,
-            Either::Right(_) => Err(ProposeError::Unknown),
-        }
-    }
-
-    async fn ask<R: Send + 'static>(
+    // Not an `async fn`, which would hold the message twice.
+    fn ask<R: Send + 'static>(
         &self,
         make_message: impl FnOnce(Reply<Result<R, ProposeError>>) -> ReplicaMsg,
-    ) -> Result<R, ProposeError> {
-        let request = self
-            .driver
-            .ask(|reply| DriverMsg::Host(make_message(reply)));
-        request
-            .await
-            .unwrap_or_else(|error| match self.halted.get() {
-                Some(cause) => Err(ProposeError::Halted(cause.clone())),
-                None => Err(map_ask_error(&error)),
-            })
+    ) -> BoxFuture<'_, Result<R, ProposeError>> {
+        let request = (self.driver).ask(|reply| DriverMsg::Host(make_message(reply)));
+        Box::pin(request.unwrap_or_else(|error| match self.halted.get() {
+            Some(cause) => Err(ProposeError::Halted(cause.clone())),
+            None => Err(map_ask_error(&error)),
+        }))
     }
 }
 
@@ -197,7 +177,22 @@ fn map_ask_error(error: &AskError) -> ProposeError {
 
 impl AnyBackend for RaftHandle {
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
-        self.propose_command(command).boxed()
+        if let Err(error) = check_size(&command) {
+            return ready(Err(error)).boxed();
+        }
+        let response = self.ask(|reply| ReplicaMsg::Propose(command, reply));
+        let Some(leader_changed) = self.lease.leader_changed() else {
+            return response;
+        };
+        // A command forwarded to a failed leader never gets a response, and the leader change
+        // reveals that sooner than a timeout.
+        Box::pin(async {
+            let abandoned = leader_changed.then(|()| sleep(LEADER_CHANGE_GRACE_PERIOD));
+            match select(response, pin!(abandoned)).await {
+                Either::Left((response, _)) => response,
+                Either::Right(_) => Err(ProposeError::Unknown),
+            }
+        })
     }
 
     fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
@@ -206,7 +201,7 @@ impl AnyBackend for RaftHandle {
                 reply.send(state_machine.map(read))
             }))
         };
-        self.ask(make_message).boxed()
+        self.ask(make_message)
     }
 
     fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
@@ -215,7 +210,7 @@ impl AnyBackend for RaftHandle {
                 reply.send(state_machine.map(read))
             }))
         };
-        self.ask(make_message).boxed()
+        self.ask(make_message)
     }
 
     fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
@@ -264,7 +259,6 @@ impl AnyBackend for RaftHandle {
         members: BTreeMap<NodeName, MemberKind>,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
         self.ask(|reply| ReplicaMsg::ChangeMembership(members, reply))
-            .boxed()
     }
 }
 

@@ -60,6 +60,9 @@ pub enum Output<C> {
     Event(Event),
 }
 
+// An output is moved several times. Above 128 bytes, each move is a call of `memcpy`.
+const _: () = assert!(size_of::<Output<Vec<u8>>>() <= 128);
+
 /// A batch of committed entries to apply. Committed entries are never rolled back.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CommittedEntries<C> {
@@ -278,11 +281,11 @@ impl<C> OutputQueue<C> {
     /// Stages the metadata of a new snapshot and the compaction point of `log`.
     pub(super) fn write_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
         let compacted = log.compacted();
-        self.staged.compaction = Some(Compaction {
+        self.staged.compaction = Some(Box::new(Compaction {
             snapshot: Arc::clone(snapshot),
             compacted,
             configuration: Configuration::clone(log.configuration_at(compacted.index)),
-        });
+        }));
     }
 
     /// Stages a snapshot received from the leader, which replaces the entire log.

@@ -29,8 +29,8 @@ pub struct StorageWrite<C> {
     /// Snapshot chunks received from the leader. The host must keep the data until the completed
     /// snapshot is superseded, or until the transfer of another snapshot starts.
     pub chunks: Vec<SnapshotChunk>,
-    /// A new snapshot and the resulting log compaction, if any.
-    pub compaction: Option<Compaction>,
+    /// A new snapshot and the resulting log compaction, if any. Boxed to keep each output small.
+    pub compaction: Option<Box<Compaction>>,
     /// The entries to append. They replace all existing entries from the first one's index onward.
     pub entries: Vec<Arc<Entry<C>>>,
 }
@@ -147,7 +147,7 @@ impl<C> PersistentState<C> {
             self.partial_snapshot = Some(partial);
         }
         if let Some(compaction) = write.compaction {
-            self.compact(compaction);
+            self.compact(*compaction);
         }
         if let Some(first) = write.entries.first() {
             let next = first.id.index;
