@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 use pin_project::pin_project;
+use smol_str::{SmolStr, format_smolstr};
 use thiserror::Error;
 
 use super::dedicated_thread::run_on_thread;
@@ -106,7 +107,7 @@ pub(crate) fn spawn_child<'a, A: Actor, F: Factory<A>>(
     factory: F,
 ) -> Spawn<'a, A, F> {
     Spawn {
-        options: SpawnOptions::new(parent, strategy, name),
+        options: SpawnOptions::new(parent, strategy, name.into()),
         factory,
         build_policy: None,
         scope: std::marker::PhantomData,
@@ -119,8 +120,9 @@ pub(crate) fn spawn_value_child<'a, A: Actor>(
     strategy: fn() -> Strategy,
     actor: A,
 ) -> Spawn<'a, A, ValueFactory<A>> {
-    let name = parent.environment().next_id().to_string().replace('#', "$");
-    let mut spawn = spawn_child(parent, strategy, name, ValueFactory(Some(actor)));
+    let id = parent.environment().next_id().as_u64();
+    let mut spawn = spawn_child(parent, strategy, String::new(), ValueFactory(Some(actor)));
+    spawn.options.name = format_smolstr!("${id}");
     spawn.options.spec.restart = RestartType::Temporary;
     spawn
 }
@@ -129,7 +131,7 @@ impl<A: Actor> Spawn<'_, A, ValueFactory<A>> {
     /// Sets the actor's name, which must be unique among its siblings. Default: `$` and a number
     /// that the system uses only once, such as `$17`.
     pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.options.name = name.into();
+        self.options.name = name.into().into();
         self
     }
 }
@@ -211,13 +213,13 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
 struct SpawnOptions {
     parent: Arc<dyn AnyCell>,
     strategy: fn() -> Strategy,
-    name: String,
+    name: SmolStr,
     spec: ChildSpec,
     dedicated_thread: bool,
 }
 
 impl SpawnOptions {
-    fn new(parent: Arc<dyn AnyCell>, strategy: fn() -> Strategy, name: String) -> Self {
+    fn new(parent: Arc<dyn AnyCell>, strategy: fn() -> Strategy, name: SmolStr) -> Self {
         let spec = ChildSpec {
             restart: RestartType::default(),
             stop_grace: parent.header().environment.stop_grace,
@@ -251,7 +253,7 @@ impl SpawnOptions {
 
     fn validate_name(&self) -> Result<(), SpawnError> {
         if self.name.is_empty() || self.name.contains(['/', '\0']) {
-            return Err(SpawnError::InvalidName(self.name.clone()));
+            return Err(SpawnError::InvalidName(self.name.to_string()));
         }
         Ok(())
     }
@@ -261,7 +263,7 @@ impl SpawnOptions {
     fn take_header(&mut self) -> Result<CellHeader, SpawnError> {
         let environment = Arc::clone(self.parent.environment());
         environment.runtime().ok_or(SpawnError::NoRuntime)?;
-        let name = std::mem::take(&mut self.name).into();
+        let name = std::mem::take(&mut self.name);
         let parent = Some(Arc::clone(&self.parent));
         Ok(CellHeader::new(name, parent, environment, self.spec))
     }

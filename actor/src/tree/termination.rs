@@ -164,7 +164,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     if abandoned {
         cell.record_abandoned_messages();
     }
-    detach_from_parent(header, reason.clone());
+    let has_event = detach_from_parent(header, reason.clone());
     // Publish the termination only after detaching, so that a watcher can reuse the name at once.
     let terminated = Watchers::Terminated(reason.clone());
     let watchers = std::mem::replace(&mut *header.links().watchers.lock(), terminated);
@@ -182,7 +182,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     }
     let wait_targets = std::mem::take(&mut *header.links().wait_targets.lock());
     drop(wait_targets);
-    if let Some(parent) = &header.parent {
+    if has_event && let Some(parent) = &header.parent {
         parent.wake();
     }
     true
@@ -220,20 +220,31 @@ fn push_child_event(header: &CellHeader, parent: &dyn AnyCell, kind: ChildEventK
 /// Removes the actor from its parent, adds its counters to the totals and sends its `Terminated`
 /// event, all under one lock. A parent that finds the child gone thus also finds the event, and a
 /// reader of the totals that then walks the tree never counts an actor twice.
-fn detach_from_parent(header: &CellHeader, reason: StopReason) {
+///
+/// Returns whether it sent the event. The root handles no signals, so it needs one only while it
+/// waits for its children to stop.
+fn detach_from_parent(header: &CellHeader, reason: StopReason) -> bool {
     let Some(parent) = &header.parent else {
         add_to_totals(header);
-        return;
+        return false;
     };
-    let child = {
+    let (child, has_event) = {
         let mut children = parent.header().links().children.lock();
         let child = children
             .as_mut()
             .and_then(|children| children.remove(&header.name, header.id));
         add_to_totals(header);
-        push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
-        child
+        let has_event = parent.header().parent.is_some()
+            || parent.header().has_flag(flag::CLOSING)
+            || children
+                .as_ref()
+                .is_some_and(|it| it.group_restart.is_some());
+        if has_event {
+            push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
+        }
+        (child, has_event)
     };
     // Dropped outside the lock, because it may be the last reference to the cell.
     drop(child);
+    has_event
 }
