@@ -577,3 +577,38 @@ impl fmt::Debug for Journal {
             .finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use greenroom::testkit::{self, Probe};
+
+    use super::super::memory::{MemoryDisk, MemoryStorage};
+    use super::*;
+
+    #[test]
+    fn writes_of_an_actor_wait_for_a_full_queue_and_keep_their_order() {
+        const WRITES: u64 = 3_000;
+        testkit::run(1, async |system| {
+            let disk = MemoryDisk::default();
+            disk.set_latency(Duration::from_millis(10));
+            let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
+            let journal = store.await.unwrap().journal("full");
+            let probe = Probe::<WriteCompleted>::start(&system, "probe").await;
+            let mut waits = 0;
+            for seq in 1..=WRITES {
+                let mut batch = WriteBatch::default();
+                batch.delete_range(0, seq..);
+                batch.put(0, seq, Vec::new());
+                if let Some(submit) = journal.submit_from_actor(probe.actor_ref(), seq, batch) {
+                    waits += 1;
+                    submit.await.unwrap();
+                }
+            }
+            assert!(waits > 0, "the queue was never full");
+            for _ in 0..WRITES {
+                probe.expect().await.result.unwrap();
+            }
+            assert_eq!(journal.read_all(0).await.unwrap().len() as u64, WRITES);
+        });
+    }
+}

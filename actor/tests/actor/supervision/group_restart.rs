@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use greenroom::prelude::*;
-use greenroom::supervision::{OnFailure, Strategy};
+use greenroom::supervision::{OnFailure, RestartType, Strategy};
 use greenroom_resilience::backoff::{Backoff, Jitter};
 
 use tokio::time::Instant;
@@ -76,6 +76,25 @@ async fn failure_right_after_start_restarts_the_group_again() {
         ["a is up", "b is up", "c is up"],
         "a later group restart should also work"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn top_level_group_restarts_once_its_temporary_member_has_terminated() {
+    let system = System::builder("groups").supervision(one_for_all()).build();
+    let harness = Harness::default();
+    let temporary = spec("temporary").restart(RestartType::Temporary);
+    for spec in [
+        spec("a"),
+        spec("b"),
+        temporary.stop_delay(ms(100)),
+        spec("c"),
+    ] {
+        harness.spawn(&system, &spec).await;
+    }
+    harness.tell("a", Command::Fail);
+    sleep(secs(1)).await;
+    assert_instances(&harness, [2, 2, 2]).await;
+    assert!(harness.actor("temporary").is_stopped());
 }
 
 #[tokio::test(start_paused = true)]
