@@ -342,12 +342,15 @@ fn one_end_of_a_broken_link_gives_way() {
         let scenario = async {
             sim.inject(PartialPartition(ends[0], ends[1]));
             let is_ready = async |node| sim.cluster(node).await.readiness().await.is_ok();
-            // Before the first call times out. A leader has taken the other's shards by then.
-            sleep(4 * SECOND).await;
-            let waiting = sim.cluster(ends[0].min(ends[1])).await;
-            let readiness = format!("{:?}", waiting.readiness().await);
-            let says_so = readiness.contains("cannot reach the shards");
-            assert!(ends.contains(&events) || says_so, "{readiness}");
+            // Before the first call times out, and only until the other end has given its shards
+            // away. A leader takes them sooner.
+            let (waiting, mut says_so) = (sim.cluster(ends[0].min(ends[1])).await, false);
+            for _ in 0..40 {
+                sleep(ms(100)).await;
+                let readiness = format!("{:?}", waiting.readiness().await);
+                says_so |= readiness.contains("cannot reach the shards");
+            }
+            assert!(ends.contains(&events) || says_so);
             sleep(if is_one_idle { 5 } else { 2 } * SECOND).await;
             let are_ready = join_all(ends.map(is_ready)).await;
             assert_ne!(are_ready, [true; 2]);
