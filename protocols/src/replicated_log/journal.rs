@@ -625,14 +625,12 @@ impl ReplicaJournal {
         self.first_indices.push_back(first);
         let offset = first.saturating_sub(self.state.compacted.index + 1);
         let entries = &self.state.entries[offset as usize..];
-        let sizes = entries
-            .iter()
-            .map(|it| it.command_size as usize + ENTRY_SIZE_HINT);
-        batch.put(
-            ENTRIES_KEYSPACE,
-            first,
-            encode_with_size(entries, sizes.sum()),
-        );
+        let sizes = entries.iter().map(|entry| match &entry.payload {
+            Payload::Command(command) => command.len() + ENTRY_SIZE_HINT,
+            _ => ENTRY_SIZE_HINT,
+        });
+        let record = encode_with_size(entries, sizes.sum());
+        batch.put(ENTRIES_KEYSPACE, first, record);
     }
 
     /// Returns the index of the first entry in the record that holds the entry at `index`.
