@@ -345,6 +345,9 @@ impl Drop for RootGuard {
     fn drop(&mut self) {
         let mut cells = vec![Arc::clone(&self.0)];
         while let Some(cell) = cells.pop() {
+            // A worker that has not noticed the shutdown yet may still poll the actor, which must
+            // not become idle again.
+            cell.header().set_flags(flag::KILL | flag::CLOSING);
             cell.wake();
             let children = cell.header().with_children(|it| it.in_start_order());
             cells.extend(children.into_iter().flatten());

@@ -97,6 +97,23 @@ fn dropped_runtime_kills_its_idle_actors() {
 }
 
 #[test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the handlers must occupy their workers"
+)]
+fn dropped_runtime_kills_its_busy_actors() {
+    for round in 0..40 {
+        let (runtime, system) = (runtime(2), System::new("test"));
+        let workers = runtime.block_on(workers::<200>(&system));
+        for worker in &workers {
+            send(worker, || std::thread::sleep(Duration::from_micros(100)));
+        }
+        drop(runtime);
+        assert!(workers.iter().all(ActorRef::is_stopped), "round {round}");
+    }
+}
+
+#[test]
 fn handler_can_block_in_place_until_the_actor_that_it_has_woken_has_run() {
     runtime(1).block_on(async {
         let [relays @ .., third] = workers::<5>(&System::new("test")).await;
