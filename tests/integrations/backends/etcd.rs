@@ -94,7 +94,7 @@ async fn nodes_find_each_other_and_share_entities_without_journals() {
     })
     .await;
     assert!(lock_token(&nodes[0]).await < lock_token(&nodes[2]).await);
-    let files = std::fs::read_dir(dir.path().join("data")).unwrap();
+    let files = fs::read_dir(dir.path().join("data")).unwrap();
     let files = Vec::from_iter(files.map(|file| file.unwrap().file_name()));
     assert_eq!(files, ["etcd-cluster"]);
 
