@@ -10,6 +10,8 @@ use super::window::Counts;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "CircuitState")]
+// A rejection copies it as a whole word, which stalls the processor after a narrower write.
+#[repr(u64)]
 pub enum BreakerState {
     /// The breaker permits every call and records its result.
     Closed,

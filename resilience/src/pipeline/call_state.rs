@@ -297,6 +297,8 @@ impl CallState {
 
     /// Emits the event for a rejection or timeout, reports it to the policies that have admitted
     /// the call, and decides whether to retry.
+    // Inlined so that the rejection stays in registers.
+    #[inline(always)]
     pub(super) fn on_rejection(
         &mut self,
         shared: &Shared,

@@ -6,7 +6,7 @@
 //! without a timer. Calls that wait, fail or are retried take a slow path in separate functions.
 //! Policy steps longer than a few instructions are not inlined either, because they would use up
 //! the fast path's registers. The rest of the fast path is inlined into each call site. That costs
-//! about 2 KB of code, but saving and restoring registers for intermediate calls took a fifth of
+//! a few KB of code, but saving and restoring registers for intermediate calls took a fifth of
 //! its time.
 //!
 //! Permits are written to fixed fields and never moved, because writing a few bytes and reading
