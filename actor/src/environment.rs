@@ -39,6 +39,8 @@ pub(crate) struct Environment {
     pub(crate) tracer: Tracer,
     rng: Mutex<ChaCha12Rng>,
     next_id: AtomicU64,
+    /// The spawns that needed no wait, since the last one that waited for its actor to run anyway.
+    pub(crate) unawaited_spawns: AtomicU64,
     dispatcher: OnceLock<Arc<Dispatcher>>,
     pub(crate) spawner: TaskSpawner,
     /// A callback that runs once the system is bound to a runtime.
@@ -116,6 +118,7 @@ impl Environment {
             tracer: Tracer::default(),
             rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             next_id: AtomicU64::new(0),
+            unawaited_spawns: AtomicU64::new(0),
             dispatcher: OnceLock::new(),
             spawner,
             on_runtime_ready: Mutex::new(None),

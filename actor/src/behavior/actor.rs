@@ -5,7 +5,10 @@
 //! `Actor::supervision` is an associated function rather than a spawn option, because the strategy
 //! belongs to the parent's type and is needed before an instance exists.
 
+use std::any::type_name;
 use std::future::{Future, ready};
+use std::pin::Pin;
+use std::task::{self, Poll};
 
 use super::context::Context;
 use crate::failure::ActorResult;
@@ -78,7 +81,7 @@ pub trait Actor: Sized + Send + 'static {
     /// See [`handle`](Self::handle).
     fn started(&mut self, ctx: &mut Context<Self>) -> impl Future<Output = ActorResult> + Send {
         let _ = ctx;
-        ready(Ok(()))
+        NoStartedHook
     }
 
     /// Handles one message.
@@ -153,7 +156,7 @@ pub trait Actor: Sized + Send + 'static {
     /// type. `#[actor]` generates an implementation that returns the variant name.
     fn describe(message: &Self::Msg) -> &'static str {
         let _ = message;
-        std::any::type_name::<Self::Msg>()
+        type_name::<Self::Msg>()
     }
 
     /// Returns whether `message` gets a [span](crate::trace) if the actor traces its messages.
@@ -163,4 +166,24 @@ pub trait Actor: Sized + Send + 'static {
         let _ = message;
         true
     }
+}
+
+/// The future of the default [`Actor::started`].
+struct NoStartedHook;
+
+impl Future for NoStartedHook {
+    type Output = ActorResult;
+
+    fn poll(self: Pin<&mut Self>, _: &mut task::Context<'_>) -> Poll<ActorResult> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Returns whether `A` overrides [`Actor::started`].
+pub(crate) fn has_started_hook<A: Actor>() -> bool {
+    // The future borrows the actor, so it has no `TypeId`.
+    fn future_name<T, C, F>(_hook: impl Fn(T, C) -> F) -> &'static str {
+        type_name::<F>()
+    }
+    future_name(A::started) != type_name::<NoStartedHook>()
 }

@@ -12,6 +12,7 @@ mod timers;
 mod watches;
 
 pub use actor::Actor;
+pub(crate) use actor::has_started_hook;
 pub(crate) use context::SelfStop;
 pub use context::{AdapterError, Context};
 pub use stash::StashFull;

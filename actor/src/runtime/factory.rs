@@ -44,6 +44,9 @@ impl<A> fmt::Debug for Instance<A> {
 /// A source of instances of `A`: a closure that returns `A`, or an [`AsyncFactory`]. Not exported,
 /// so that no other crate can implement it.
 pub trait Factory<A>: Send + 'static {
+    /// Whether the first instance exists already, so that `create` runs no user code.
+    const IS_VALUE: bool = false;
+
     /// Creates an instance, or starts to.
     fn create(&mut self) -> Instance<A>;
 }
@@ -88,6 +91,8 @@ impl<A, F> Reusable<A> for AsyncFactory<F> where Self: Factory<A> {}
 pub struct ValueFactory<A>(pub(crate) Option<A>);
 
 impl<A: Actor> Factory<A> for ValueFactory<A> {
+    const IS_VALUE: bool = true;
+
     fn create(&mut self) -> Instance<A> {
         match self.0.take() {
             Some(instance) => Instance::Ready(instance),

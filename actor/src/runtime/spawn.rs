@@ -14,11 +14,12 @@ use futures::future::BoxFuture;
 use pin_project::pin_project;
 use smol_str::{SmolStr, format_smolstr};
 use thiserror::Error;
+use tokio::task::coop;
 
 use super::dedicated_thread::run_on_thread;
-use super::factory::{AsyncFactory, Factory, Reusable, ValueFactory};
-use super::task::{ActorTask, ReadySender};
-use crate::behavior::{Actor, Context};
+use super::factory::{AsyncFactory, Factory, Instance, Reusable, ValueFactory};
+use super::task::{ActorTask, FirstStart};
+use crate::behavior::{Actor, Context, has_started_hook};
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::mailbox::{MailboxConfig, MailboxConfigError, MailboxPolicy};
@@ -57,10 +58,15 @@ pub enum SpawnError {
     NoRuntime,
 }
 
+/// After this many spawns without a wait, the next waits for its actor to run. Otherwise a loop
+/// outside the runtime's workers could queue actors faster than they run, without bound.
+const MAX_UNAWAITED_SPAWNS: u64 = 64;
+
 /// Builds the mailbox policy. Actors with the default mailbox never instantiate that code.
 type PolicyBuilder<M> = Box<dyn FnOnce() -> Result<MailboxPolicy<M>, SpawnError> + Send>;
 
-/// A builder for a new actor. Awaiting it spawns the actor and waits until it has started.
+/// A builder for a new actor. Awaiting it spawns the actor and waits for its factory and its
+/// [`started`](Actor::started) hook.
 ///
 /// # Errors
 ///
@@ -180,30 +186,47 @@ impl<'a, A: Actor, F: Factory<A>> Spawn<'a, A, F> {
         self
     }
 
-    /// Spawns the actor and waits until it has started.
-    pub(crate) async fn start(self) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
+    /// Spawns the actor and waits for its factory and its `started` hook.
+    pub(crate) async fn start(mut self) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
+        // Such a start runs no user code, so it cannot fail and there is nothing to wait for.
+        let is_trivial = F::IS_VALUE && !has_started_hook::<A>();
+        let unawaited = &self.options.parent.environment().unawaited_spawns;
+        if is_trivial && unawaited.fetch_add(1, Ordering::Relaxed) < MAX_UNAWAITED_SPAWNS {
+            // A worker runs the newest actor first, so only a yield lets the earlier ones run.
+            // After the launch, it would not be cancel safe.
+            coop::consume_budget().await;
+            let Instance::Ready(actor) = self.factory.create() else {
+                unreachable!("a value is taken only once");
+            };
+            let cell = self.launch(FirstStart::Done(actor))?;
+            record_spawn(&cell.header);
+            return Ok(cell);
+        }
         let (ready, started) = oneshot::channel();
-        let cell = self.launch(Some(ready))?;
+        let cell = self.launch(FirstStart::Reported(ready))?;
         StartupGuard {
             cell: Some(cell.to_any_cell()),
             started,
         }
         .await?;
+        if is_trivial {
+            (cell.header.environment.unawaited_spawns).store(0, Ordering::Relaxed);
+        }
         Ok(cell)
     }
 
     /// Spawns the actor as a passivated entity. Its first message creates an instance.
     pub(crate) fn spawn_entity(mut self) -> Result<ActorRef<A::Msg>, SpawnError> {
         self.options.spec.is_entity = true;
-        let cell = self.launch(None)?;
+        let cell = self.launch(FirstStart::OnFirstMessage)?;
         record_spawn(&cell.header);
         Ok(cell.into_ref())
     }
 
-    /// Adds the actor to the tree and starts its task. `ready` receives the first start's result.
-    fn launch(mut self, ready: Option<ReadySender>) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
+    /// Adds the actor to the tree and starts its task.
+    fn launch(mut self, start: FirstStart<A>) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         let cell = self.options.create_cell(self.build_policy, A::describe)?;
-        let task = new_task(&cell, self.factory, ready);
+        let task = new_task(&cell, self.factory, start);
         self.options.launch(cell.to_any_cell(), task)?;
         Ok(cell)
     }
@@ -291,11 +314,11 @@ impl SpawnOptions {
 fn new_task<A: Actor>(
     cell: &Arc<ActorCell<A::Msg>>,
     factory: impl Factory<A>,
-    ready: Option<ReadySender>,
+    start: FirstStart<A>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(WithCurrentActor {
         actor: Some(cell.to_any_cell()),
-        future: ActorTask::new(Arc::clone(cell), ready).run(factory),
+        future: ActorTask::new(Arc::clone(cell), start).run(factory),
     })
 }
 
@@ -324,7 +347,7 @@ where
     environment.set_on_runtime_ready(move |runtime| {
         let Some(cell) = root.upgrade() else { return };
         let (ready, _) = oneshot::channel();
-        let task = new_task(&cell, factory, Some(ready));
+        let task = new_task(&cell, factory, FirstStart::Reported(ready));
         let guard = RootGuard(cell.to_any_cell());
         // A tuple drops the guard first, while the tree is still complete.
         let mut root = (guard, task);

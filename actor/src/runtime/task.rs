@@ -49,10 +49,10 @@ enum AfterExit {
     Terminate(StopReason),
 }
 
-/// Whether the actor instance that is about to run is a resumed one or a newly created one.
+/// Whether the actor instance that is about to run has started already or is new.
 enum InstanceOrigin {
-    /// The previous instance continues after a failure, because its supervisor resumed it.
-    Resumed,
+    /// The instance needs no start: it was resumed after a failure, or is [`FirstStart::Done`].
+    Running,
     /// The factory was called.
     Created {
         /// Whether this reactivates the actor.
@@ -72,7 +72,17 @@ enum RestartWait {
 }
 
 /// Reports the result of the first start to the spawner.
-pub(super) type ReadySender = oneshot::Sender<Result<(), Failure>>;
+type ReadySender = oneshot::Sender<Result<(), Failure>>;
+
+/// How an actor gets its first instance.
+pub(super) enum FirstStart<A> {
+    /// Its task creates and starts one, and reports the result.
+    Reported(ReadySender),
+    /// The actor is passivated until its first message.
+    OnFirstMessage,
+    /// It has this instance, which needs no `started` hook.
+    Done(A),
+}
 
 /// The state that is private to an actor's task.
 pub(super) struct ActorTask<A: Actor> {
@@ -86,7 +96,7 @@ pub(super) struct TaskCore {
     pub(super) current: CurrentMessage,
     pub(super) sampler: Sampler,
     /// The channel that reports the first start to the spawner. `None` once it has been used, or if
-    /// the actor is spawned passivated.
+    /// the spawner does not wait.
     ready: Option<ReadySender>,
 }
 
@@ -100,12 +110,18 @@ pub(super) struct Lifecycle<'a> {
 }
 
 impl<A: Actor> ActorTask<A> {
-    pub(super) fn new(cell: Arc<ActorCell<A::Msg>>, ready: Option<ReadySender>) -> Self {
+    pub(super) fn new(cell: Arc<ActorCell<A::Msg>>, start: FirstStart<A>) -> Self {
+        let (state, ready, instance) = match start {
+            FirstStart::Reported(ready) => (ActorState::Starting, Some(ready), None),
+            FirstStart::OnFirstMessage => (ActorState::Passivated, None, None),
+            FirstStart::Done(instance) => (ActorState::Running, None, Some(instance)),
+        };
+        cell.header.stats.set_state(state);
         Self {
             core: TaskCore::new(cell.to_any_cell(), ready),
             typed: TypedState {
                 ctx: Context::new(cell),
-                instance: None,
+                instance,
             },
         }
     }
@@ -153,10 +169,10 @@ impl<A: Actor> ActorTask<A> {
         }
     }
 
-    /// Creates and starts an instance, unless the previous one is being resumed.
+    /// Creates and starts an instance, unless there is one already.
     fn start_instance(&mut self, factory: &mut impl Factory<A>) -> BoxFuture<'_, Result<(), Exit>> {
         let origin = match &mut self.typed.instance {
-            Some(_) => Ok(InstanceOrigin::Resumed),
+            Some(_) => Ok(InstanceOrigin::Running),
             slot => self.core.create_instance(&mut || match factory.create() {
                 Instance::Ready(instance) => {
                     *slot = Some(instance);
@@ -171,12 +187,8 @@ impl<A: Actor> ActorTask<A> {
 
 impl TaskCore {
     fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>) -> Self {
-        let header = cell.header();
-        if ready.is_none() {
-            header.stats.set_state(ActorState::Passivated);
-        }
         Self {
-            current: CurrentMessage::new(header.traced),
+            current: CurrentMessage::new(cell.header().traced),
             cell,
             sampler: Sampler::default(),
             ready,
@@ -226,7 +238,7 @@ impl<'a> Lifecycle<'a> {
     fn start(mut self, origin: Result<InstanceOrigin, Failure>) -> BoxFuture<'a, Result<(), Exit>> {
         Box::pin(async move {
             match origin.map_err(Exit::StartFailed)? {
-                InstanceOrigin::Resumed => Ok(()),
+                InstanceOrigin::Running => Ok(()),
                 InstanceOrigin::Created {
                     was_passivated,
                     construction,

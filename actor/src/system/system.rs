@@ -139,6 +139,9 @@ impl System {
     /// it fails on its next message. Its name is `$` and a number, unless you set one with
     /// [`name`](Spawn::name). Do not give such names to its siblings.
     ///
+    /// If the actor has no [`started`](Actor::started) hook, this usually does not wait for it to
+    /// run, which makes it the fastest way to spawn. A loop of spawns still gets backpressure.
+    ///
     /// # Errors
     ///
     /// Returns the same errors as [`spawn`](Self::spawn), and drops `actor`.

@@ -40,6 +40,8 @@ async fn workers<const N: usize>(system: &System) -> [ActorRef<Job>; N] {
     let mut workers = Vec::new();
     for _ in 0..N {
         workers.push(system.spawn_value(Worker(())).await.expect("spawn"));
+        // The pool keeps a task for each of the actors that were runnable at once.
+        tokio::task::yield_now().await;
     }
     tokio::time::sleep(Duration::from_millis(5)).await;
     workers.try_into().expect("there are N")
