@@ -130,14 +130,13 @@ async fn shutdown_releases_the_lease(server: &Server) {
 
 async fn drained_holder_hands_over_only_to_a_better_node(server: &Server) {
     let node = |name| builder(&server.kubeconfig(), "health", SECONDS).node_name(name);
-    let join_drained = async |name| {
-        let (cluster, election) = join(with_admin_api(node(name))).await;
-        assert_eq!(call(&cluster, Method::PUT, "drain").await.status(), 200);
-        (cluster, election)
-    };
-    let (first, holder) = join_drained("first").await;
+    let (first, holder) = join(with_admin_api(node("first"))).await;
     let (leadership, token) = lead(&holder).await;
-    let (second, _) = join_drained("second").await;
+    let (second, _) = join(with_admin_api(node("second"))).await;
+    // The holder is last, because the other node is the better one until it is drained.
+    for cluster in [&second, &first] {
+        assert_eq!(call(cluster, Method::PUT, "drain").await.status(), 200);
+    }
     sleep(DURATION).await;
     assert_eq!(lead(&holder).await.1, token);
 
