@@ -99,7 +99,7 @@ impl RaftHandle {
     pub async fn transfer_leader(&self, to: ReplicaId) -> Result<(), ProposeError> {
         let result = self
             .driver
-            .tell(DriverMsg::Input(Input::TransferLeader(to).into()))
+            .tell(DriverMsg::Input(Input::TransferLeader(to)))
             .await;
         result.map_err(|_| ProposeError::Stopped)
     }

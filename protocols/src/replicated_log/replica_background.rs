@@ -44,7 +44,7 @@ impl ReplicaHost {
             .clone()
             .save(state_machine, release, indices);
         snapshots.save = Some(ctx.pipe_to_self(save, move |result| match result {
-            Ok(Err(_)) => DriverMsg::Input(Input::PersistFailed(0).into()),
+            Ok(Err(_)) => DriverMsg::Input(Input::PersistFailed(0)),
             Ok(Ok(saved)) => Background::into_message(Ok(Background::Saved(index, saved))),
             Err(panic) => Background::into_message(Err(panic)),
         })?);
@@ -176,7 +176,7 @@ impl ReplicaHost {
                 tracing::error!(error, "failed to read a Raft snapshot chunk for a follower");
                 None
             });
-            DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk).into())
+            DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk))
         })?;
         Ok(())
     }

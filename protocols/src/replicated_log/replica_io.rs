@@ -30,7 +30,7 @@ use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::recovery::{is_recovery_term, with_original_scope};
 use super::rpc::{BootstrapState, ReplicaRpc};
-use super::shared_raft::{CompactInput, ReplicaCore, SharedRaft};
+use super::shared_raft::{ReplicaCore, SharedRaft};
 use super::snapshot_progress::{MAX_BACKLOG, REQUEST_OVERHEAD, Snapshots};
 use super::snapshot_store::{Loaded, Saved};
 use super::stale_journal::StaleJournalDetector;
@@ -338,7 +338,7 @@ impl ReplicaHost {
         self.pending.on_applied(self.applied_index, state_machine);
         if let Some(index) = self.journal.record_applied(self.applied_index, bytes) {
             let min_size = MIN_EVICTED_SIZE;
-            let evict = DriverMsg::Input(Input::EvictCommands { index, min_size }.into());
+            let evict = DriverMsg::Input(Input::EvictCommands { index, min_size });
             // If the mailbox is full, the next eviction includes these commands.
             let _ = ctx.myself().try_tell(evict);
         }
@@ -586,11 +586,11 @@ impl Host for ReplicaHost {
         })?;
         self.resolve_initial_members(ctx)?;
         self.journal
-            .watch(ctx, DriverMsg::Input(Input::PersistFailed(0).into()));
+            .watch(ctx, DriverMsg::Input(Input::PersistFailed(0)));
         self.write_completions = Some(ctx.adapt(|WriteCompleted { seq, result }| {
             DriverMsg::Input(match result {
-                Ok(()) => Input::Persisted(seq).into(),
-                Err(_) => Input::PersistFailed(seq).into(),
+                Ok(()) => Input::Persisted(seq),
+                Err(_) => Input::PersistFailed(seq),
             })
         })?);
         Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
@@ -601,11 +601,11 @@ impl Host for ReplicaHost {
         message: ReplicaMsg,
         raft: &SharedRaft,
         ctx: &mut ReplicaContext,
-    ) -> Result<Option<CompactInput>, Failure> {
+    ) -> Result<Option<Input<Bytes>>, Failure> {
         if let ReplicaMsg::PeerResolved(name, resolution) = &message {
             self.core.set_peer(name, resolution.channels());
         }
-        Ok(self.dispatch(message, &raft.lock(), ctx)?.map(Into::into))
+        self.dispatch(message, &raft.lock(), ctx)
     }
 
     fn after_outputs(&mut self) {

@@ -97,41 +97,11 @@ impl SharedRaft {
     }
 }
 
-/// An [`Input`] that is boxed unless it is small and frequent. Its largest variant would otherwise
-/// set the size of every message to the replica, and of the future of every proposal.
-#[derive(Debug)]
-pub(super) enum CompactInput {
-    Propose { id: u64, size: u32, command: Bytes },
-    Persisted(u64),
-    Other(Box<Input<Bytes>>),
-}
-
-impl From<Input<Bytes>> for CompactInput {
-    fn from(input: Input<Bytes>) -> Self {
-        match input {
-            Input::Propose { id, size, command } => Self::Propose { id, size, command },
-            Input::Persisted(seq) => Self::Persisted(seq),
-            other => Self::Other(Box::new(other)),
-        }
-    }
-}
-
-impl From<CompactInput> for Input<Bytes> {
-    fn from(input: CompactInput) -> Self {
-        match input {
-            CompactInput::Propose { id, size, command } => Self::Propose { id, size, command },
-            CompactInput::Persisted(seq) => Self::Persisted(seq),
-            CompactInput::Other(other) => *other,
-        }
-    }
-}
-
 impl Machine for SharedRaft {
-    type Input = CompactInput;
+    type Input = Input<Bytes>;
     type Output = Output<Bytes>;
 
-    fn handle(&mut self, now: Duration, input: CompactInput) {
-        let input = Input::from(input);
+    fn handle(&mut self, now: Duration, input: Input<Bytes>) {
         let mut state = self.core.state.lock();
         let is_work = match &input {
             Input::Read(_) => false,
