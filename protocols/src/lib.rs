@@ -44,6 +44,7 @@ mod compact_encoding;
 pub mod consistency;
 #[cfg(feature = "crdt")]
 pub mod crdt;
+mod deferred_flush;
 mod descriptors;
 mod disk_map;
 pub mod durable;

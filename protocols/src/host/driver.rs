@@ -12,10 +12,12 @@ use std::fmt;
 use std::future::{Future, ready};
 use std::time::Duration;
 
-use greenroom::{Actor, ActorResult, Context, Failure, Reply, Signal};
+use greenroom::{Actor, ActorResult, Context, Failure, Reply, Signal, StopReason};
 use greenroom_machine::Machine;
 use greenroom_resilience::deadline;
 use tokio::time::Instant;
+
+use crate::deferred_flush::DeferredFlush;
 
 /// The I/O side of a sans-I/O [`Machine`]. It executes the machine's outputs, such as sending
 /// messages, persisting state and publishing events.
@@ -189,8 +191,7 @@ pub struct Driver<H: Host> {
     started_at: Instant,
     /// The time at which the armed timer fires. Never later than the machine's next deadline.
     timer_deadline: Option<Duration>,
-    /// Whether a [`DriverMsg::Flush`] is in the mailbox.
-    flush_pending: bool,
+    next_flush: DeferredFlush,
 }
 
 impl<H: Host> Driver<H> {
@@ -208,7 +209,7 @@ impl<H: Host> Driver<H> {
             host,
             started_at,
             timer_deadline: None,
-            flush_pending: false,
+            next_flush: DeferredFlush::None,
         }
     }
 
@@ -276,7 +277,7 @@ impl<H: Host> Actor for Driver<H> {
             }
             DriverMsg::Timeout => self.timer_deadline = None,
             DriverMsg::Flush => {
-                self.flush_pending = false;
+                self.next_flush = DeferredFlush::None;
                 return self.flush(ctx).await;
             }
         }
@@ -288,9 +289,7 @@ impl<H: Host> Actor for Driver<H> {
             self.machine.handle_timeout(now);
         }
         // Flush after the messages that are already queued, so that their outputs are batched.
-        self.flush_pending = self.flush_pending
-            || ctx.mailbox_len() > 0 && ctx.myself().try_tell(DriverMsg::Flush).is_ok();
-        match self.flush_pending {
+        match self.next_flush.defer(ctx, || DriverMsg::Flush) {
             true => Ok(()),
             false => deadline::none(self.flush(ctx)).await,
         }
@@ -300,7 +299,94 @@ impl<H: Host> Actor for Driver<H> {
         self.host.signal(signal, ctx).await
     }
 
+    async fn stopped(&mut self, reason: StopReason, ctx: &mut Context<Self>) -> ActorResult {
+        match self.next_flush.is_due_at_stop(&reason) {
+            true => self.flush(ctx).await,
+            false => Ok(()),
+        }
+    }
+
     fn is_traced(_: &Self::Msg) -> bool {
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use futures::future::{join_all, maybe_done};
+    use greenroom::testkit;
+    use tokio::sync::mpsc;
+    use tokio::task::unconstrained;
+
+    use super::*;
+
+    /// Outputs the number of inputs since its last output.
+    struct Counter(usize);
+
+    impl Machine for Counter {
+        type Input = ();
+        type Output = usize;
+
+        fn handle(&mut self, _: Duration, (): ()) {
+            self.0 += 1;
+        }
+
+        fn handle_timeout(&mut self, _: Duration) {}
+
+        fn poll_output(&mut self) -> Option<usize> {
+            Some(std::mem::take(&mut self.0)).filter(|&inputs| inputs > 0)
+        }
+
+        fn poll_timeout(&self) -> Option<Duration> {
+            None
+        }
+    }
+
+    struct Batches(mpsc::UnboundedSender<usize>);
+
+    impl Host for Batches {
+        type Machine = Counter;
+        type Message = std::convert::Infallible;
+
+        async fn handle_output(
+            &mut self,
+            size: usize,
+            _: &mut Context<Driver<Self>>,
+        ) -> ActorResult {
+            Ok(self.0.send(size)?)
+        }
+    }
+
+    #[test]
+    fn outputs_are_batched_if_the_mailbox_is_full_or_closed() {
+        // A query flushes nothing, so after the last input only the timer or the stop does.
+        for (inputs, queries, stops) in [(5_000, 0, false), (100, 5_000, false), (100, 1, true)] {
+            testkit::run(1, async |system| {
+                let (sender, mut batches) = mpsc::unbounded_channel();
+                let driver = Driver::new(Counter(0), Batches(sender));
+                let driver = system.spawn_value(driver).await.unwrap();
+                let sends = (0..inputs + queries).map(|index| {
+                    let message = match index < inputs {
+                        true => DriverMsg::Input(()),
+                        false => DriverMsg::Query(Box::new(|_, _| ())),
+                    };
+                    driver.tell(message).into_future()
+                });
+                // All sends begin before the driver runs.
+                let mut sends: Vec<_> = sends.map(|send| Box::pin(maybe_done(send))).collect();
+                for send in &mut sends {
+                    _ = unconstrained(send).now_or_never();
+                }
+                if stops {
+                    driver.stop();
+                }
+                join_all(sends).await;
+                tokio::time::sleep(Duration::from_millis(2)).await;
+                let sizes: Vec<_> = std::iter::from_fn(|| batches.try_recv().ok()).collect();
+                assert_eq!(sizes.iter().sum::<usize>(), inputs);
+                assert!(sizes.len() <= inputs / 100, "{} batches", sizes.len());
+            });
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
+use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, StopReason, TrySendError};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ use super::offline::check_restore_finished;
 use super::scan::{Page, Scan, Scans};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::JournalError;
+use crate::deferred_flush::DeferredFlush;
 
 /// When more than this many bytes are pending, they are committed without waiting for more writes.
 const MAX_BATCH_BYTES: usize = 8 << 20;
@@ -69,8 +70,7 @@ pub(super) struct GroupCommitWriter<S> {
     pending_ops: Vec<WriteOp>,
     pending_bytes: usize,
     waiters: Vec<WriteWaiter>,
-    /// Whether a [`WriterMsg::Flush`] is in the mailbox.
-    flush_pending: bool,
+    next_flush: DeferredFlush,
     /// Whether a [`WriterMsg::Reclaim`] is in the mailbox.
     reclaim_pending: bool,
     /// The first write error. It fails all later writes, because the content of the storage is then
@@ -87,7 +87,7 @@ impl<S: Storage> GroupCommitWriter<S> {
             pending_ops: Vec::new(),
             pending_bytes: 0,
             waiters: Vec::new(),
-            flush_pending: false,
+            next_flush: DeferredFlush::None,
             reclaim_pending: false,
             failure: None,
             scans: Scans::new(),
@@ -107,12 +107,8 @@ impl<S: Storage> GroupCommitWriter<S> {
             false => self.pending_ops.extend(ops),
         }
         self.waiters.push(waiter);
-        if !self.flush_pending && ctx.mailbox_len() > 0 {
-            // Flush after the writes that are already queued. If the mailbox is full, there is
-            // enough to batch, so flush now.
-            self.flush_pending = ctx.myself().try_tell(WriterMsg::Flush).is_ok();
-        }
-        if !self.flush_pending || self.pending_bytes > MAX_BATCH_BYTES {
+        let is_deferred = self.next_flush.defer(ctx, || WriterMsg::Flush);
+        if !is_deferred || self.pending_bytes > MAX_BATCH_BYTES {
             self.flush(ctx).await?;
         }
         Ok(())
@@ -203,7 +199,7 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                 reply.send(self.storage.read_each(&keys).inspect_err(fail));
             }
             WriterMsg::Flush => {
-                self.flush_pending = false;
+                self.next_flush = DeferredFlush::None;
                 self.flush(ctx).await?;
             }
             WriterMsg::Reclaim => {
@@ -222,6 +218,13 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
             }
         }
         Ok(())
+    }
+
+    async fn stopped(&mut self, reason: StopReason, ctx: &mut Context<Self>) -> ActorResult {
+        match self.next_flush.is_due_at_stop(&reason) {
+            true => self.flush(ctx).await,
+            false => Ok(()),
+        }
     }
 
     fn is_traced(_: &Self::Msg) -> bool {

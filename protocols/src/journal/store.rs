@@ -586,6 +586,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn stop_commits_the_queued_writes_together() {
+        testkit::run(1, async |system| {
+            let (disk, latency) = (MemoryDisk::default(), Duration::from_millis(10));
+            disk.set_latency(latency);
+            let store = JournalStore::open(&system, "store", MemoryStorage::with_disk(&disk));
+            let journal = store.await.unwrap().journal("stopped");
+            let probe = Probe::<WriteCompleted>::start(&system, "probe").await;
+            for seq in 0..100 {
+                let mut batch = WriteBatch::default();
+                batch.put(0, seq, Vec::new());
+                let wait = journal.submit_from_actor(probe.actor_ref(), seq, batch);
+                assert!(wait.is_none());
+            }
+            // The last message is one that commits nothing.
+            journal.writer.try_tell(WriterMsg::Reclaim).unwrap();
+            journal.writer.stop();
+            let start = tokio::time::Instant::now();
+            for _ in 0..100 {
+                probe.expect().await.result.unwrap();
+            }
+            assert!(start.elapsed() < 2 * latency, "{:?}", start.elapsed());
+        });
+    }
+
+    #[test]
     fn writes_of_an_actor_wait_for_a_full_queue_and_keep_their_order() {
         const WRITES: u64 = 3_000;
         testkit::run(1, async |system| {

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::testkit;
-use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, WriteBatch};
+use tokio::time::Instant;
 
 use crate::storage_wrapper::NonBlocking;
 
@@ -38,6 +40,29 @@ fn concurrent_writes_are_group_committed() {
             "{writes} writes for 2000 records"
         );
     });
+}
+
+#[test]
+fn more_writers_than_the_queue_holds_still_share_commits() {
+    const LATENCY: Duration = Duration::from_millis(10);
+    for writers in [1_000, 3_000, 10_000] {
+        testkit::run(1, async |system| {
+            let disk = MemoryDisk::default();
+            disk.set_latency(LATENCY);
+            let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk));
+            let journal = store.await.expect("the store opens").journal(1);
+            let start = Instant::now();
+            let tasks = (0..writers).map(|index| {
+                let journal = journal.clone();
+                tokio::spawn(async move { journal.write(single_record_batch(index)).await })
+            });
+            for result in join_all(tasks).await {
+                result.unwrap().expect("the write succeeds");
+            }
+            let commits = (start.elapsed().as_millis() / LATENCY.as_millis()) as u64;
+            assert!(commits <= writers / 200, "{commits} for {writers} writers");
+        });
+    }
 }
 
 #[test]
