@@ -13,9 +13,9 @@ const TIMER_DELAY: Duration = Duration::from_millis(1);
 pub(crate) enum DeferredFlush {
     None,
     Queued,
-    /// The mailbox was full or closed. Waiting senders keep it full, so flushing at once would flush
-    /// each message alone, and the actor might never catch up. Counting the queued messages does not
-    /// work either, because expired ones never reach the handler.
+    /// The mailbox was full or closed. Waiting senders keep it full, so flushing at once would
+    /// flush each message alone, and the actor might never catch up. Counting the queued messages
+    /// does not work either, because expired ones never reach the handler.
     Timer,
 }
 

@@ -343,7 +343,7 @@ mod tests {
         }
     }
 
-    struct Batches(mpsc::UnboundedSender<usize>);
+    struct Batches(mpsc::Sender<usize>);
 
     impl Host for Batches {
         type Machine = Counter;
@@ -354,7 +354,7 @@ mod tests {
             size: usize,
             _: &mut Context<Driver<Self>>,
         ) -> ActorResult {
-            Ok(self.0.send(size)?)
+            Ok(self.0.try_send(size)?)
         }
     }
 
@@ -363,7 +363,7 @@ mod tests {
         // A query flushes nothing, so after the last input only the timer or the stop does.
         for (inputs, queries, stops) in [(5_000, 0, false), (100, 5_000, false), (100, 1, true)] {
             testkit::run(1, async |system| {
-                let (sender, mut batches) = mpsc::unbounded_channel();
+                let (sender, mut batches) = mpsc::channel(inputs);
                 let driver = Driver::new(Counter(0), Batches(sender));
                 let driver = system.spawn_value(driver).await.unwrap();
                 let sends = (0..inputs + queries).map(|index| {
