@@ -313,11 +313,10 @@ impl<H: Host> Actor for Driver<H> {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-    use futures::future::{join_all, maybe_done};
+    use std::collections::VecDeque;
+
     use greenroom::testkit;
     use tokio::sync::mpsc;
-    use tokio::task::unconstrained;
 
     use super::*;
 
@@ -343,18 +342,45 @@ mod tests {
         }
     }
 
-    struct Batches(mpsc::Sender<usize>);
+    /// Reports each output. Like waiting senders, it refills the mailbox after each input.
+    struct Batches {
+        sizes: mpsc::Sender<usize>,
+        /// Whether each waiting message is an input, or else a query.
+        waiting: VecDeque<bool>,
+        stops: bool,
+    }
 
     impl Host for Batches {
         type Machine = Counter;
-        type Message = std::convert::Infallible;
+        type Message = ();
+
+        async fn handle_message(
+            &mut self,
+            (): (),
+            _: &Counter,
+            ctx: &mut Context<Driver<Self>>,
+        ) -> Result<Option<()>, Failure> {
+            let message = |is_input| match is_input {
+                true => DriverMsg::Host(()),
+                false => DriverMsg::Query(Box::new(|_, _| ())),
+            };
+            while let Some(&is_input) = self.waiting.front()
+                && ctx.myself().try_tell(message(is_input)).is_ok()
+            {
+                self.waiting.pop_front();
+            }
+            if self.stops {
+                ctx.myself().stop();
+            }
+            Ok(Some(()))
+        }
 
         async fn handle_output(
             &mut self,
             size: usize,
             _: &mut Context<Driver<Self>>,
         ) -> ActorResult {
-            Ok(self.0.try_send(size)?)
+            Ok(self.sizes.try_send(size)?)
         }
     }
 
@@ -363,25 +389,16 @@ mod tests {
         // A query flushes nothing, so after the last input only the timer or the stop does.
         for (inputs, queries, stops) in [(5_000, 0, false), (100, 5_000, false), (100, 1, true)] {
             testkit::run(1, async |system| {
-                let (sender, mut batches) = mpsc::channel(inputs);
-                let driver = Driver::new(Counter(0), Batches(sender));
+                let (sizes, mut batches) = mpsc::channel(inputs);
+                let waiting = (1..inputs + queries).map(|index| index < inputs).collect();
+                let host = Batches {
+                    sizes,
+                    waiting,
+                    stops,
+                };
+                let driver = Driver::new(Counter(0), host);
                 let driver = system.spawn_value(driver).await.unwrap();
-                let sends = (0..inputs + queries).map(|index| {
-                    let message = match index < inputs {
-                        true => DriverMsg::Input(()),
-                        false => DriverMsg::Query(Box::new(|_, _| ())),
-                    };
-                    driver.tell(message).into_future()
-                });
-                // All sends begin before the driver runs.
-                let mut sends: Vec<_> = sends.map(|send| Box::pin(maybe_done(send))).collect();
-                for send in &mut sends {
-                    _ = unconstrained(send).now_or_never();
-                }
-                if stops {
-                    driver.stop();
-                }
-                join_all(sends).await;
+                driver.tell(DriverMsg::Host(())).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(2)).await;
                 let sizes: Vec<_> = std::iter::from_fn(|| batches.try_recv().ok()).collect();
                 assert_eq!(sizes.iter().sum::<usize>(), inputs);
