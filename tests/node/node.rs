@@ -4,7 +4,7 @@
 mod prometheus;
 
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{env, io};
 
 use anyhow::{Context as _, Result};
@@ -15,6 +15,7 @@ use greenroom::cluster::{Cluster, ClusterError};
 use greenroom::{ShutdownPhase, System};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tower::Service;
 
 use crate::api::{Api, Components};
@@ -39,8 +40,8 @@ pub async fn run(
     let args = Args::parse();
     tracing_subscriber::fmt().with_writer(io::stderr).init();
 
+    let system = system()?;
     // The first start waits for the other voters, and a signal must interrupt that too.
-    let system = System::new("counters");
     tokio::select! {
         biased;
         stopped = system.shutdown_on_signal() => Ok(stopped?),
@@ -49,6 +50,17 @@ pub async fn run(
             Err(error)
         }
     }
+}
+
+/// Returns a system whose wall clock starts at the variable `START_TIME`, if that is set.
+fn system() -> Result<System> {
+    let mut system = System::builder("counters");
+    if let Ok(seconds) = env::var("START_TIME") {
+        let seconds = seconds.parse().context("START_TIME is not a Unix time")?;
+        let (start_time, started) = (UNIX_EPOCH + Duration::from_secs(seconds), Instant::now());
+        system = system.wall_clock(move || start_time + started.elapsed());
+    }
+    Ok(system.build())
 }
 
 async fn start(

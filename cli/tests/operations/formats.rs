@@ -4,6 +4,7 @@
 //! with `GREENROOM_GOLDEN=write`.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -61,6 +62,10 @@ async fn write(archive: &str, postgres: Option<&postgres::Server>) {
 async fn read(archive: &str, postgres: Option<&postgres::Server>) {
     let mut rig = rig(postgres);
     run(&rig, "tar", &["-xzf", archive]);
+    // Request IDs expire after a day, so the node starts an hour after the archive was written.
+    let data = fs::metadata(rig.data_dir("n1")).expect("the archive has a data directory");
+    let start_time = data.mtime() + 3_600;
+    rig.env.insert("START_TIME", start_time.to_string());
     if let Some(server) = postgres {
         server.psql("DROP SCHEMA IF EXISTS greenroom_greenroom CASCADE");
         let restore = [
