@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::prelude::*;
-use greenroom::saga::{AdmissionConfig, SagaDefinition, SagaSignal, Sagas, StepContext};
+use greenroom::saga::{AdmissionConfig, SagaDefinition, SagaError, SagaSignal, Sagas, StepContext};
 use greenroom_benches::{BoxError, clock};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +19,8 @@ const APPROVED: SagaSignal<()> = SagaSignal::new("approved");
 
 /// The callers that start the waiting sagas, which is not timed.
 const FILL_CALLERS: usize = 1_000;
+
+const MAX_ATTEMPTS: u32 = 10;
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -40,6 +42,26 @@ pub enum Work {
     Run,
     StartWaiting,
     Approve,
+}
+
+impl Work {
+    /// Repeats a refused call, as a client would. The first calls wait for their shards, and
+    /// admission control takes that for overload until faster calls have followed.
+    async fn apply(self, sagas: &Sagas<String>, number: u64) -> Result<(), BoxError> {
+        for _ in 0..MAX_ATTEMPTS {
+            let (id, input) = (format!("order-{number}"), format!("{number:EVENT_SIZE$}"));
+            let result = match self {
+                Self::Run => sagas.run(id, input).await,
+                Self::StartWaiting => sagas.start(id, input).await.map(Ok),
+                Self::Approve => sagas.signal(id, APPROVED, ()).await.map(Ok),
+            };
+            let Err(SagaError::Overloaded { retry_after }) = result else {
+                return Ok(result??);
+            };
+            tokio::time::sleep(retry_after).await;
+        }
+        Err(format!("saga {number} was refused {MAX_ATTEMPTS} times; use fewer --callers").into())
+    }
 }
 
 pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
@@ -115,12 +137,7 @@ impl Workload {
             let (sagas, numbers) = (sagas.clone(), numbers.clone());
             tokio::spawn(async move {
                 for number in numbers.skip(index).step_by(callers) {
-                    let (id, input) = (format!("order-{number}"), format!("{number:EVENT_SIZE$}"));
-                    match work {
-                        Work::Run => sagas.run(id, input).await??,
-                        Work::StartWaiting => sagas.start(id, input).await?,
-                        Work::Approve => sagas.signal(id, APPROVED, ()).await?,
-                    }
+                    work.apply(&sagas, number).await?;
                 }
                 Ok::<_, BoxError>(())
             })
