@@ -42,6 +42,7 @@ mod seeds;
 mod shop;
 mod simulator;
 mod spiffe;
+mod subscriptions;
 mod tasks;
 mod timers;
 mod transactions;

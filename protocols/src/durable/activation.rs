@@ -18,6 +18,7 @@ use tracing::{Span, info_span};
 
 use super::dispatcher::Route;
 use super::entity::Output;
+use super::followers::Followers;
 use super::host::Host;
 use super::instance::AnyInstance;
 use super::records::{
@@ -72,8 +73,7 @@ pub(super) struct Activation {
     pub(super) marks: Marks,
     /// The hash of the stored state, if it has no events.
     digest: [u64; 2],
-    /// The subscribers that wait for the next change.
-    followers: Vec<Response<Updates>>,
+    pub(super) followers: Followers,
 }
 
 /// What changes in memory once a commit has been accepted.
@@ -106,7 +106,7 @@ impl Activation {
             revision: 0,
             marks: Marks::default(),
             digest: [0; 2],
-            followers: Vec::new(),
+            followers: Followers::default(),
         });
         let (keys, mut limit) = (EntityKeys(key), PAGE_LENS[0]);
         let mut range = keys.state();
@@ -437,17 +437,8 @@ impl Activation {
         let Some(updates) = prepared.updates else {
             return Vec::new();
         };
-        take(&mut self.followers)
-            .into_iter()
-            .map(|it| (it, updates.clone()))
-            .collect()
-    }
-
-    pub(super) fn add_follower(&mut self, follower: Response<Updates>) {
-        if self.followers.len() == self.followers.capacity() {
-            self.followers.retain(Response::is_awaited);
-        }
-        self.followers.push(follower);
+        let followers = self.followers.take();
+        followers.map(|it| (it, updates.clone())).collect()
     }
 }
 

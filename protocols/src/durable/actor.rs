@@ -14,6 +14,7 @@ use greenroom::{Actor, ActorResult, Context, StopReason};
 use tokio::time::Instant;
 
 use super::activation::{Activation, Origin};
+use super::followers::fit_message;
 use super::host::Host;
 use super::records::{
     Body, EntityKeys, MessageId, Position, Queued, ShardKey, StoredCall, StoredEvent, StoredParked,
@@ -21,7 +22,9 @@ use super::records::{
 };
 use super::schedule::{MAX_MILLIS, millis};
 use super::shard::{Commit, Ownership};
-use super::wire::{Command, Delivery, Receipt, Refusal, Request, Resolution, Response, Updates};
+use super::wire::{
+    Command, Delivery, Follow, Receipt, Refusal, Request, Resolution, Response, Updates,
+};
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
 /// store, like a caller's own request ID.
@@ -71,8 +74,8 @@ impl Actor for EntityActor {
                     let result = Box::pin(self.on_delivery(&delivery)).await;
                     self.respond(reply, result);
                 }
-                Request::Follow(after, waits, reply) => {
-                    Box::pin(self.on_follow(after, waits, reply, ctx)).await;
+                Request::Follow(follow, reply) => {
+                    Box::pin(self.on_follow(*follow, reply, ctx)).await;
                 }
                 Request::Resolve(request, reply) => {
                     let result = Box::pin(self.on_resolve(request.0, request.1)).await;
@@ -410,8 +413,7 @@ impl EntityActor {
 
     async fn on_follow(
         &mut self,
-        after: Option<u64>,
-        waits: bool,
+        Follow { after, waiter }: Follow,
         reply: Response<Updates>,
         ctx: &mut Context<Self>,
     ) {
@@ -423,9 +425,14 @@ impl EntityActor {
             Ok(activation) => self.activation.insert(activation),
             Err(refusal) => return reply.send(Err(refusal)),
         };
+        let (name, key) = (Arc::clone(&self.host.name), Arc::clone(&self.key));
+        let reply = reply.adapt(move |updates: Result<_, _>| fit_message(updates?, &name, &key));
         let revision = activation.revision;
+        if let Some(session) = waiter.filter(|_| after == Some(revision)) {
+            let polls = &self.host.runtime.0.waiting_polls;
+            return activation.followers.add(polls, session, reply);
+        }
         let updates = match after {
-            Some(after) if after == revision && waits => return activation.add_follower(reply),
             Some(after) if after == revision => Ok(Updates::Events(Vec::new())),
             Some(after)
                 if (activation.marks.deleted..revision).contains(&after)

@@ -19,9 +19,12 @@ use super::actor::EntityActor;
 use super::client::DurableEntities;
 use super::config::DurableConfig;
 use super::entity::DurableEntity;
+use super::followers::WaitingPolls;
+use super::handler_log::{HandlerName, handler_name};
 use super::host::Host;
 use super::instance::{Factory, erase};
 use super::partitions::Partitions;
+use super::polls::Polls;
 use super::sagas::SagaHost;
 use super::session::Session;
 use super::store::EntityStore;
@@ -47,6 +50,8 @@ pub(super) struct Shared {
     starting: tokio::sync::Mutex<()>,
     observer: OnceLock<Box<Observer>>,
     pub(super) session: Arc<Session>,
+    pub(super) polls: Polls,
+    pub(super) waiting_polls: WaitingPolls,
 }
 
 #[derive(Default)]
@@ -90,6 +95,8 @@ impl EntityRuntime {
             starting: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
             session: Session::new(sharding.unique_number(system)),
+            polls: Polls::new(sharding.shard_count()),
+            waiting_polls: WaitingPolls::default(),
         }));
         let guard = ClearOnDrop(runtime.clone());
         system.spawn_task(async move {

@@ -36,7 +36,7 @@ pub(super) struct Finished {
 pub(super) type Sessions = BTreeMap<u64, (Finished, Option<Duration>)>;
 
 pub(super) struct Session {
-    id: u64,
+    pub(super) id: u64,
     started_at: Instant,
     calls: Mutex<Calls>,
 }

@@ -3,21 +3,20 @@
 //! # Design
 //!
 //! The subscriber has the position and asks for what follows it (long polling). So the entity keeps
-//! nothing that a move or a crash could lose, and a slow subscriber holds up nobody.
+//! nothing that a move or a crash could lose, and a slow subscriber holds up nobody. The
+//! subscribers of a node share their requests (`polls`).
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec;
+use greenroom_resilience::deadline::Deadline;
+use tokio::time::timeout;
 
-use super::client::{CommandError, DEFAULT_TIMEOUT, EntityRef};
+use super::client::{CommandError, EntityRef, Target};
 use super::entity::DurableEntity;
-use super::wire::{Request, Updates};
-
-/// The time after which a subscriber checks that its entity is still available.
-const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+use super::wire::Updates;
 
 /// The durable changes of one entity, across passivation, moves and crashes. Created by
 /// [`EntityRef::subscribe`].
@@ -56,14 +55,15 @@ impl<E: DurableEntity> Subscription<E> {
     ///
     /// # Errors
     ///
-    /// Fails if the entity cannot be loaded, or has been unavailable for 35 s at most. The next
-    /// call continues at the same position.
+    /// Fails if the entity cannot be loaded, or has been unavailable for 35 s at most, or if the
+    /// [`Deadline`] of the current task passes. Fails with [`CommandError::Failed`] if the update
+    /// is too large, and with [`CommandError::Overloaded`] if this node follows too many entities;
+    /// see the [limits](super#subscriptions). The next call continues at the same position.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: no update is lost.
     pub async fn next(&mut self) -> Result<Update<E::State, E::Event>, CommandError> {
-        let mut waits = self.revision.is_some();
         loop {
             if let Some(event) = self.events.front() {
                 let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event);
@@ -71,29 +71,34 @@ impl<E: DurableEntity> Subscription<E> {
                 self.events.pop_front();
                 return Ok(Update::Event(event));
             }
-            let timeout = if waits { POLL_TIMEOUT } else { DEFAULT_TIMEOUT };
-            let (target, revision) = (&self.entity.target, self.revision);
-            let poll = target.call(E::NAME, timeout, |_, _, it| {
-                Request::Follow(revision, waits, it)
-            });
-            match poll.await {
-                Ok(Updates::State(revision, state)) => {
+            match self.poll().await? {
+                Updates::State(revision, state) => {
                     let state = codec::decode(&state, E::STATE_VERSION, E::migrate_state);
                     let state = state.map_err(CommandError::Response)?;
                     self.revision = Some(revision);
                     return Ok(Update::State(state));
                 }
-                Ok(Updates::Events(events)) => {
-                    self.revision = revision.map(|it| it + events.len() as u64);
-                    (self.events, waits) = (events.into(), true);
+                Updates::Events(events) => {
+                    self.revision = self.revision.map(|it| it + events.len() as u64);
+                    self.events = events.into();
                 }
-                Ok(Updates::Missed) => (self.revision, waits) = (None, false),
-                Err(CommandError::Unknown(_) | CommandError::Unavailable(_)) if waits => {
-                    waits = false
-                }
-                Err(error) => return Err(error),
+                Updates::Missed => self.revision = None,
             }
         }
+    }
+
+    async fn poll(&self) -> Result<Updates, CommandError> {
+        let Target { runtime, key } = &self.entity.target;
+        let key = key.clone().map_err(CommandError::Invalid)?;
+        let unavailable = |text: &str| CommandError::Unavailable(text.to_owned());
+        let runtime = runtime.as_ref();
+        let runtime = runtime.ok_or_else(|| unavailable("a unit test has no other entities"))?;
+        let poll = runtime.poll_entity((E::NAME, key), self.revision);
+        let Some(deadline) = Deadline::current() else {
+            return poll.await;
+        };
+        let answer = timeout(deadline.remaining(), poll).await;
+        answer.map_err(|_| unavailable("the deadline has passed before the next update"))?
     }
 }
 

@@ -21,14 +21,22 @@ pub(super) enum Request {
     Command(Box<Command>, Response<Bytes>),
     #[serde(rename = "d")]
     Deliver(Box<Delivery>, Response<Vec<Receipt>>),
-    /// Asks for the changes after a revision, and whether to wait if there are none.
-    Follow(Option<u64>, bool, Response<Updates>),
+    Follow(Box<Follow>, Response<Updates>),
     Resolve(Box<(Position, Resolution)>, Response<bool>),
     /// Concerns a projection in the entity's shard, and not the entity itself.
     Project(Box<(String, Control)>, Response<()>),
     /// The only request to the entity that stands for a partition of sagas.
     #[serde(rename = "s")]
     Saga(Box<SagaRequest>, Response<Answer>),
+}
+
+/// A poll for the changes of an entity.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Follow {
+    /// The last revision that the subscribers have seen, or `None` to get the state.
+    pub(super) after: Option<u64>,
+    /// The session of their node, if the poll waits for a change.
+    pub(super) waiter: Option<u64>,
 }
 
 /// What a caller wants from a projection in one shard.

@@ -41,7 +41,9 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
 
     /// Whether senders recover from the loss of these messages, for example by retransmitting them.
     /// If so, a message that is lost on its way to another node is logged at DEBUG instead of WARN.
-    /// It is still a [dead letter](crate::DeadLetter). Default: `false`.
+    /// It is still a [dead letter](crate::DeadLetter). A node that shuts down also does not wait
+    /// for the replies to those that it has forwarded to the next owner of a shard.
+    /// Default: `false`.
     const IS_LOSS_TOLERANT: bool = false;
 
     /// Declares the other versions of this message type that the program supports. The macro

@@ -342,7 +342,7 @@ impl<M: RemoteMessage> Shard<M> {
                 link.outlet.stop_waiting();
                 continue;
             }
-            if queued.is_relayed && is_ask(&queued.envelope) {
+            if queued.is_relayed && Self::needs_reply(router, &queued.envelope) {
                 self.relayed_asks.extend(queued.envelope.attachment.clone());
             }
             refused.extend(link.outlet.send(queued));
@@ -350,6 +350,17 @@ impl<M: RemoteMessage> Shard<M> {
         if let Some(link) = &mut self.link {
             link.outlet.stop_waiting();
         }
+    }
+
+    /// Returns whether this node must stay to pass on the reply to a message that it forwards.
+    ///
+    /// A sender that tolerates loss asks the next owner again. Its first ask, such as a long poll,
+    /// may never be answered, and nothing tells this node that the sender has given up on it.
+    fn needs_reply(router: &Router<M>, envelope: &Envelope<Routed<M>>) -> bool {
+        let is_resent = M::IS_LOSS_TOLERANT
+            && router.config.has_shared_epochs
+            && matches!(envelope.message, Routed::Message(..));
+        is_ask(envelope) && !is_resent
     }
 
     /// Moves the expired messages to `refused`, so that they do not fill the buffer.
