@@ -7,15 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crc32c::{crc32c, crc32c_append};
-use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::durable::store::{
     EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture,
 };
+use greenroom_protocols::durable::{EntityRuntime, InterceptedAttempt};
 use greenroom_protocols::journal::StorageError;
 use greenroom_protocols::replicated_log::Leadership;
 use greenroom_protocols::sharding::ShardLease;
@@ -72,6 +72,8 @@ struct Process {
     node: String,
     is_running: AtomicBool,
     is_store_unreachable: AtomicBool,
+    /// Returns whether it holds back an attempt to a durable entity.
+    interceptor: OnceLock<Box<dyn Fn(InterceptedAttempt) -> bool + Send + Sync>>,
 }
 
 /// The handle through which one process reports to the [`Monitor`].
@@ -89,6 +91,7 @@ impl Monitor {
                 node: node.to_owned(),
                 is_running: AtomicBool::new(true),
                 is_store_unreachable: AtomicBool::new(false),
+                interceptor: OnceLock::new(),
             }),
         }
     }
@@ -155,6 +158,13 @@ impl NodeMonitor {
 
     pub(crate) fn set_store_unreachable(&self, is_unreachable: bool) {
         (self.process.is_store_unreachable).store(is_unreachable, Ordering::Relaxed);
+    }
+
+    pub(crate) fn intercept_attempts(
+        &self,
+        interceptor: impl Fn(InterceptedAttempt) -> bool + Send + Sync + 'static,
+    ) {
+        (self.process.interceptor).get_or_init(|| Box::new(interceptor));
     }
 
     /// Fails after a timeout while the process cannot reach its entity store.
@@ -246,9 +256,13 @@ pub(crate) fn singleton<A, F: Fn(Leadership) -> A + Clone>(
     }
 }
 
-/// Makes `runtime` report the activations of its entities.
+/// Makes `runtime` report the activations of its entities, and lets a fault delay its attempts.
 pub(crate) fn durable_entities(monitor: Option<NodeMonitor>, runtime: &EntityRuntime) {
     if let Some(monitor) = monitor {
+        let process = Arc::clone(&monitor.process);
+        runtime.intercept_attempts(move |attempt| {
+            process.interceptor.get().is_some_and(|it| it(attempt))
+        });
         runtime.observe_activations(move |name, key, lease| {
             let is_leased = Box::new(move || lease.epoch().is_some());
             monitor.on_activation(format!("entity {name}/{key}"), is_leased);

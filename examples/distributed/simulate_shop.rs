@@ -66,6 +66,8 @@ fn each_order_is_charged_once(release: Release) {
             }
         };
         tokio::join!(sim.inject_random_faults(Duration::from_secs(5)), orders);
+        // A request to the bank may still be on its way.
+        sim.settle().await;
         let charges = bank.inspect(BTreeMap::len);
         assert!(
             charges == ORDERS as usize,

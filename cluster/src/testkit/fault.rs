@@ -41,6 +41,11 @@ pub enum ClusterFault {
     ConnectionReset(usize, usize),
     /// Traffic to and from the node takes up to this much longer.
     Delay(usize, Duration),
+    /// Every other attempt of the node to call a durable entity, or to deliver messages or timers
+    /// to one, is held back, starting with the first. The sender learns at once that the outcome is
+    /// unknown, and retries. The attempt [arrives](super#late-requests) this much later, even if
+    /// the fault is healed or the node crashes meanwhile.
+    LateAttempts(usize, Duration),
     /// Each write that the node starts takes this much longer, even if the fault is healed
     /// meanwhile. After 10 s without progress, a replica gives up on its disk, and the node exits
     /// and restarts as with a [`FullDisk`](Self::FullDisk).
@@ -62,6 +67,9 @@ pub enum ClusterFault {
     ServiceDown(&'static str),
     /// The service executes the calls, but its replies are lost.
     ServiceLosesReplies(&'static str),
+    /// Every other call to the service times out, starting with the first. Its request
+    /// [arrives](super#late-requests) this long after the timeout, even if the fault is healed.
+    ServiceLateRequests(&'static str, Duration),
 }
 
 impl ClusterFault {
@@ -72,6 +80,10 @@ impl ClusterFault {
         }
         fn up_to(millis: i32, sampler: &mut FaultSampler) -> Duration {
             Duration::from_millis(sampler.integer(1..millis).unsigned_abs().into())
+        }
+        /// Returns up to 32 s, and less than 4 s in two of three cases.
+        fn lateness(sampler: &mut FaultSampler) -> Duration {
+            up_to(1_000 << sampler.integer(0..6), sampler)
         }
         let nodes = u32::try_from(deployment.node_count).unwrap_or(u32::MAX);
         let between = move |fault: fn(usize, usize) -> Self| {
@@ -110,7 +122,11 @@ impl ClusterFault {
                 .with(1, move |_| Self::ServiceDown(name))
                 .with(2, move |_| Self::ServiceLosesReplies(name));
         }
-        mix
+        for name in deployment.services.iter().map(|it| it.name()) {
+            mix = mix.with(2, move |it| Self::ServiceLateRequests(name, lateness(it)));
+        }
+        // Many of these are too short to meet an attempt.
+        mix.with(4, |it| Self::LateAttempts(node(it), lateness(it)))
     }
 
     pub(super) fn nodes(&self) -> Vec<usize> {
@@ -121,6 +137,7 @@ impl ClusterFault {
             | Self::Pause(node)
             | Self::StoreUnreachable(node)
             | Self::Delay(node, _)
+            | Self::LateAttempts(node, _)
             | Self::SlowDisk(node, _)
             | Self::FullDisk(node)
             | Self::ClockAhead(node, _)
@@ -129,7 +146,10 @@ impl ClusterFault {
             Self::PartialPartition(a, b)
             | Self::OneWayPartition(a, b)
             | Self::ConnectionReset(a, b) => vec![*a, *b],
-            Self::ServiceSlow(..) | Self::ServiceDown(_) | Self::ServiceLosesReplies(_) => vec![],
+            Self::ServiceSlow(..)
+            | Self::ServiceDown(_)
+            | Self::ServiceLosesReplies(_)
+            | Self::ServiceLateRequests(..) => vec![],
         }
     }
 
@@ -137,7 +157,8 @@ impl ClusterFault {
         match *self {
             Self::ServiceSlow(name, _)
             | Self::ServiceDown(name)
-            | Self::ServiceLosesReplies(name) => Some(name),
+            | Self::ServiceLosesReplies(name)
+            | Self::ServiceLateRequests(name, _) => Some(name),
             _ => None,
         }
     }
@@ -180,6 +201,7 @@ impl fmt::Display for ClusterFault {
             Self::OneWayPartition(a, b) => write!(f, "one-way partition from n{a} to n{b}"),
             Self::ConnectionReset(a, b) => write!(f, "connection reset between n{a} and n{b}"),
             Self::Delay(node, by) => write!(f, "traffic of n{node} is delayed by up to {by:?}"),
+            Self::LateAttempts(node, by) => write!(f, "attempts of n{node} arrive {by:?} late"),
             Self::SlowDisk(node, by) => write!(f, "writes of n{node} take {by:?} longer"),
             Self::FullDisk(node) => write!(f, "the disk of n{node} is full"),
             Self::ClockAhead(node, by) => write!(f, "the clock of n{node} is {by:?} ahead"),
@@ -187,6 +209,7 @@ impl fmt::Display for ClusterFault {
             Self::ServiceSlow(name, by) => write!(f, "calls to {name} take {by:?} longer"),
             Self::ServiceDown(name) => write!(f, "{name} is down"),
             Self::ServiceLosesReplies(name) => write!(f, "{name} loses its replies"),
+            Self::ServiceLateRequests(name, by) => write!(f, "calls to {name} arrive {by:?} late"),
         }
     }
 }

@@ -3,6 +3,9 @@
 #![doc = include_str!("../../docs/simulation.md")]
 
 mod fault;
+mod handler_events;
+mod late;
+mod late_attempts;
 mod nodes;
 mod progress;
 mod service;

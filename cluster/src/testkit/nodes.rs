@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, LocalBoxFuture, join_all, pending, select};
+use futures::future::{Either, LocalBoxFuture, join, join_all, pending, select};
 use greenroom::System;
 use greenroom::testkit::{Link, TestCluster};
 use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
@@ -20,6 +20,8 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::fault::ClusterFault;
+use super::late::LateRequests;
+use super::late_attempts::LateAttempts;
 use super::service::AnyService;
 use super::trace::Trace;
 use crate::builder::ClusterBuilder;
@@ -59,6 +61,7 @@ pub(super) struct Nodes {
     pub(super) world: TestCluster,
     pub(super) trace: Trace,
     pub(super) monitor: Arc<Monitor>,
+    pub(super) late_attempts: LateAttempts,
     hosts: Vec<Host>,
     faults: RefCell<Vec<ClusterFault>>,
     /// The number of calls to [`fast_forward`](Self::fast_forward) in progress.
@@ -73,6 +76,8 @@ pub(super) struct Host {
     pub(super) setup: RefCell<Setup>,
     /// The disk of the replicas and that of the local journals.
     pub(super) disks: [MemoryDisk; 2],
+    /// The attempts to durable entities that a fault holds back.
+    pub(super) late: LateRequests,
     /// Where the [`TestCluster`] leaves each new process.
     booted: Rc<Cell<Option<System>>>,
     process: RefCell<Option<Process>>,
@@ -126,6 +131,7 @@ impl Nodes {
                 name: format!("n{index}"),
                 setup: RefCell::new(Rc::clone(&deployment.setup)),
                 disks: Default::default(),
+                late: LateRequests::default(),
                 booted: Rc::default(),
                 process: RefCell::default(),
             };
@@ -142,6 +148,7 @@ impl Nodes {
             world,
             trace,
             monitor,
+            late_attempts: LateAttempts::new(),
             hosts,
             faults: RefCell::default(),
             skips: Cell::new(0),
@@ -162,6 +169,10 @@ impl Nodes {
         host
     }
 
+    pub(super) fn active_faults(&self) -> Vec<ClusterFault> {
+        self.faults.borrow().clone()
+    }
+
     /// Waits until `check` returns a value.
     pub(super) async fn wait_for<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
@@ -175,7 +186,8 @@ impl Nodes {
 
     /// Keeps all nodes running, except those that a fault keeps down. Never returns.
     pub(super) async fn supervise(&self) {
-        join_all((0..self.hosts.len()).map(|node| self.supervise_node(node))).await;
+        let nodes = join_all((0..self.hosts.len()).map(|node| self.supervise_node(node)));
+        join(nodes, self.send_late_attempts()).await;
     }
 
     async fn supervise_node(&self, node: usize) {
@@ -188,6 +200,7 @@ impl Nodes {
             let subscriber = self.trace.subscriber(&host.name);
             self.world.set_subscriber(&host.name, subscriber);
             let monitor = self.monitor.on_start(&host.name);
+            monitor.intercept_attempts(self.interceptor(node));
             let builder = self.builder(node, monitor.clone());
             host.process.replace(Some(Process {
                 monitor,
@@ -325,7 +338,7 @@ impl Nodes {
     }
 
     pub(super) fn heal_all(&self) {
-        let faults = self.faults.borrow().clone();
+        let faults = self.active_faults();
         faults.iter().for_each(|fault| self.heal(fault));
     }
 
@@ -360,10 +373,12 @@ impl Nodes {
     fn apply_node_faults(&self, node: usize, faults: &[ClusterFault]) {
         let host = &self.hosts[node];
         let (mut latency, mut clock_offset) = (DISK_LATENCY, 0_i64);
+        let mut lateness = None;
         let millis = |by: Duration| i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         for fault in faults.iter().filter(|fault| fault.nodes() == [node]) {
             match *fault {
                 ClusterFault::SlowDisk(_, by) => latency = latency.saturating_add(by),
+                ClusterFault::LateAttempts(_, by) => lateness = lateness.max(Some(by)),
                 ClusterFault::ClockAhead(_, by) => {
                     clock_offset = clock_offset.saturating_add(millis(by));
                 }
@@ -373,6 +388,7 @@ impl Nodes {
                 _ => {}
             }
         }
+        host.late.set_delay(lateness);
         let is_full = faults.contains(&ClusterFault::FullDisk(node));
         host.update(|process| {
             process.has_had_stalled_disk |= latency >= STALLING_LATENCY;

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use greenroom::Failure;
 use tokio::time::{sleep, timeout};
 
+use super::late::LateRequests;
 use super::nodes::Nodes;
 use crate::cluster::Cluster;
 
@@ -16,6 +17,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The most unfinished items that a failure lists.
 const ITEMS_SHOWN: usize = 10;
 
+/// How long a late request stays held once everything else has finished, counted from when it was
+/// sent. That outlasts the default timeout of a call, and each further second costs CPU time.
+const MAX_AWAITED_LATENESS: Duration = Duration::from_secs(6);
+
 impl Nodes {
     /// Heals all faults, and waits until nothing is unfinished.
     pub(super) async fn settle(&self, limit: Duration) {
@@ -25,12 +30,20 @@ impl Nodes {
         let mut timers_due_by = None;
         let wait = async {
             loop {
+                // First, because a request that arrives during the check can cause more work.
+                let late = self.late_requests();
                 unfinished = match self.unfinished(&mut timers_due_by).await {
                     Ok(unfinished) => unfinished,
                     Err(error) => vec![format!("the cluster cannot be read: {error:#}")],
                 };
                 if unfinished.is_empty() {
-                    return;
+                    if late.is_empty() {
+                        return;
+                    }
+                    for (description, requests) in late {
+                        requests.release(MAX_AWAITED_LATENESS.min(limit / 2));
+                        unfinished.push(description);
+                    }
                 }
                 sleep(CHECK_INTERVAL).await;
             }
@@ -43,6 +56,20 @@ impl Nodes {
             let unfinished = unfinished.join("\n  ");
             panic!("the cluster has not settled {limit:?} after the last fault:\n  {unfinished}");
         }
+    }
+
+    /// Describes and returns the held requests of each node and service that has any.
+    fn late_requests(&self) -> Vec<(String, LateRequests)> {
+        let (hosts, services) = (self.hosts().iter(), self.deployment.services.iter());
+        let hosts = hosts.map(|it| {
+            (
+                format!("an attempt of {} is late", it.name),
+                it.late.clone(),
+            )
+        });
+        let services = services.map(|it| (format!("a call to {} is late", it.name()), it.late()));
+        let all = hosts.chain(services);
+        all.filter(|(_, requests)| !requests.is_empty()).collect()
     }
 
     async fn unfinished(&self, due_by: &mut Option<SystemTime>) -> Result<Vec<String>, Failure> {

@@ -10,6 +10,7 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::fault::ClusterFault;
+use super::late::{Held, LateRequests};
 use super::trace::Trace;
 
 /// How long a request and a reply each take without a fault.
@@ -22,7 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Clones share the state, which outlasts the nodes.
 ///
 /// Once it is [added](super::Simulation::service) to a simulation, its state is reset before each
-/// run, and faults can make it slow, fail, or succeed and lose its reply.
+/// run, and faults can make it slow, fail, succeed and lose its reply, or execute a request long
+/// after its caller has given up.
 ///
 /// ```
 /// use greenroom::testkit::ExternalService;
@@ -42,6 +44,7 @@ pub(super) struct Service<S> {
     trace: Mutex<Option<Trace>>,
     /// When the last request that a fault has delayed arrives.
     delayed_until: Mutex<Option<Instant>>,
+    late: Mutex<LateRequests>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -58,7 +61,7 @@ pub enum ServiceError {
     /// The service is down. The call had no effect.
     #[error("the service refused the connection")]
     Refused,
-    /// No reply arrived within 1 s. The call may have had its effect.
+    /// No reply arrived within 1 s. The call may have had its effect, or may have it later.
     #[error("the service did not reply")]
     TimedOut,
 }
@@ -73,6 +76,7 @@ impl<S: Default> ExternalService<S> {
             faults: Mutex::default(),
             trace: Mutex::default(),
             delayed_until: Mutex::default(),
+            late: Mutex::default(),
         }))
     }
 }
@@ -88,7 +92,7 @@ impl<S> ExternalService<S> {
     /// # Cancel safety
     ///
     /// Once it is sent, the request arrives even if the call is cancelled or its node crashes. A
-    /// slow request can therefore take effect after its retry.
+    /// slow or late request can therefore take effect after its retry.
     pub async fn call<R: Send + 'static>(
         &self,
         request: impl FnOnce(&mut S) -> R + Send + 'static,
@@ -97,6 +101,13 @@ impl<S> ExternalService<S> {
         S: Send + 'static,
     {
         let service = Arc::clone(&self.0);
+        let held = service.late.lock().hold();
+        if let Some(held) = held {
+            service.record("a call is held back");
+            tokio::spawn(service.execute_late(held, request));
+            sleep(TIMEOUT).await;
+            return Err(ServiceError::TimedOut);
+        }
         let delay = LATENCY.saturating_add(service.faults.lock().delay / 2);
         let arrival = sleep(delay).deadline();
         if delay > LATENCY {
@@ -136,6 +147,15 @@ impl<S> ExternalService<S> {
 }
 
 impl<S> Service<S> {
+    async fn execute_late<R>(self: Arc<Self>, mut held: Held, request: impl FnOnce(&mut S) -> R) {
+        held.wait().await;
+        if self.faults.lock().is_down {
+            return self.record("refuses a late call");
+        }
+        request(&mut self.state.lock());
+        self.record("executes a late call");
+    }
+
     fn record(&self, event: &str) {
         if let Some(trace) = &*self.trace.lock() {
             trace.record(self.name, event.to_owned());
@@ -155,6 +175,8 @@ pub(super) trait AnyService {
 
     fn has_delayed_request(&self) -> bool;
 
+    fn late(&self) -> LateRequests;
+
     fn format_state(&self) -> String;
 }
 
@@ -167,6 +189,7 @@ impl<S: Default + Debug> AnyService for Service<S> {
         *self.state.lock() = S::default();
         *self.trace.lock() = Some(trace.clone());
         *self.delayed_until.lock() = None;
+        *self.late.lock() = LateRequests::default();
         self.set_faults(&[]);
     }
 
@@ -174,20 +197,28 @@ impl<S: Default + Debug> AnyService for Service<S> {
         *self.delayed_until.lock() >= Some(Instant::now())
     }
 
+    fn late(&self) -> LateRequests {
+        self.late.lock().clone()
+    }
+
     fn format_state(&self) -> String {
         format!("{:?}", *self.state.lock())
     }
 
     fn set_faults(&self, active: &[ClusterFault]) {
-        let mut faults = Faults::default();
+        let (mut faults, mut lateness) = (Faults::default(), None);
         for fault in active.iter().filter(|it| it.service() == Some(self.name)) {
             match fault {
                 ClusterFault::ServiceSlow(_, by) => faults.delay = faults.delay.saturating_add(*by),
                 ClusterFault::ServiceDown(_) => faults.is_down = true,
+                ClusterFault::ServiceLateRequests(_, by) => {
+                    lateness = lateness.max(Some(TIMEOUT.saturating_add(*by)));
+                }
                 _ => faults.loses_replies = true,
             }
         }
         *self.faults.lock() = faults;
+        self.late.lock().set_delay(lateness);
     }
 }
 

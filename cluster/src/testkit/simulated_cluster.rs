@@ -200,7 +200,7 @@ impl<T: 'static> SimulatedCluster<T> {
         self.run.inject_for(fault, duration).await;
     }
 
-    /// Injects about ten faults, drawn from the seed, within the next `duration`. They are of all
+    /// Injects about 12 faults, drawn from the seed, within the next `duration`. They are of all
     /// kinds, often overlap, and each lasts up to a third of `duration`. Returns after `duration`,
     /// when all are healed. Run it concurrently with the requests of the test.
     ///

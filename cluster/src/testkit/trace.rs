@@ -9,6 +9,14 @@ use std::{io, mem};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{Dispatch, Level};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::layer::SubscriberExt;
+
+use super::handler_events::{self, HandlerEvents};
+
+/// How many commands and saga steps a report shows, of all nodes together.
+const HANDLERS_SHOWN: usize = 20;
 
 /// How many events of each node and service a report shows.
 const EVENTS_SHOWN: usize = 10;
@@ -42,6 +50,8 @@ enum Kind {
     Step(String),
     /// A line of the log. Runs are compared without these, which may contain paths or addresses.
     Log(String),
+    /// A command or a saga step of the application. Runs are compared without these too.
+    Handler(String),
     /// What a service or the entities hold at the end. Reports omit it, because it can be long.
     State(String),
 }
@@ -86,13 +96,18 @@ impl Trace {
         }
     }
 
-    /// Returns a subscriber that records the log of `node`.
+    /// Returns a subscriber that records the log of `node`, and its commands and saga steps.
     pub(super) fn subscriber(&self, node: &str) -> Dispatch {
         let writer = LogWriter(self.clone(), node.to_owned());
-        let subscriber = tracing_subscriber::fmt().with_max_level(Level::INFO);
-        let subscriber = subscriber.without_time().with_target(false);
-        let subscriber = subscriber.with_ansi(false);
-        Dispatch::new(subscriber.with_writer(move || writer.clone()).finish())
+        let writer = (move || writer.clone()).with_max_level(Level::INFO);
+        let log = tracing_subscriber::fmt::layer().without_time();
+        let log = log.with_target(false).with_ansi(false).with_writer(writer);
+        let (trace, node) = (self.clone(), node.to_owned());
+        let handlers = HandlerEvents(move |line| trace.push(&node, Kind::Handler(line)));
+        let filter = Targets::new().with_default(Level::INFO);
+        let filter = filter.with_target(handler_events::TARGET, Level::TRACE);
+        let subscriber = tracing_subscriber::registry().with(log).with(handlers);
+        Dispatch::new(subscriber.with(filter))
     }
 
     /// Ends the recording, and returns the events.
@@ -117,7 +132,22 @@ impl io::Write for LogWriter {
     }
 }
 
-/// Formats the last events of each source, except its traffic.
+/// Formats the last commands and saga steps of all nodes, in the order in which they ended.
+fn last_handlers(events: &[Event]) -> String {
+    let is_handler = |event: &&Event| matches!(event.kind, Kind::Handler(_));
+    let last = Vec::from_iter(events.iter().rev().filter(is_handler).take(HANDLERS_SHOWN));
+    let mut text = String::new();
+    if !last.is_empty() {
+        text.push_str("last commands and saga steps:\n");
+    }
+    for Event { at, source, kind } in last.into_iter().rev() {
+        let _ = writeln!(text, "  {:8.3}s {source} {kind}", at.as_secs_f64());
+    }
+    text
+}
+
+/// Formats what the application did last, and then the last events of each source, except its
+/// traffic.
 pub(super) fn last_events(events: &[Event]) -> String {
     let mut by_source = BTreeMap::<_, Vec<_>>::new();
     for event in events {
@@ -125,7 +155,7 @@ pub(super) fn last_events(events: &[Event]) -> String {
             by_source.entry(&event.source).or_default().push(event);
         }
     }
-    let mut text = String::new();
+    let mut text = last_handlers(events);
     for (source, events) in by_source {
         let _ = writeln!(text, "last events of {source}:");
         for Event { at, kind, .. } in &events[events.len().saturating_sub(EVENTS_SHOWN)..] {
@@ -137,7 +167,7 @@ pub(super) fn last_events(events: &[Event]) -> String {
 
 /// Describes the first event in which two runs differ, and what preceded it.
 pub(super) fn first_difference(first: &[Event], second: &[Event]) -> Option<String> {
-    let is_compared = |(_, event): &(usize, &Event)| !matches!(event.kind, Kind::Log(_));
+    let is_compared = |it: &(usize, &Event)| !matches!(it.1.kind, Kind::Log(_) | Kind::Handler(_));
     let [mut a, mut b] = [first, second].map(|run| run.iter().enumerate().filter(is_compared));
     loop {
         let (a, b) = (a.next(), b.next());
@@ -182,7 +212,7 @@ impl fmt::Display for Kind {
         match self {
             Self::Send { to, bytes } => write!(f, "sends to {to}: {}", bytes.escape_ascii()),
             Self::State(state) => write!(f, "ends with {state}"),
-            Self::Step(text) | Self::Log(text) => f.write_str(text),
+            Self::Step(text) | Self::Log(text) | Self::Handler(text) => f.write_str(text),
         }
     }
 }

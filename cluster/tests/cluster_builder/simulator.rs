@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::{join, join_all};
 use greenroom::durable::Schedule;
 use greenroom::journal::WriteBatch;
 use greenroom::prelude::*;
@@ -146,6 +146,177 @@ fn slow_request_arrives_after_its_node_has_crashed() {
         sim.settle().await;
         assert_eq!(counter.inspect(|count| *count), 1);
     });
+}
+
+#[test]
+fn late_request_is_executed_after_its_retry() {
+    let service = ExternalService::<Vec<u32>>::new("service");
+    bare(1).service(&service).run(0..1, async |sim| {
+        let call = async |number| service.call(move |calls| calls.push(number)).await;
+        let fault = ServiceLateRequests("service", 3 * SECOND);
+        sim.inject(fault.clone());
+        assert_eq!(call(1).await, Err(ServiceError::TimedOut));
+        assert_eq!(call(2).await, Ok(()));
+        sim.heal(&fault);
+        sleep(2 * SECOND).await;
+        assert_eq!(service.inspect(Vec::clone), [2]);
+        sleep(SECOND).await;
+        assert_eq!(service.inspect(Vec::clone), [2, 1]);
+
+        // This delay exceeds the settle timeout.
+        sim.inject(ServiceLateRequests("service", 3_600 * SECOND));
+        assert_eq!(call(3).await, Err(ServiceError::TimedOut));
+        sim.settle().await;
+        assert_eq!(service.inspect(Vec::clone), [2, 1, 3]);
+    });
+}
+
+/// Returns the time and the text of each line in the first section of `report`.
+fn commands_and_steps(report: &str) -> Vec<(f64, &str)> {
+    let section = report.split_once("last commands and saga steps:\n");
+    let (before, section) = section.expect("the report has the section");
+    assert!(!before.contains("last events of"), "{report}");
+    let lines = section.lines().map_while(|line| line.strip_prefix("  "));
+    let lines = lines.map(|line| line.trim().split_once("s n").expect("a time and a node"));
+    Vec::from_iter(lines.map(|(time, text)| (time.parse().unwrap(), &text[2..])))
+}
+
+#[test]
+fn late_attempts_arrive_after_their_retries_although_their_nodes_have_crashed() {
+    let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+    let report = report(Simulation::new(3, setup), async |sim| {
+        (0..3).for_each(|node| sim.inject(LateAttempts(node, 3_600 * SECOND)));
+        let call = sim.node(0).await.get("a").forward("b".to_owned(), 1);
+        call.request_id("first").await.unwrap();
+        sleep(2 * SECOND).await;
+        (0..3).for_each(|node| sim.inject(Crash(node)));
+        sim.settle().await;
+        panic!("b has {}", add(&*sim.node(0).await, "b", 0).await);
+    });
+    assert_contains(&report, &["b has 1"]);
+    let lines = commands_and_steps(&report);
+    let time = |text| {
+        let line = lines.iter().find(|line| line.1.contains(text));
+        line.unwrap_or_else(|| panic!("expected {text:?} in {report}"))
+            .0
+    };
+    let call = time("\"first\" is ") - time("\"first\" replies");
+    let message = time("is skipped as a repeat") - time("is handled");
+    assert!(call > 5.0 && message > 5.0, "{report}");
+}
+
+#[test]
+fn late_attempt_arrives_after_its_delay() {
+    let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+    let report = report(Simulation::new(3, setup), async |sim| {
+        sim.inject(LateAttempts(0, 2 * SECOND));
+        assert_eq!(add(&*sim.node(0).await, "a", 1).await, 1);
+        sleep(3 * SECOND).await;
+        panic!("the end");
+    });
+    let [retry, late] = commands_and_steps(&report)[..] else {
+        panic!("expected two attempts in {report}");
+    };
+    assert!(late.1.ends_with("is answered as a repeat"), "{report}");
+    assert!((1.5..2.1).contains(&(late.0 - retry.0)), "{report}");
+}
+
+#[test]
+fn random_faults_include_late_attempts_and_requests() {
+    let service = ExternalService::<Vec<u32>>::new("service");
+    let (has_late_attempt, has_late_request) = (Cell::new(false), Cell::new(false));
+    let setup = async |cluster: Cluster| Ok::<_, Infallible>(counters(&cluster).await);
+    let simulation = Simulation::new(1, setup).service(&service).repeat_every(0);
+    simulation.run(0..5, async |sim| {
+        let probe = async |number: u32| {
+            sleep(SECOND / 50 * number).await;
+            // Too short for a retry, so the error is that of the first attempt.
+            let add = sim.call(0, async |it| {
+                it.get("a").add(1).timeout(SECOND / 1_000).await
+            });
+            if let Some(Err(error)) = add.await {
+                has_late_attempt.update(|it| it || error.to_string().contains("is delayed"));
+            }
+            let result = service.call(move |calls| calls.push(number)).await;
+            let is_executed = service.inspect(|calls| calls.contains(&number));
+            has_late_request
+                .update(|it| it || (result == Err(ServiceError::TimedOut) && !is_executed));
+        };
+        join(
+            sim.inject_random_faults(2 * SECOND),
+            join_all((0..100).map(probe)),
+        )
+        .await;
+    });
+    assert_eq!(
+        (has_late_attempt.get(), has_late_request.get()),
+        (true, true)
+    );
+}
+
+struct Till;
+
+#[entity(name = "tills", state = u32)]
+impl Till {
+    #[message]
+    fn take(&self, secret: String, ctx: &mut EntityContext<Self>) -> Result<(), String> {
+        ctx.set_timer("close", Schedule::after(Duration::ZERO))
+            .close();
+        secret.is_empty().then_some(()).ok_or(secret)
+    }
+
+    #[message]
+    fn close(&self) {}
+
+    #[message]
+    fn jam(&self) -> ActorResult {
+        Err(Failure::message("jammed"))
+    }
+}
+
+#[test]
+fn report_starts_with_the_last_commands_and_steps() {
+    let setup = async |cluster: Cluster| {
+        let refuse = async |_| Err::<(), _>(StepError::Refused("hunter2".to_owned()));
+        let saga = SagaDefinition::<()>::builder("order")
+            .compensatable("reserve", [], async |_| Ok(()), async |_| Ok(()))
+            .compensatable("pay", ["reserve"], refuse, async |_| Ok(()));
+        let orders = cluster.sagas("orders", saga.build().unwrap()).await?;
+        let tills = cluster.durable::<Till>(|_| Till).await?;
+        Ok::<_, greenroom::cluster::ClusterError>((orders, tills))
+    };
+    let report = report(Simulation::new(3, setup), async |sim| {
+        let (orders, tills) = &*sim.node(0).await;
+        for _ in 0..20 {
+            tills.get("b").close().await.unwrap();
+        }
+        let till = tills.get("a");
+        for _ in 0..2 {
+            let take = till.take(String::new()).request_id("7");
+            take.await.unwrap().unwrap();
+            sleep(SECOND).await;
+        }
+        till.take("hunter2".to_owned()).await.unwrap().unwrap_err();
+        till.jam().await.unwrap_err();
+        orders.run("9", ()).await.unwrap().unwrap_err();
+        panic!("the end");
+    });
+    let lines = commands_and_steps(&report);
+    assert!(lines.is_sorted_by_key(|line| line.0), "{report}");
+    let mut expected = vec!["entity tills/b: call Close replies"; 12];
+    expected.extend([
+        "entity tills/a: call Take with request ID \"7\" replies",
+        "entity tills/a: timer Close is handled",
+        "entity tills/a: call Take with request ID \"7\" is answered as a repeat",
+        "entity tills/a: call Take returns an Err",
+        "entity tills/a: call Jam fails",
+        "saga orders/9: execute reserve succeeds",
+        "saga orders/9: execute pay is refused",
+        "saga orders/9: compensate reserve succeeds",
+    ]);
+    assert_eq!(Vec::from_iter(lines.iter().map(|line| line.1)), expected);
+    assert_contains(&report, &["last events of n0:"]);
+    assert!(!report.contains("hunter2"), "{report}");
 }
 
 #[test]

@@ -36,7 +36,8 @@ const PAGE_LENS: [usize; 2] = [16, 512];
 /// What has caused a command.
 #[derive(Clone, Copy)]
 pub(super) enum Origin<'a> {
-    Call,
+    /// A call, and the request ID that its caller has set.
+    Call(Option<&'a str>),
     /// A message, and the timeout of its handler.
     Message(&'a Body, Duration),
     /// A timer, its body, and the timeout of its handler.
@@ -58,7 +59,7 @@ impl Origin<'_> {
             otel.name = Empty
         );
         match self {
-            Self::Call => {}
+            Self::Call(_) => {}
             Self::Message(body, _) => tracer.set_parent(&span, body.2.as_deref().copied()),
             Self::Timer(_, body, _) => tracer.add_link(&span, body.2.as_deref().copied()),
         }
@@ -214,7 +215,7 @@ impl Activation {
             poll.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
         };
         let result = match origin {
-            Origin::Call => Ok(poll_fn(poll).await),
+            Origin::Call(_) => Ok(poll_fn(poll).await),
             // No caller gives up on these, so a handler that hangs would block its entity forever.
             Origin::Message(_, limit) | Origin::Timer(.., limit) => {
                 let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;

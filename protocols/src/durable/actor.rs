@@ -201,6 +201,7 @@ impl EntityActor {
         }
         let result =
             result.inspect_err(|it| self.log_failure("the handler of an entity failed", it));
+        let is_rejected = result.as_ref().is_ok_and(|it| it.rejection.is_some());
         let result = match result {
             Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
                 Err(Refusal::failed(format_args!(
@@ -210,12 +211,13 @@ impl EntityActor {
             }
             Ok(output) => match (output.rejection, origin) {
                 (None, _) => self.commit(&mut activation, output.reply, origin, finish),
-                (Some(_), Origin::Call) => Ok(output.reply),
+                (Some(_), Origin::Call(_)) => Ok(output.reply),
                 // Nobody would see the reply to a message.
                 (Some(error), _) => Err(Refusal::failed(error)),
             },
             Err(refusal) => Err(refusal),
         };
+        (self.host).log_execution(&self.key, (command, origin), is_rejected, &result);
         if activation.discard_changes() {
             self.activation = Some(activation);
         }
@@ -259,10 +261,10 @@ impl EntityActor {
         let (id, remaining) = (command.id, Duration::from_millis(command.remaining));
         let is_resident = remaining <= MAX_RESIDENT_TIMEOUT;
         let request = self.request_key(command, is_resident);
-        if let Some(reply) = self
-            .stored_reply(command, is_resident, request.as_ref())
-            .await?
-        {
+        let stored = self.stored_reply(command, is_resident, request.as_ref());
+        let stored = stored.await;
+        self.host.log_lookup(&self.key, command, &stored);
+        if let Some(reply) = stored? {
             self.host.state.lock().counters.duplicates += 1;
             return Ok(reply);
         }
@@ -290,7 +292,7 @@ impl EntityActor {
             }
         };
         Ok(self
-            .execute(&command.payload, Origin::Call, store_reply)
+            .execute(&command.payload, Origin::of_call(command), store_reply)
             .await?
             .into())
     }
@@ -367,6 +369,9 @@ impl EntityActor {
                 if Some(position.id) > last {
                     slice_end.get_or_insert_with(|| Instant::now() + DELIVERY_TIME_SLICE);
                     receipt.1 = self.on_message(*position, body, &inbox, limit).await.err();
+                }
+                if Some(position.id) <= last {
+                    self.host.log_repeated_message(&self.key, &body.0);
                 }
                 match receipt.1 {
                     None => receipt.0 += 1,

@@ -44,6 +44,7 @@ pub(super) struct Host {
     pub(super) runtime: EntityRuntime,
     pub(super) config: DurableConfig,
     pub(super) factory: Box<Factory>,
+    pub(super) handler_name: HandlerName,
     pub(super) state: Mutex<State>,
     /// Wakes the entities that wait in [`enter`](Self::enter).
     pub(super) changed: Notify,
@@ -148,6 +149,7 @@ impl Host {
             name: name.into(),
             runtime: runtime.clone(),
             factory,
+            handler_name: |_| None,
             state: Mutex::new(State {
                 shards: BTreeMap::new(),
                 partitions: partitions.defaults(),

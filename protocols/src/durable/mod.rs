@@ -16,6 +16,7 @@ mod handler_log;
 mod history;
 mod host;
 mod instance;
+mod interception;
 mod opener;
 mod parked;
 mod partitions;
@@ -46,6 +47,8 @@ pub use entity::{DetectRejection, Output, Probe};
 #[doc(inline)]
 pub use greenroom_macros::entity;
 pub use history::RecordedEvent;
+#[doc(hidden)]
+pub use interception::InterceptedAttempt;
 pub use parked::ParkedMessage;
 #[cfg(feature = "postgres")]
 pub use projection::ProjectionTransaction;

@@ -23,6 +23,7 @@ use super::followers::WaitingPolls;
 use super::handler_log::{HandlerName, handler_name};
 use super::host::Host;
 use super::instance::{Factory, erase};
+use super::interception::{Interceptor, offer};
 use super::partitions::Partitions;
 use super::polls::Polls;
 use super::sagas::SagaHost;
@@ -49,6 +50,7 @@ pub(super) struct Shared {
     /// Held while an entity type is added or replaced.
     starting: tokio::sync::Mutex<()>,
     observer: OnceLock<Box<Observer>>,
+    pub(super) interceptor: OnceLock<Box<Interceptor>>,
     pub(super) session: Arc<Session>,
     pub(super) polls: Polls,
     pub(super) waiting_polls: WaitingPolls,
@@ -94,6 +96,7 @@ impl EntityRuntime {
             registry: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
             observer: OnceLock::new(),
+            interceptor: OnceLock::new(),
             session: Session::new(sharding.unique_number(system)),
             polls: Polls::new(sharding.shard_count()),
             waiting_polls: WaitingPolls::default(),
@@ -121,7 +124,8 @@ impl EntityRuntime {
         config: DurableConfig,
         factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
     ) -> Result<DurableEntities<E>, SpawnError> {
-        self.start_erased(E::NAME, config, erase(factory)).await?;
+        let start = self.start_erased(E::NAME, config, erase(factory), handler_name::<E>);
+        start.await?;
         Ok(self.entities())
     }
 
@@ -130,13 +134,16 @@ impl EntityRuntime {
         name: &'static str,
         config: DurableConfig,
         factory: Box<Factory>,
+        handler_name: HandlerName,
     ) -> BoxFuture<'_, Result<(), SpawnError>> {
         Box::pin(async move {
             if let Some(setting) = config.zero_setting() {
                 let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
-            let host = Arc::new(Host::new(self, name, config, factory));
+            let mut host = Host::new(self, name, config, factory);
+            host.handler_name = handler_name;
+            let host = Arc::new(host);
             let hosted = Arc::clone(&host);
             let actor = move |key: &str| EntityActor::new(&hosted, key);
             self.start_host(host, actor).await.map(drop)
@@ -284,8 +291,20 @@ impl EntityRuntime {
     }
 
     /// Sends one request to an entity. Gives up as soon as its shard has another owner.
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(super) fn ask<T: Send + 'static>(
         &self,
+        name: &str,
+        key: &str,
+        timeout: Duration,
+        request: impl FnOnce(Response<T>) -> Request,
+    ) -> impl Future<Output = Result<T, Unanswered>> {
+        let interceptor = self.0.interceptor.get().map(|it| &**it);
+        self.ask_with(interceptor, name, key, timeout, request)
+    }
+
+    pub(super) async fn ask_with<T: Send + 'static>(
+        &self,
+        interceptor: Option<&Interceptor>,
         name: &str,
         key: &str,
         timeout: Duration,
@@ -301,8 +320,18 @@ impl EntityRuntime {
             }
             error => unanswered(Refusal::failed(error), false),
         })?;
+        let mut is_intercepted = false;
+        let ask = entity.ask(|reply| {
+            let request = request(reply);
+            is_intercepted = interceptor.is_some_and(|it| offer(it, name, key, &request));
+            request
+        });
+        if is_intercepted {
+            let refusal = Refusal::Unavailable("the attempt is delayed".to_owned());
+            return Err(unanswered(refusal, true));
+        }
         let moved = pin!(self.0.sharding.reassigned(name, key));
-        let error = match select(entity.ask(request).timeout(timeout), moved).await {
+        let error = match select(ask.timeout(timeout), moved).await {
             Either::Left((Ok(Ok(reply)), _)) => return Ok(reply),
             Either::Left((Ok(Err(refusal)), _)) => {
                 let is_unknown = matches!(refusal, Refusal::Unavailable(_));

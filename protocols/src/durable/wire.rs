@@ -82,7 +82,7 @@ pub(super) struct Command {
 
 /// Messages for one recipient: the senders' entity type, the next messages of each channel, and the
 /// timeout of each handler in milliseconds.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Delivery(
     pub(super) Arc<str>,
     pub(super) Vec<Messages>,

@@ -26,6 +26,7 @@ use tracing::{Span, info_span};
 use super::host::SagaHost;
 use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
 use super::wire::{Answer, Caller};
+use crate::durable::handler_log::log_step;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,
@@ -48,6 +49,16 @@ pub(super) enum Handler {
     Execute,
     Resolve,
     Compensate,
+}
+
+impl Handler {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Execute => "execute",
+            Self::Resolve => "resolve",
+            Self::Compensate => "compensate",
+        }
+    }
 }
 
 /// An attempt that has ended.
@@ -248,11 +259,7 @@ impl Active {
             return Span::none();
         }
         let step = self.definition.graph.name_of(step);
-        let action = match handler {
-            Handler::Execute => "execute",
-            Handler::Resolve => "resolve",
-            Handler::Compensate => "compensate",
-        };
+        let action = handler.name();
         let name = format!("{sagas} {action} {step}");
         let span = info_span!(
             parent: None, "step",
@@ -317,6 +324,11 @@ impl Active {
         if let Some(index) = attempts.position(|it| (it.0, it.1) == (step, attempted.handler)) {
             self.attempts.swap_remove(index);
         }
+        let (name, action) = (
+            self.definition.graph.name_of(step),
+            attempted.handler.name(),
+        );
+        log_step((&sagas.name, &self.id), (name, action), &attempted.result);
         let is_expected = match self.machine.steps()[step] {
             StepState::Executing(_) | StepState::Resolving(_) => !is_compensation,
             StepState::Compensating(_) => is_compensation,

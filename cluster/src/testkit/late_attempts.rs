@@ -1,0 +1,88 @@
+//! [`LateAttempts`]: holds back attempts to durable entities, and sends them after their retries.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
+use greenroom_protocols::durable::{EntityRuntime, InterceptedAttempt};
+
+use super::fault::ClusterFault;
+use super::late::Held;
+use super::nodes::{Host, Nodes};
+
+/// How long a late attempt may take to find its entity and be handled: the default of a call.
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An attempt, and the node that has made it.
+type Late = (usize, InterceptedAttempt, Held);
+
+/// Takes the held attempts out of the nodes, so that they outlast a crash. Each is [`Held`], which
+/// bounds the channel.
+pub(super) struct LateAttempts {
+    sender: UnboundedSender<Late>,
+    receiver: Cell<Option<UnboundedReceiver<Late>>>,
+}
+
+impl LateAttempts {
+    pub(super) fn new() -> Self {
+        let (sender, receiver) = unbounded();
+        let receiver = Cell::new(Some(receiver));
+        Self { sender, receiver }
+    }
+}
+
+impl Nodes {
+    /// Returns the function that decides whether an attempt of `node` is held back.
+    pub(super) fn interceptor(
+        &self,
+        node: usize,
+    ) -> impl Fn(InterceptedAttempt) -> bool + Send + Sync + use<> {
+        let (host, sender) = (self.host(node), self.late_attempts.sender.clone());
+        let (name, late, trace) = (host.name.clone(), host.late.clone(), self.trace.clone());
+        move |attempt| {
+            let Some(held) = late.hold() else {
+                return false;
+            };
+            let event = format!("an attempt to {} is held back", attempt.recipient());
+            trace.record(&name, event);
+            sender.unbounded_send((node, attempt, held)).is_ok()
+        }
+    }
+
+    /// Sends each held attempt when it is due. Never returns.
+    pub(super) async fn send_late_attempts(&self) {
+        let attempts = self.late_attempts.receiver.take();
+        let attempts = attempts.expect("the nodes are supervised once");
+        let send = async |(node, attempt, mut held): Late| {
+            held.wait().await;
+            let Some((host, runtime)) = self.wait_for(|| self.relay()).await else {
+                return;
+            };
+            let event = format!("a late attempt to {} is sent", attempt.recipient());
+            self.trace.record(&self.host(node).name, event);
+            let send = attempt.send(&runtime, SEND_TIMEOUT);
+            self.world.run_on(&host.name, send).await;
+        };
+        attempts.for_each_concurrent(None, send).await;
+    }
+
+    /// Selects the running node with the fewest faults, which most likely reaches the entity.
+    /// Returns `Some(None)` if all nodes run and none has entities any more.
+    #[expect(clippy::option_option, reason = "the outer one is for `wait_for`")]
+    fn relay(&self) -> Option<Option<(&Host, EntityRuntime)>> {
+        let faults = self.active_faults();
+        let fault_count = |node| {
+            let faults = faults.iter().filter(|it| it.nodes().contains(&node));
+            let faults = faults.filter(|it| !matches!(it, ClusterFault::LateAttempts(..)));
+            faults.count()
+        };
+        let relays = self.hosts().iter().enumerate().filter_map(|(node, host)| {
+            let runtime = host.application()?.0.started_entity_runtime()?;
+            Some((fault_count(node), (host, runtime)))
+        });
+        let relay = relays.min_by_key(|it| it.0).map(|it| it.1);
+        let all_run = || self.hosts().iter().all(|it| it.application().is_some());
+        (relay.is_some() || all_run()).then_some(relay)
+    }
+}

@@ -1,0 +1,120 @@
+//! The `TRACE` events for each command of an entity and each attempt of a saga step.
+//!
+//! # Design
+//!
+//! The report of a failed simulation is built from these events, by their target and the names of
+//! their fields. They have no arguments, replies or errors of handlers, which can be personal data.
+
+use bytes::Bytes;
+use greenroom::codec;
+use greenroom::panic::catch_panic;
+
+use super::activation::Origin;
+use super::entity::DurableEntity;
+use super::host::Host;
+use super::wire::{Command, Refusal};
+use crate::saga::StepError;
+
+const TARGET: &str = "greenroom::handlers";
+
+/// Returns the name of the handler of an encoded command, or `None` if it cannot be decoded.
+pub(super) type HandlerName = fn(&[u8]) -> Option<&'static str>;
+
+/// Decodes the command again, because a repeat is answered without loading its entity.
+pub(super) fn handler_name<E: DurableEntity>(command: &[u8]) -> Option<&'static str> {
+    let decode = || codec::decode(command, E::COMMAND_VERSION, E::migrate_command).ok();
+    Some(E::describe(&catch_panic(decode).ok()??))
+}
+
+impl<'a> Origin<'a> {
+    pub(super) fn of_call(command: &'a Command) -> Self {
+        Self::Call(command.request.as_ref().map(|it| &*it.0))
+    }
+}
+
+impl Host {
+    /// Logs a command whose handler has run. Its commit is not durable yet.
+    pub(super) fn log_execution(
+        &self,
+        key: &str,
+        (command, origin): (&[u8], Origin<'_>),
+        is_rejected: bool,
+        result: &Result<Vec<u8>, Refusal>,
+    ) {
+        let outcome = match (result, origin) {
+            _ if is_rejected => "returns an Err",
+            (Ok(_), Origin::Call(_)) => "replies",
+            (Ok(_), _) => "is handled",
+            (Err(Refusal::Failed(_)), _) => "fails",
+            (Err(_), _) => "is not committed",
+        };
+        let (kind, request_id) = match origin {
+            Origin::Call(request_id) => ("call", request_id),
+            Origin::Message(..) => ("message", None),
+            Origin::Timer(..) => ("timer", None),
+        };
+        self.log_command(key, command, (kind, request_id), outcome);
+    }
+
+    /// Logs a call if the search for its `stored` reply has kept its handler from running.
+    pub(super) fn log_lookup(
+        &self,
+        key: &str,
+        command: &Command,
+        stored: &Result<Option<Bytes>, Refusal>,
+    ) {
+        let outcome = match stored {
+            Ok(None) => return,
+            Ok(Some(_)) => "is answered as a repeat",
+            Err(Refusal::Conflict) => "conflicts with another command",
+            Err(_) => "is refused",
+        };
+        let request_id = command.request.as_ref().map(|it| &*it.0);
+        self.log_command(key, &command.payload, ("call", request_id), outcome);
+    }
+
+    pub(super) fn log_repeated_message(&self, key: &str, command: &[u8]) {
+        self.log_command(key, command, ("message", None), "is skipped as a repeat");
+    }
+
+    fn log_command(
+        &self,
+        key: &str,
+        command: &[u8],
+        (kind, request_id): (&str, Option<&str>),
+        outcome: &str,
+    ) {
+        tracing::trace!(
+            target: TARGET,
+            entity_type = &*self.name,
+            key,
+            kind,
+            handler = (self.handler_name)(command),
+            request_id,
+            outcome,
+            "an entity has received a command"
+        );
+    }
+}
+
+/// Logs the end of one attempt of a step. `action` names its handler.
+pub(super) fn log_step(
+    (sagas, saga): (&str, &str),
+    (step, action): (&str, &str),
+    result: &Result<Bytes, StepError>,
+) {
+    let outcome = match result {
+        Ok(_) => "succeeds",
+        Err(StepError::Refused(_)) => "is refused",
+        Err(_) => "has an unknown outcome",
+    };
+    tracing::trace!(
+        target: TARGET,
+        sagas,
+        saga,
+        step,
+        action,
+        outcome,
+        "an attempt of a saga step has ended"
+    );
+}
