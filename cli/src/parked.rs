@@ -3,7 +3,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
-use clap::{Args, Subcommand, value_parser};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, Subcommand, value_parser};
+use futures::{StreamExt, stream};
 use greenroom::cluster::admin::Listing;
 use greenroom::durable::ParkedMessage;
 use reqwest::Method;
@@ -11,6 +13,15 @@ use serde_json::json;
 
 use crate::client::{Client, Connection};
 use crate::output::{Output, or_dash, table};
+
+/// The most messages that the admin API lists at once.
+const PAGE_LEN: usize = 1_000;
+
+/// The most messages that are retried or discarded at once. Each takes one of the 64 connections of
+/// the admin API.
+const CONCURRENCY: usize = 16;
+
+const FILTERS: [&str; 4] = ["from", "to", "timer", "error"];
 
 #[derive(Subcommand)]
 pub(crate) enum Parked {
@@ -20,6 +31,8 @@ pub(crate) enum Parked {
         #[arg(long, default_value_t = 100, value_name = "N")]
         #[arg(value_parser = value_parser!(u16).range(1..=1_000))]
         limit: u16,
+        #[command(flatten)]
+        filter: Filter,
     },
     /// Send parked messages again, with a new count of attempts
     Retry(Messages),
@@ -28,44 +41,126 @@ pub(crate) enum Parked {
 }
 
 #[derive(Args)]
+#[command(group(
+    ArgGroup::new("selection").args(["ids", "all"]).args(FILTERS).required(true).multiple(true)
+))]
 pub(crate) struct Messages {
     /// The IDs of the messages, as listed
-    #[arg(required = true, value_name = "ID")]
+    #[arg(value_name = "ID", conflicts_with = "all", conflicts_with_all = FILTERS)]
     ids: Vec<String>,
+    /// All parked messages and timers of the cluster
+    #[arg(long, conflicts_with_all = FILTERS)]
+    all: bool,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+// An empty value is refused, because an unset shell variable would otherwise select everything.
+#[derive(Args)]
+pub(crate) struct Filter {
+    /// Only messages whose sender, as TYPE/KEY, starts with this
+    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
+    from: Option<String>,
+    /// Only messages whose recipient, as listed, starts with this
+    #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
+    to: Option<String>,
+    /// Only timers with this name
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    timer: Option<String>,
+    /// Only messages whose last error contains this
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    error: Option<String>,
+}
+
+impl Filter {
+    fn matches(&self, message: &ParkedMessage) -> bool {
+        let Self {
+            from,
+            to,
+            timer,
+            error,
+        } = self;
+        from.as_ref().is_none_or(|it| message.from.starts_with(it))
+            && to.as_ref().is_none_or(|it| message.to.starts_with(it))
+            && (timer.is_none() || *timer == message.timer)
+            && error.as_ref().is_none_or(|it| message.error.contains(it))
+    }
+
+    /// Returns up to `limit` matching messages, with a warning if there are more.
+    async fn find(&self, client: &Client, limit: usize) -> Result<Listing<ParkedMessage>> {
+        let (mut found, mut after) = (Vec::new(), None::<String>);
+        let page_len = PAGE_LEN.to_string();
+        loop {
+            let mut query = vec![("limit", page_len.as_str())];
+            query.extend(after.as_deref().map(|id| ("after", id)));
+            let mut page: Listing<ParkedMessage> =
+                client.call(Method::GET, &["parked"], &query).await?;
+            after = page.items.get(PAGE_LEN - 1).map(|it| it.id.clone());
+            found.extend(page.items.drain(..).filter(|it| self.matches(it)));
+            let is_truncated = found.len() > limit;
+            if is_truncated || after.is_none() {
+                let warning = format!(
+                    "listing only {limit} of the parked messages; to see others, use a filter, or \
+                     a limit of up to {PAGE_LEN}"
+                );
+                found.truncate(limit);
+                page.items = found;
+                page.warnings = Vec::from_iter(is_truncated.then_some(warning));
+                return Ok(page);
+            }
+        }
+    }
+}
+
+impl Messages {
+    /// Lists all messages before any is changed. So the command ends although messages are parked
+    /// again, and never discards those that waited behind the selected ones.
+    async fn into_ids(self, client: &Client) -> Result<Vec<String>> {
+        if !self.ids.is_empty() {
+            return Ok(self.ids);
+        }
+        let found = self.filter.find(client, usize::MAX).await?;
+        Ok(found.items.into_iter().map(|it| it.id).collect())
+    }
 }
 
 impl Parked {
     pub(crate) async fn run(self, connection: &Connection, output: &Output) -> Result<()> {
-        let client = connection.client()?;
-        let (Messages { ids }, action, done) = match self {
-            Self::List { limit } => return list(&client, limit, output).await,
+        let client = &connection.client()?;
+        let (messages, action, done) = match self {
+            Self::List { limit, filter } => return list(client, &filter, limit, output).await,
             Self::Retry(messages) => (messages, "retry", "retried"),
             Self::Discard(messages) => (messages, "discard", "discarded"),
         };
-        // A failure does not stop the others, so that an interrupted command can be repeated.
-        let mut changed = Vec::new();
-        for id in &ids {
+        let ids = messages.into_ids(client).await?;
+        let requests = stream::iter(&ids).map(|id| async move {
             let query = [("id", id.as_str()), ("action", action)];
-            match client.send(Method::POST, &["parked"], &query).await {
-                Ok(_) => changed.push(id),
+            let response = client.send(Method::POST, &["parked"], &query).await;
+            (id, response.map(drop))
+        });
+        // A failure does not stop the others, so that an interrupted command can be repeated.
+        let (mut results, mut changed) = (requests.buffered(CONCURRENCY), Vec::new());
+        while let Some((id, result)) = results.next().await {
+            match result {
+                Ok(()) => changed.push(id),
                 Err(error) => output.error(&error.context(format!("cannot {action} {id:?}"))),
             }
         }
-        if !changed.is_empty() {
-            let lines: Vec<_> = changed.iter().map(|id| format!("{done} {id:?}")).collect();
-            let result = json!({ "ids": changed, "action": action });
+        let (count, total) = (changed.len(), ids.len());
+        let summary = format!("{done} {count} of {total} messages");
+        if count > 0 || total == 0 {
+            let mut lines: Vec<_> = changed.iter().map(|id| format!("{done} {id:?}")).collect();
+            lines.extend((count == total).then(|| summary.clone()));
+            let result = json!({ "ids": changed, "count": count, "action": action });
             output.print(&result, || lines.join("\n"))?;
         }
-        let (count, total) = (changed.len(), ids.len());
-        ensure!(count == total, "{done} {count} of {total} messages");
+        ensure!(count == total, summary);
         Ok(())
     }
 }
 
-async fn list(client: &Client, limit: u16, output: &Output) -> Result<()> {
-    let limit = limit.to_string();
-    let query = [("limit", limit.as_str())];
-    let list: Listing<ParkedMessage> = client.call(Method::GET, &["parked"], &query).await?;
+async fn list(client: &Client, filter: &Filter, limit: u16, output: &Output) -> Result<()> {
+    let list = filter.find(client, limit.into()).await?;
     list.warnings.iter().for_each(|text| output.warn(text));
     let header = ["ID", "TO", "TIMER", "AGE", "ATTEMPTS", "ERROR"];
     output.print(&list, || table(header, list.items.iter().map(row)))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use greenroom::durable::{DurableConfig, ParkedMessage};
 use greenroom::prelude::*;
 
@@ -117,4 +118,65 @@ async fn parked_messages_are_controlled_through_a_node_without_entities() {
     assert_eq!(discarded["ids"][0], eve);
     eventually("the next message arrives", async || has(1_011).await).await;
     assert!(list(&cli).await.is_empty());
+}
+
+#[tokio::test]
+async fn filters_and_all_select_messages_on_every_page() {
+    let [first, second] = in_process::start_two(|builder| builder).await;
+    let (cli, is_open) = (in_process::cli(&first), Arc::<AtomicBool>::default());
+    let config = DurableConfig {
+        max_attempts: 1,
+        ..DurableConfig::default()
+    };
+    let shared = Arc::clone(&is_open);
+    let accounts = second.durable_with(config, move |_| Account {
+        is_open: Arc::clone(&shared),
+    });
+    let accounts = accounts.await.unwrap();
+    // A page has 1,000 messages.
+    for group in 0..21 {
+        let payers = (0..50).map(|it| accounts.get(&format!("{group}-{it}")));
+        let payments = payers.map(|it| it.pay(1).timeout(DEADLINE));
+        try_join_all(payments).await.unwrap();
+    }
+    let runtime = second.entity_runtime().await.unwrap();
+    let are_parked = async |count| runtime.parked(2_000).await.unwrap().len() == count;
+    eventually("all are parked", async || are_parked(1_050).await).await;
+
+    for (filter, count) in [
+        ("--from accounts/7-", 50),
+        ("--from accounts/7- --to accounts/shop --error closed", 50),
+        ("--from accounts/7- --error open", 0),
+        ("--to carts/", 0),
+        ("--timer digest", 0),
+    ] {
+        let listed = cli.json(&format!("parked list {filter}")).await;
+        assert_eq!(listed["items"].as_array().unwrap().len(), count, "{filter}");
+    }
+    let discarded = cli.ok("parked discard --from accounts/7-").await;
+    assert_contains(&discarded, &["discarded 50 of 50 messages"]);
+    assert_eq!(cli.json("parked discard --timer digest").await["count"], 0);
+
+    // The shop is still closed, so the messages are parked again while the command runs.
+    assert_eq!(cli.json("parked retry --all").await["count"], 1_000);
+    eventually("they are parked again", async || are_parked(1_000).await).await;
+    is_open.store(true, Ordering::Relaxed);
+    assert_eq!(
+        cli.json("parked retry --error closed").await["count"],
+        1_000
+    );
+    let shop = accounts.get("shop");
+    eventually("they arrive", async || shop.balance().await == Ok(1_000)).await;
+
+    for selection in [
+        "",
+        " --all --timer a",
+        " --all 42",
+        " 42 --to a",
+        " --from=",
+    ] {
+        let mut command = cli.command(&format!("parked discard{selection}"));
+        let status = command.output().await.expect("run greenroom").status;
+        assert_eq!(status.code(), Some(2), "{selection:?} is a usage error");
+    }
 }

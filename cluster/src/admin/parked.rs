@@ -14,6 +14,8 @@ use crate::error::ClusterError;
 #[derive(Deserialize)]
 pub(super) struct ListOptions {
     limit: Option<usize>,
+    /// The last ID of the previous page.
+    after: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -45,13 +47,13 @@ pub(super) async fn list(
     let limit = options.limit.unwrap_or(MAX_LISTED).min(MAX_LISTED);
     let runtime = runtime(&cluster).await?;
     // The extra one shows whether the listing is complete.
-    let items = runtime.parked(limit + 1).await;
-    let (mut items, mut warnings) = (items.map_err(ApiError::unavailable)?, Vec::new());
+    let items = runtime.parked_after(options.after.as_deref(), limit + 1);
+    let (mut items, mut warnings) = (items.await.map_err(api_error)?, Vec::new());
     if items.len() > limit {
         items.truncate(limit);
         warnings.push(format!(
-            "listing only {limit} of the parked messages; to see others, retry or discard these, \
-             or use a limit of up to {MAX_LISTED}"
+            "listing only {limit} of the parked messages; to see the next ones, pass the last ID \
+             as `after`"
         ));
     }
     Ok(Json(Listing { items, warnings }))
@@ -71,7 +73,13 @@ pub(super) async fn control(
         Ok(false) => Err(ApiError::not_found(
             "the message is not parked; it may already have been retried or discarded",
         )),
-        Err(CommandError::Invalid(error)) => Err(ApiError::not_found(error)),
-        Err(error) => Err(ApiError::unavailable(error)),
+        Err(error) => Err(api_error(error)),
+    }
+}
+
+fn api_error(error: CommandError) -> ApiError {
+    match error {
+        CommandError::Invalid(error) => ApiError::not_found(error),
+        error => ApiError::unavailable(error),
     }
 }

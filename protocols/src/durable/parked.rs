@@ -47,24 +47,56 @@ impl EntityRuntime {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn parked(&self, limit: usize) -> Result<Vec<ParkedMessage>, CommandError> {
-        let mut parked = Vec::new();
+        self.parked_after(None, limit).await
+    }
+
+    /// Like [`parked`](Self::parked), but continues after the message with the ID `after`, which
+    /// need not be parked any more. The order is fixed, so no message is on two pages.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `after` is not the ID of a [`ParkedMessage`], or the store or the shard coordinator
+    /// is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it has no side effects.
+    pub async fn parked_after(
+        &self,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<ParkedMessage>, CommandError> {
+        let (after, mut parked) = (after.map(parse_id).transpose()?, Vec::new());
+        let shard_count = self.0.sharding.shard_count();
         for entity_type in self.entity_types().await? {
-            let scan = |shard| Scan {
-                shard,
-                keys: ShardKey::parked(),
-                limit,
-                sequence: None,
-            };
-            let mut scans: Vec<_> = (0..self.0.sharding.shard_count()).map(scan).collect();
-            while !scans.is_empty() && parked.len() < limit {
-                let next: Vec<_> = scans.drain(..scans.len().min(MAX_SCANS)).collect();
-                let pages = self.read(&entity_type, &next).await?;
-                for (mut scan, page) in next.into_iter().zip(pages) {
+            let (mut shard, mut keys) = (0, ShardKey::parked());
+            match after {
+                Some((_, last_type, _)) if *entity_type < *last_type => continue,
+                Some((position, last_type, key)) if entity_type == last_type => {
+                    shard = self.0.sharding.shard_of(key);
+                    keys.start = successor(&ShardKey::Parked(position).encode());
+                }
+                _ => {}
+            }
+            while shard < shard_count && parked.len() < limit {
+                let scan = |shard| Scan {
+                    shard,
+                    keys: ShardKey::parked(),
+                    limit: limit - parked.len(),
+                    sequence: None,
+                };
+                let mut scans: Vec<_> = (shard..shard_count).take(MAX_SCANS).map(scan).collect();
+                scans[0].keys = keys.clone();
+                for page in self.read(&entity_type, &scans).await? {
                     for (key, value) in &page.records {
                         parked.push(describe(&entity_type, key, value)?);
-                        scan.keys.start = successor(key);
+                        keys.start = successor(key);
                     }
-                    scans.extend(page.has_more.then_some(scan));
+                    // The rest of this shard comes before the later ones.
+                    if page.has_more {
+                        break;
+                    }
+                    (shard, keys) = (shard + 1, ShardKey::parked());
                 }
             }
         }
@@ -116,19 +148,7 @@ impl EntityRuntime {
     }
 
     async fn resolve(&self, id: &str, action: Resolution) -> Result<bool, CommandError> {
-        let parse = || {
-            let (numbers, sender) = id.split_once('@')?;
-            let numbers: Option<Vec<u64>> = numbers.split('-').map(|it| it.parse().ok()).collect();
-            Some((
-                <[u64; 3]>::try_from(numbers?).ok()?,
-                sender.split_once('/')?,
-            ))
-        };
-        let (position, (entity_type, key)) = parse().ok_or_else(|| {
-            let text =
-                format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
-            CommandError::Invalid(greenroom::codec::CodecError::new(text))
-        })?;
+        let (position, entity_type, key) = parse_id(id)?;
         if !self.entity_types().await?.contains(entity_type) {
             return Ok(false);
         }
@@ -136,10 +156,27 @@ impl EntityRuntime {
             runtime: Some(self.clone()),
             key: Ok(key.to_owned()),
         };
-        let request =
-            |_: &_, _, reply| Request::Resolve(Box::new((position.into(), action)), reply);
+        let request = |_: &_, _, reply| Request::Resolve(Box::new((position, action)), reply);
         target.call(entity_type, DEFAULT_TIMEOUT, request).await
     }
+}
+
+/// Returns the position of the parked message `id`, and the type and the key of its sender.
+fn parse_id(id: &str) -> Result<(Position, &str, &str), CommandError> {
+    let parse = || {
+        let (numbers, sender) = id.split_once('@')?;
+        let numbers: Option<Vec<u64>> = numbers.split('-').map(|it| it.parse().ok()).collect();
+        let (entity_type, key) = sender.split_once('/')?;
+        Some((
+            <[u64; 3]>::try_from(numbers?).ok()?.into(),
+            entity_type,
+            key,
+        ))
+    };
+    parse().ok_or_else(|| {
+        let text = format!("{id:?} is not the ID of a parked message, such as 0-7-42@carts/ann");
+        CommandError::Invalid(greenroom::codec::CodecError::new(text))
+    })
 }
 
 fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage, Refusal> {
