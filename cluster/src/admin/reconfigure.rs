@@ -102,7 +102,7 @@ async fn converge(
     if !cluster.backend().has_logs() {
         return Err(ApiError::refused(NOT_EMBEDDED));
     }
-    let mut retry = Retry::fixed(RETRY_DELAY).limit(RETRY_PERIOD);
+    let mut retry = Retry::fixed(RETRY_DELAY, cluster.system()).limit(RETRY_PERIOD);
     let mut changed = BTreeSet::new();
     loop {
         let survey = Survey::take(cluster).await;

@@ -119,8 +119,10 @@ impl Server {
             .layer(DefaultBodyLimit::max(MAX_REQUEST_SIZE))
             .layer(from_fn_with_state(Arc::clone(&self.access), guard));
         let mut connections = Connections::default();
-        let (mut retry, mut warnings) =
-            (Retry::fixed(ACCEPT_RETRY_DELAY), WarningLimiter::default());
+        let (mut retry, mut warnings) = (
+            Retry::polling(ACCEPT_RETRY_DELAY),
+            WarningLimiter::default(),
+        );
         loop {
             let (stream, client) = match self.listener.accept().await {
                 Ok(connection) => connection,

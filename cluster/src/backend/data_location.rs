@@ -203,7 +203,7 @@ impl Backend {
                 Either::Left((services, _)) => services?.events,
                 Either::Right((events, _)) => events.clone(),
             };
-            let mut retry = Retry::fixed(RETRY_DELAY);
+            let mut retry = Retry::fixed(RETRY_DELAY, &local.system);
             let mut warnings = WarningLimiter::new(WARNING_DELAY).delayed();
             loop {
                 match providers

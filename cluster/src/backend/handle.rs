@@ -160,9 +160,9 @@ impl Backend {
             .journals
             .journal(format!("greenroom/sagas/{name}/0"));
         let refusal = ClusterError::config(database.key, super::storage::OLD_SAGAS);
+        let retry = greenroom_protocols::host::Retry::fixed(PATIENCE, &self.providers.local.system);
         let mut check = Box::pin(async move {
             let read = || journal.read(super::storage::OWNER_KEYSPACE, 1..=1);
-            let retry = greenroom_protocols::host::Retry::fixed(PATIENCE);
             match retry.run(read, |_| true).await {
                 Ok(owner) if !owner.is_empty() => Err(refusal),
                 _ => Ok(()),

@@ -175,7 +175,7 @@ impl Providers {
 /// Fails a node that joins with another number of shards. It would never get a lease.
 async fn check_shard_count(local: LocalNode, shards: ShardLog, own: u32) {
     let count = |map: &ShardMap<MemberId>| Some(map.owners(map.entity_types().next()?).len());
-    let retry = Retry::fixed(Duration::from_secs(1));
+    let retry = Retry::fixed(Duration::from_secs(1), &local.system);
     if let Ok(Some(count)) = retry.run(|| shards.read(count), |_| true).await
         && count != own as usize
     {

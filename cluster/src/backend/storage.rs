@@ -141,7 +141,7 @@ impl Storage for NoStorage {
 }
 
 async fn open_storage(path: &Path, is_replicated: bool) -> Result<FileStorage, ClusterError> {
-    let mut retry = Retry::fixed(FILE_LOCK_TIMEOUT / 20).limit(FILE_LOCK_TIMEOUT);
+    let mut retry = Retry::polling(FILE_LOCK_TIMEOUT / 20).limit(FILE_LOCK_TIMEOUT);
     let (directory, mut warnings) = (path.display(), WarningLimiter::default());
     let reason = loop {
         let owned = path.to_owned();

@@ -74,6 +74,7 @@ type ReadVoters = Box<dyn Fn(bool) -> BoxFuture<'static, Option<Voters>> + Send 
 
 /// The source of the voters and their addresses if `cluster.expected_voters` is set.
 pub(crate) struct VoterTracker {
+    system: System,
     node: Node,
     name: NodeName,
     membership: Membership,
@@ -168,6 +169,7 @@ impl VoterTracker {
         let seeds = addresses.values().cloned().collect();
         membership.set_seeds(seeds).await?;
         let tracker = Arc::new(Self {
+            system: local.system.clone(),
             node: local.node.clone(),
             name: local.topology.name.clone(),
             membership: membership.clone(),
@@ -265,7 +267,7 @@ impl VoterTracker {
     }
 
     async fn wait_for_quorum(&self, log: &str) -> Voters {
-        let mut retry = Retry::fixed(POLL_INTERVAL / 10);
+        let mut retry = Retry::fixed(POLL_INTERVAL / 10, &self.system);
         let mut warnings = WarningLimiter::default().delayed();
         loop {
             if let Some(voters) = self.read_voters(true).await {
@@ -376,7 +378,7 @@ impl VoterTracker {
     /// gossip members, and needs several checks before it stops a node.
     async fn find_second_recovery(&self, myself: &ActorRef<Request>) -> Option<ClusterError> {
         // Back off, because the search never ends in a cluster that keeps a single voter.
-        let mut retry = Retry::new(POLL_INTERVAL..=MAX_RECOVERY_CHECK_INTERVAL);
+        let mut retry = Retry::new(POLL_INTERVAL..=MAX_RECOVERY_CHECK_INTERVAL, &self.system);
         loop {
             let local = (self.name.clone(), (myself.clone(), Status::Joined(None)));
             let survey = Survey::run(&self.node, local, self.contacts().await).await;
@@ -399,7 +401,7 @@ impl VoterTracker {
 
     async fn find_cluster(&self, myself: &ActorRef<Request>) -> (Stage, Voters) {
         let (started_at, mut warnings) = (Instant::now(), WarningLimiter::default());
-        let mut retry = Retry::fixed(POLL_INTERVAL);
+        let mut retry = Retry::polling(POLL_INTERVAL);
         let mut group = (BTreeSet::new(), Instant::now());
         loop {
             let local = (self.name.clone(), (myself.clone(), self.status().await));

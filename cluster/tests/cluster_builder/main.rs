@@ -34,6 +34,7 @@ mod pbft;
 mod projections;
 mod rate_limiter;
 mod replicator;
+mod retries;
 mod routing;
 mod saga_waits;
 mod sagas;

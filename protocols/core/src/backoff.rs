@@ -1,4 +1,4 @@
-//! Exponential backoff without jitter.
+//! Exponential backoff, and jitter for it.
 
 use std::time::Duration;
 
@@ -24,4 +24,10 @@ const SATURATING_EXPONENT: u32 = 94;
 #[must_use]
 pub fn exponential_backoff(initial: Duration, exponent: u32) -> Duration {
     (0..exponent.min(SATURATING_EXPONENT)).fold(initial, |delay, _| delay.saturating_mul(2))
+}
+
+/// Returns a duration between half of `mean` and one and a half times it, as chosen by `random`.
+pub(crate) fn jittered(mean: Duration, random: u64) -> Duration {
+    let spread = (mean.as_nanos() * u128::from(random as u32)) >> u32::BITS;
+    (mean / 2).saturating_add(Duration::from_nanos_u128(spread))
 }

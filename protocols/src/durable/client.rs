@@ -273,7 +273,8 @@ impl Target {
             || CommandError::Unavailable("a unit test has no other entities".to_owned());
         let runtime = self.runtime.as_ref().ok_or_else(no_runtime)?;
         let timeout = Deadline::current().map_or(timeout, |it| it.remaining().min(timeout));
-        let (started_at, mut retry) = (Instant::now(), Retry::new(RESEND_DELAYS));
+        let started_at = Instant::now();
+        let mut retry = Retry::new(RESEND_DELAYS, &runtime.0.system);
         let (mut remaining, mut was_unknown, mut cause) = (timeout, false, None);
         while !remaining.is_zero() {
             let attempt = runtime.ask(entity_type, key, remaining, |it| {

@@ -57,7 +57,8 @@ pub struct DurableConfig {
     /// Default: 15, which take about 5 min.
     pub max_attempts: u32,
     /// The first and the longest delay after a failure of a message. Each delay doubles the
-    /// previous one. Default: 100 ms to 1 min.
+    /// previous one, and then varies at random by up to half in either direction, so that messages
+    /// that failed together are not retried together. Default: 100 ms to 1 min.
     pub retry_delays: RangeInclusive<Duration>,
 }
 

@@ -14,13 +14,17 @@
 //! recipients in each partition have a [`Backlog`] of their own.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
+
+use greenroom_machine::SeededRng;
 
 use super::config::DurableConfig;
 use super::partitions::Partitions;
 use super::records::{Address, Body, Destination, Position};
 use super::wire::{Receipt, Refusal};
+use crate::host::delay_after;
 
 /// The size of the bodies that are kept in memory. Others are read again when they are sent.
 const CACHE_SIZE: usize = 32 << 20;
@@ -28,10 +32,12 @@ const CACHE_SIZE: usize = 32 << 20;
 /// The size at which a batch ends, which is well below the limit of a remote message.
 const BATCH_SIZE: usize = 256 << 10;
 
-/// The first and the longest delay before a recipient that was unavailable is tried again.
-const UNAVAILABLE_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(2)];
+/// The first and the longest mean delay before a recipient that was unavailable is tried again.
+/// With the jitter, a recovery is noticed within 2 s.
+const UNAVAILABLE_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_millis(1_300);
 
-/// The delay of a channel whose recipient is at its own backlog limit.
+/// The mean delay of a channel whose recipient is at its own backlog limit.
 const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
 
 /// The number of such delays in a row that count as one failure. Entities that wait for room in
@@ -154,7 +160,6 @@ pub(super) enum Effect {
     },
 }
 
-#[derive(Default)]
 pub(super) struct Dispatcher {
     config: DurableConfig,
     partitions: Partitions,
@@ -167,15 +172,23 @@ pub(super) struct Dispatcher {
     virtual_time: u64,
     counter: u64,
     cached_size: usize,
+    jitter: SeededRng,
 }
 
 impl Dispatcher {
-    pub(super) fn new(config: DurableConfig, partitions: &Partitions) -> Self {
+    pub(super) fn new(config: DurableConfig, partitions: &Partitions, seed: u64) -> Self {
         Self {
             config,
             partitions: partitions.clone(),
+            channels: HashMap::new(),
             backlogs: partitions.defaults(),
-            ..Self::default()
+            links: HashMap::new(),
+            lanes: BTreeMap::new(),
+            delayed: BTreeMap::new(),
+            virtual_time: 0,
+            counter: 0,
+            cached_size: 0,
+            jitter: SeededRng::new(seed),
         }
     }
 
@@ -428,7 +441,7 @@ impl Dispatcher {
             .for_each(|(turn, _)| link.waiting.push_front(turn));
         if is_unavailable {
             link.outages = link.outages.saturating_add(1);
-            let delay = backoff(UNAVAILABLE_DELAYS, link.outages);
+            let delay = delay_after(link.outages, UNAVAILABLE_DELAYS, self.jitter.next_u64());
             self.delay(now.saturating_add(delay), Ready::Link(batch.link));
         } else if link.waiting.is_empty() {
             self.links.remove(&batch.link);
@@ -491,10 +504,10 @@ impl Dispatcher {
                     }
                     return;
                 }
-                let delays = &self.config.retry_delays;
-                backoff([*delays.start(), *delays.end()], channel.failures)
+                let delays = self.config.retry_delays.clone();
+                delay_after(channel.failures, delays, self.jitter.next_u64())
             }
-            (Some(_), _) => OVERLOAD_DELAY,
+            (Some(_), _) => delay_after(1, OVERLOAD_DELAY..=OVERLOAD_DELAY, self.jitter.next_u64()),
             (None, _) => return self.make_ready(Ready::Channel(turn)),
         };
         self.delay(now.saturating_add(delay), Ready::Channel(turn));
@@ -534,11 +547,4 @@ impl Dispatcher {
 
 fn cached_size(pending: &Pending) -> usize {
     pending.body.as_ref().map_or(0, |_| pending.size)
-}
-
-/// Returns the delay after a number of `failures`, which is at least 1.
-pub(super) fn backoff([first, longest]: [Duration; 2], failures: u32) -> Duration {
-    first
-        .saturating_mul(1 << (failures - 1).min(31))
-        .min(longest)
 }

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::config::DurableConfig;
 use super::dispatcher::Dispatcher;
+use super::handler_log::HandlerName;
 use super::instance::Factory;
 use super::partitions::Partitions;
 use super::projection::Running;
@@ -153,7 +154,7 @@ impl Host {
             state: Mutex::new(State {
                 shards: BTreeMap::new(),
                 partitions: partitions.defaults(),
-                dispatcher: Dispatcher::new(config.clone(), partitions),
+                dispatcher: Dispatcher::new(config.clone(), partitions, runtime.0.system.random()),
                 sessions: BTreeMap::new(),
                 projections: BTreeMap::new(),
                 counters: Counters::default(),

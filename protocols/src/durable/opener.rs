@@ -27,7 +27,7 @@ const QUIET_ATTEMPTS: u32 = 8;
 
 impl Host {
     pub(super) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
-        let mut retry = Retry::new(RETRY_DELAYS);
+        let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
         loop {
             let moved = pin!(self.runtime.0.sharding.routes_changed());
             let claims = self.follow_routes(partition);

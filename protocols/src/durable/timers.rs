@@ -24,7 +24,7 @@ const MIN_PAGE_LEN: usize = 64;
 
 impl Host {
     pub(super) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
-        let mut retry = Retry::new(RETRY_DELAYS);
+        let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
         loop {
             let now = self.wall_time();
             let (due, limit, wake_at) = self.state.lock().take_due(partition, now);

@@ -27,7 +27,8 @@ const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 
 impl Host {
     pub(super) async fn run_writer(self: Arc<Self>, partition: usize) -> Infallible {
-        let (store, mut retry) = (&self.runtime.0.store, Retry::new(RETRY_DELAYS));
+        let store = &self.runtime.0.store;
+        let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
         loop {
             let max_size = store.max_write_size();
             let writes = self.state.lock().seal_writes(partition, max_size);

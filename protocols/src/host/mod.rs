@@ -20,5 +20,6 @@ pub use greenroom_protocols_core::HealthTracker;
 )]
 pub(crate) use peer_group::{MemberChange, PeerGroup, member_names};
 pub use retry::Retry;
+pub(crate) use retry::delay_after;
 
 pub use crate::descriptors::are_descriptors_exhausted;

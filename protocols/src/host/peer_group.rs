@@ -172,7 +172,8 @@ impl<M: RemoteMessage> PeerGroup<M> {
             Ok(actor) => self.insert(&to, &actor),
             Err(error) => {
                 tracing::debug!(actor = self.0.name, peer = %to, %error, "peer lookup failed");
-                super::Retry::fixed(RETRY_DELAY).wait().await;
+                let system = &self.0.membership.system;
+                super::Retry::fixed(RETRY_DELAY, system).wait().await;
                 let mut peers = self.0.peers.lock();
                 if let Some(Peer::Resolving(_)) = peers.get(&to) {
                     let pending = peers.remove(&to);

@@ -1,5 +1,6 @@
 //! Pooled connections that keep no session state, so they also work behind a transaction pooler.
 
+use std::hash::{BuildHasher, RandomState};
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
@@ -349,7 +350,13 @@ where
         }
         error.is_transient()
     };
-    let retry = Retry::new(Duration::from_millis(25)..=Duration::from_secs(1)).limit(timeout);
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a pool belongs to no system, and a real database is never simulated"
+    )]
+    let seed = RandomState::new().hash_one(());
+    let delays = Duration::from_millis(25)..=Duration::from_secs(1);
+    let retry = Retry::seeded(delays, seed).limit(timeout);
     let value = retry.run(attempt, is_transient).await?;
     if warnings.reset() {
         tracing::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");

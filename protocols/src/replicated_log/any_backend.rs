@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,6 +42,9 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
 
     fn lease(&self) -> &Arc<LeaderLease>;
 
+    /// Returns a new seed for the jitter of a retry loop.
+    fn jitter_seed(&self) -> u64;
+
     /// Announces that the health in the lease may have changed.
     fn health_changed(&self) {}
 
@@ -60,10 +64,18 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
     ) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
 
-/// A backend that the application has implemented.
-pub(super) struct CustomBackend<A: StateMachine>(pub(super) Box<dyn ConsensusBackend<A>>);
+/// A backend that the application has implemented, and the last seed for its jitter. It belongs to
+/// no system, so the seeds are consecutive.
+pub(super) struct CustomBackend<A: StateMachine>(
+    pub(super) Box<dyn ConsensusBackend<A>>,
+    pub(super) AtomicU64,
+);
 
 impl<A: StateMachine> AnyBackend for CustomBackend<A> {
+    fn jitter_seed(&self) -> u64 {
+        self.1.fetch_add(1, Ordering::Relaxed)
+    }
+
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
         let response = self.0.propose(command);
         Box::pin(async move { Ok(Box::new(response.await?) as AnyValue) })

@@ -486,6 +486,7 @@ impl ReplicaOptions {
         let driver = driver.restart(RestartType::Temporary).await?;
         system.watch_critical(&driver);
         Ok(RaftHandle {
+            system: system.clone(),
             driver,
             group,
             owner,

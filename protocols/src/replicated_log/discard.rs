@@ -35,7 +35,7 @@ impl RaftHandle {
         self.driver.stop();
         self.driver.terminated().await;
         // A snapshot that is being written could otherwise add records after the deletion.
-        let retry = Retry::fixed(RELEASE_INTERVAL).limit(RELEASE_TIMEOUT);
+        let retry = Retry::polling(RELEASE_INTERVAL).limit(RELEASE_TIMEOUT);
         let is_in_use = |error: &JournalError| match error {
             JournalError::Claimed { owner, .. } => *owner == self.owner,
             _ => false,

@@ -69,12 +69,17 @@ impl<A: StateMachine> ReplicatedLog<A> {
 
     /// Creates a log that runs on a custom consensus `backend`.
     pub fn from_backend(backend: impl ConsensusBackend<A>) -> Self {
-        Self::new(Arc::new(CustomBackend::<A>(Box::new(backend))))
+        Self::new(Arc::new(CustomBackend::<A>(Box::new(backend), 0.into())))
     }
 
     /// Creates a log on `backend`, whose state machine must be an `A`.
     pub(super) fn new(backend: Arc<dyn AnyBackend>) -> Self {
         Self(backend, Arc::default(), PhantomData)
+    }
+
+    /// Returns a new seed for the jitter of a retry loop.
+    pub(crate) fn jitter_seed(&self) -> u64 {
+        self.0.jitter_seed()
     }
 
     /// Returns the operations specific to the built-in Raft, or `None` if the log uses another
@@ -262,7 +267,7 @@ fn erase_query<A: StateMachine, R: Send + 'static>(
 
 /// Unlike the futures below, this one is not boxed, which saves an allocation per command.
 async fn propose_encoded(log: &dyn AnyBackend, command: &Bytes) -> Result<AnyValue, ProposeError> {
-    retry_until_leader(|| log.propose(command.clone())).await
+    retry_until_leader(log, || log.propose(command.clone())).await
 }
 
 fn propose_with_retry(
@@ -299,7 +304,7 @@ fn propose_in_background(log: Arc<dyn AnyBackend>, command: Bytes, limit: Durati
     };
     let propose = async move {
         let attempt = || propose_encoded(&*log, &command);
-        let retry = Retry::new(BACKGROUND_RETRY_DELAYS);
+        let retry = Retry::seeded(BACKGROUND_RETRY_DELAYS, log.jitter_seed());
         let _ = retry.run(attempt, ProposeError::is_transient).await;
     };
     runtime.spawn(async move { timeout(limit, propose).await });
@@ -310,7 +315,7 @@ pub(super) fn read_with_retry(
     log: &dyn AnyBackend,
     query: Box<dyn Fn() -> AnyQuery + Send>,
 ) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
-    Box::pin(retry_until_leader(move || {
+    Box::pin(retry_until_leader(log, move || {
         let (query, rx) = with_result(query());
         async move {
             match log.read(query).await {
@@ -350,6 +355,7 @@ fn with_result(query: AnyQuery) -> (AnyRead, oneshot::Receiver<AnyValue>) {
 
 /// Retries `attempt` while it returns `NoLeader`, for up to [`LEADER_WAIT_TIMEOUT`].
 async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
+    log: &dyn AnyBackend,
     mut attempt: impl FnMut() -> F,
 ) -> Result<R, ProposeError> {
     // The time starts at the first failure, and the last attempt follows the timeout.
@@ -359,7 +365,8 @@ async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
         if !matches!(result, Err(ProposeError::NoLeader)) {
             return result;
         }
-        let retry = retry.get_or_insert_with(|| Retry::fixed(RETRY_DELAY).limit(limit));
+        let start = || Retry::seeded(RETRY_DELAY..=RETRY_DELAY, log.jitter_seed()).limit(limit);
+        let retry = retry.get_or_insert_with(start);
         if retry.is_expired() {
             return result;
         }

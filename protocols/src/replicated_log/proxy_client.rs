@@ -9,6 +9,7 @@
 //! the client therefore asks the other voters for the leader. Sending them the request instead
 //! would add load just when the leader has too much.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,6 +46,8 @@ pub(super) struct Client {
     /// The name of the servers. It includes the cluster, so that those of another are not found.
     pub(super) published_name: String,
     pub(super) failovers: AtomicU64,
+    /// The seed for the jitter of the next call.
+    jitter_seed: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -67,11 +70,15 @@ struct Voter {
 
 impl Client {
     pub(super) fn new(node: &Node, log: &str, cluster: GroupId) -> Self {
+        // A node does not expose its system, but its identity differs from that of all others.
+        let mut hasher = DefaultHasher::new();
+        (node.name(), node.generation(), log).hash(&mut hasher);
         Self {
             node: node.clone(),
             log: log.to_owned(),
             published_name: format!("greenroom/log-proxy/{:x}/{log}", cluster.0),
             failovers: AtomicU64::new(0),
+            jitter_seed: AtomicU64::new(hasher.finish()),
             state: Mutex::default(),
         }
     }
@@ -91,7 +98,8 @@ impl Client {
 
     /// Sends `call` to one voter after the other, until one serves it or the time is up.
     pub(super) async fn call(&self, call: Call) -> Result<Bytes, ProposeError> {
-        let mut retry = Retry::new(RETRY_DELAYS).limit(LEADER_WAIT_TIMEOUT);
+        let seed = self.jitter_seed.fetch_add(1, Ordering::Relaxed);
+        let mut retry = Retry::seeded(RETRY_DELAYS, seed).limit(LEADER_WAIT_TIMEOUT);
         let error = match call {
             Call::Propose(_) => ProposeError::Unknown,
             _ => ProposeError::NoLeader,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, Either, select};
 use futures::{FutureExt, TryFutureExt};
 use greenroom::codec::CodecError;
-use greenroom::{ActorRef, AskError, Outcome, Reply, Topic};
+use greenroom::{ActorRef, AskError, Outcome, Reply, System, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::Health;
 use greenroom_protocols_core::raft::{Configuration, Event, GroupId, Input, MemberKind, ReplicaId};
@@ -33,6 +33,7 @@ use crate::host::DriverMsg;
 /// A handle to a replica of the built-in Raft, for its status, events and leadership transfer.
 /// Returned by [`ReplicatedLog::raft_handle`](super::ReplicatedLog::raft_handle).
 pub struct RaftHandle {
+    pub(super) system: System,
     pub(super) driver: ActorRef<DriverMsg<ReplicaHost>>,
     pub(super) group: GroupId,
     /// The owner for which the journal is claimed.
@@ -176,6 +177,10 @@ fn map_ask_error(error: &AskError) -> ProposeError {
 }
 
 impl AnyBackend for RaftHandle {
+    fn jitter_seed(&self) -> u64 {
+        self.system.random()
+    }
+
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
         if let Err(error) = check_size(&command) {
             return ready(Err(error)).boxed();

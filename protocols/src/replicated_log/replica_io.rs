@@ -242,7 +242,7 @@ impl ReplicaHost {
 
     /// Spawns a task for each scheduled peer lookup.
     fn spawn_resolves(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
-        while let Some((name, resolve)) = self.peers.next_resolve() {
+        while let Some((name, resolve)) = self.peers.next_resolve(&ctx.system()) {
             ctx.pipe_to_self(resolve, |resolution| {
                 DriverMsg::Host(ReplicaMsg::PeerResolved(
                     name,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use greenroom::remote::{Node, ReconnectingRef, RemoteLookupError, RemoteMessage, ResolveError};
-use greenroom::{ActorRef, Failure, TrySendError};
+use greenroom::{ActorRef, Failure, System, TrySendError};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, GroupId};
 use parking_lot::Mutex;
@@ -245,10 +245,12 @@ impl Peers {
     /// [`on_resolved`](Self::on_resolved).
     pub(super) fn next_resolve(
         &mut self,
+        system: &System,
     ) -> Option<(NodeName, impl Future<Output = Resolution> + use<>)> {
         let name = self.unresolved.pop()?;
         let (resolver, target) = (Arc::clone(&self.resolver), name.clone());
         let (group, ours) = (self.group, self.initial_members.clone());
+        let mut retry = Retry::fixed(RESOLVE_RETRY_DELAY, system);
         let resolve = async move {
             let mut resolution = Resolution::Unreachable;
             if let Ok(channels) = resolver(target).await
@@ -265,7 +267,7 @@ impl Peers {
                 }
                 resolution = Resolution::GroupMismatch;
             }
-            Retry::fixed(RESOLVE_RETRY_DELAY).wait().await;
+            retry.wait().await;
             resolution
         };
         Some((name, resolve))

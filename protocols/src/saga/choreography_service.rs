@@ -569,7 +569,8 @@ impl ChoreographyService {
             (_, Err(error)) => {
                 tracing::debug!(saga = id, step, %error, "saga step attempt failed; retrying");
                 entry.attempts += 1;
-                let backoff = self.definition.plan.config(step).backoff(entry.attempts);
+                let (config, random) = (self.definition.plan.config(step), ctx.system().random());
+                let backoff = config.retry_delay(entry.attempts, error.requested_delay(), random);
                 self.retries.set(
                     (id, step),
                     self.started_at.elapsed().saturating_add(backoff),

@@ -499,7 +499,8 @@ impl Shared {
     /// Sends an `action` that is answered only when the saga has come far enough.
     async fn wait(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
         check_id(id)?;
-        let (mut timeouts, mut retry) = (Retry::new(WAIT_TIMEOUTS), Retry::fixed(RETRY_DELAY));
+        let mut timeouts = Retry::new(WAIT_TIMEOUTS, self.client.system());
+        let mut retry = Retry::fixed(RETRY_DELAY, self.client.system());
         loop {
             let (partition, timeout) = (partition_of(id), timeouts.next_delay());
             match self
@@ -559,7 +560,7 @@ impl Shared {
                 answer => answer,
             })
         };
-        let retry = Retry::fixed(RETRY_DELAY).limit(*self.timeout.lock());
+        let retry = Retry::fixed(RETRY_DELAY, self.client.system()).limit(*self.timeout.lock());
         retry.run(attempt, is_transient).await
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::{CodecError, Stored};
@@ -50,6 +51,16 @@ pub enum StepError {
     /// The outcome is unknown, or the failure is transient. The step is retried.
     #[error("saga step outcome unknown: {0}")]
     Unknown(String),
+    /// Like [`Unknown`](Self::Unknown), but the receiver has asked for a pause, as with HTTP's
+    /// `Retry-After`. The attempt counts toward the limit of the step or the compensation.
+    #[error("saga step outcome unknown: {error}; retry after {delay:?}")]
+    RetryAfter {
+        /// The shortest time until the next attempt, up to a year. Jitter extends it by up to half,
+        /// and the usual backoff is added.
+        delay: Duration,
+        /// Why the attempt failed.
+        error: String,
+    },
 }
 
 impl StepError {
@@ -61,6 +72,20 @@ impl StepError {
     /// Returns an [`Unknown`](Self::Unknown) error, as in `call.await.map_err(StepError::unknown)`.
     pub fn unknown(error: impl fmt::Display) -> Self {
         Self::Unknown(format!("{error:#}"))
+    }
+
+    /// Returns a [`RetryAfter`](Self::RetryAfter) error.
+    pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
+        let error = format!("{error:#}");
+        Self::RetryAfter { delay, error }
+    }
+
+    /// Returns the delay that the receiver has asked for, or zero.
+    pub(crate) const fn requested_delay(&self) -> Duration {
+        match self {
+            Self::RetryAfter { delay, .. } => *delay,
+            Self::Refused(_) | Self::Unknown(_) => Duration::ZERO,
+        }
     }
 }
 

@@ -99,7 +99,8 @@ pub(super) async fn run_coordinator(
     const RETRY_DELAY: Duration = Duration::from_millis(100);
     /// The time without a leader lease after which another node has most likely been elected.
     const LEADERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(1);
-    let (mut retry, mut warnings) = (Retry::fixed(RETRY_DELAY), WarningLimiter::default());
+    let mut retry = Retry::fixed(RETRY_DELAY, &system);
+    let mut warnings = WarningLimiter::default();
     while let Ok(leadership) = log.wait_for_leadership().await {
         let host = CoordinatorHost {
             routing: Arc::clone(&routing),

@@ -272,8 +272,8 @@ impl Transaction<'_> {
         if let Some(error) = self.error {
             return Err(error.into());
         }
-        let mut retry = Retry::new(CONFLICT_BACKOFF)
-            .jitter(system)
+        let mut retry = Retry::new(CONFLICT_BACKOFF, system)
+            .full_jitter()
             .limit(*retry_timeout);
         loop {
             let outcome = self
@@ -354,6 +354,7 @@ impl Recover for CoordinatorFactory {
     async fn recover(
         &self,
         name: &EndpointName,
+        jitter_seed: u64,
     ) -> Result<(EndpointName, Driver<CoordinatorHost>), Failure> {
         let recovered = DecisionStore::open(&self.backend, name, self.new_journal_id).await?;
         let (qualified_name, config) = (
@@ -366,7 +367,8 @@ impl Recover for CoordinatorFactory {
             recovered.epoch,
             recovered.log,
             config,
-        );
+        )
+        .with_jitter(jitter_seed);
         let host = CoordinatorHost {
             directory: EndpointDirectory::new(EndpointName::clone(&recovered.qualified_name)),
             store: recovered.store,

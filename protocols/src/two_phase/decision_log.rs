@@ -310,7 +310,7 @@ async fn propose_with_retry(
     log: &ReplicatedLog<DecisionLog>,
     command: &DecisionLogCommand,
 ) -> Result<Option<CoordinatorState>, ProposeError> {
-    let retry = Retry::fixed(PROPOSE_RETRY_DELAY);
+    let retry = Retry::seeded(PROPOSE_RETRY_DELAY..=PROPOSE_RETRY_DELAY, log.jitter_seed());
     retry
         .run(|| log.propose(command), ProposeError::is_transient)
         .await

@@ -149,7 +149,7 @@ async fn spawn_replacement(
         config: config.clone(),
         new_journal_id: system.random(),
     };
-    let (name, driver) = factory.recover(name).await?;
+    let (name, driver) = factory.recover(name, system.random()).await?;
     let driver = system
         .spawn(&*name, once(driver))
         .restart(RestartType::Temporary);

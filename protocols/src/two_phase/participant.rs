@@ -217,12 +217,13 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
     async fn recover(
         &self,
         name: &EndpointName,
+        jitter_seed: u64,
     ) -> Result<(EndpointName, Driver<ParticipantHost<P>>), Failure> {
         let Self(resource, config) = self;
         let log = resource.recover(name).await?;
         let mut config = config.clone();
         config.max_in_flight = config.max_in_flight.min(MAX_IN_FLIGHT);
-        let machine = Machine::open(Duration::ZERO, log, config);
+        let machine = Machine::open(Duration::ZERO, log, config).with_jitter(jitter_seed);
         let host = ParticipantHost {
             resource: Arc::clone(resource),
             directory: EndpointDirectory::new(Arc::clone(name)),

@@ -26,6 +26,7 @@ pub(super) trait Recover: Send + 'static {
     fn recover(
         &self,
         name: &EndpointName,
+        jitter_seed: u64,
     ) -> impl Future<Output = Result<(EndpointName, Driver<Self::Host>), Failure>> + Send;
 }
 
@@ -56,12 +57,12 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
         factory: O,
     ) -> Result<ActorRef<RecoveryMsg<O::Host>>, SpawnError> {
         let valid_name = validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
-        let factory = Arc::new(factory);
+        let (factory, random) = (Arc::new(factory), system.clone());
         let supervisor = move || Self {
             name: Arc::clone(&valid_name),
             factory: Arc::clone(&factory),
             child: None,
-            retry: Retry::new(RECOVERY_RETRY_DELAYS),
+            retry: Retry::new(RECOVERY_RETRY_DELAYS, &random),
             warnings: WarningLimiter::default(),
         };
         let supervisor = system.spawn(format!("two-phase-{name}"), supervisor);
@@ -71,7 +72,8 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
     }
 
     async fn recover(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let (name, driver) = self.factory.recover(&self.name).await?;
+        let jitter_seed = ctx.system().random();
+        let (name, driver) = self.factory.recover(&self.name, jitter_seed).await?;
         // Discovery identifies an endpoint by its actor name.
         let child = ctx.spawn(&*name, once(driver));
         let child = child.restart(RestartType::Temporary).await?;

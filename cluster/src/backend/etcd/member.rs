@@ -72,7 +72,7 @@ impl Etcd {
         let joined = loop {
             match settings.join(&client).await {
                 Ok(joined) => break joined?,
-                Err(error) => delay_start(error, &mut outage).await?,
+                Err(error) => delay_start(local, error, &mut outage).await?,
             }
         };
         let shared = Arc::new(Shared {
@@ -106,7 +106,7 @@ impl Etcd {
     }
 
     async fn register(&self, session: &mut Session) -> Result<(), ClusterError> {
-        let (mut outage, mut retry) = (None, Retry::fixed(RETRY_DELAY));
+        let (mut outage, mut retry) = (None, Retry::fixed(RETRY_DELAY, &self.local.system));
         loop {
             match session.round().await {
                 Ok(Round::Member(_)) => break,
@@ -117,7 +117,7 @@ impl Etcd {
                     retry.wait().await;
                 }
                 Ok(Round::Refused(error)) => return Err(error),
-                Err(error) => delay_start(error, &mut outage).await?,
+                Err(error) => delay_start(&self.local, error, &mut outage).await?,
             }
         }
         self.report(None);
@@ -151,7 +151,7 @@ impl Etcd {
     }
 
     async fn keep_alive(&self, session: &mut Session) -> Infallible {
-        let (mut seeds, mut retry) = (Vec::new(), Retry::fixed(RETRY_DELAY));
+        let (mut seeds, mut retry) = (Vec::new(), Retry::fixed(RETRY_DELAY, &self.local.system));
         loop {
             let mut delay = session.ttl / ROUNDS_PER_TTL;
             match session.round().await {
@@ -246,7 +246,11 @@ impl Etcd {
 }
 
 /// Waits before the next attempt of a starting node, or returns the error if it must give up.
-async fn delay_start(error: StoreError, outage: &mut Option<Retry>) -> Result<(), ClusterError> {
+async fn delay_start(
+    local: &LocalNode,
+    error: StoreError,
+    outage: &mut Option<Retry>,
+) -> Result<(), ClusterError> {
     let text = error.to_string();
     if matches!(error, StoreError::DataLost(_)) {
         return Err(ClusterError::config("cluster.id", text));
@@ -261,7 +265,7 @@ async fn delay_start(error: StoreError, outage: &mut Option<Retry>) -> Result<()
     }
     let retry = outage.get_or_insert_with(|| {
         tracing::warn!(%error, "waiting for etcd");
-        Retry::fixed(RETRY_DELAY).limit(START_TIMEOUT)
+        Retry::fixed(RETRY_DELAY, &local.system).limit(START_TIMEOUT)
     });
     if retry.is_expired() {
         let remedy = match text.contains("database space exceeded") {

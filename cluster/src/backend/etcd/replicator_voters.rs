@@ -63,7 +63,8 @@ impl ReplicatorVoters {
         replicator: Replicator<K, T>,
     ) {
         let (running, ended) = oneshot::channel::<()>();
-        let stay_voter = Arc::clone(&self).stay_voter(replicator);
+        let retry = Retry::fixed(RETRY_DELAY, &local.system);
+        let stay_voter = Arc::clone(&self).stay_voter(replicator, retry);
         local.tasks.spawn("replicator voter", async move {
             stay_voter.await;
             drop(running);
@@ -84,8 +85,12 @@ impl ReplicatorVoters {
         system.on_shutdown(ShutdownPhase::Close, "replicator", TIMEOUT * 2, leave);
     }
 
-    async fn stay_voter<K: Data + Ord, T: Crdt>(self: Arc<Self>, replicator: Replicator<K, T>) {
-        let (mut retry, mut warnings) = (Retry::fixed(RETRY_DELAY), WarningLimiter::default());
+    async fn stay_voter<K: Data + Ord, T: Crdt>(
+        self: Arc<Self>,
+        replicator: Replicator<K, T>,
+        mut retry: Retry,
+    ) {
+        let mut warnings = WarningLimiter::default();
         loop {
             match self.try_join(&replicator).await {
                 Ok(true) => {

@@ -4,14 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::step_graph::StepGraph;
-use crate::exponential_backoff;
+use crate::backoff::{exponential_backoff, jittered};
+
+/// The longest delay that a receiver can ask for. It keeps the time of a retry within the range of
+/// every clock.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The retry limits and the timeout of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct StepConfig {
-    /// The delay before the first retry. It doubles with each attempt. Default: 100 ms.
+    /// The delay before the first retry. It doubles with each attempt. Each delay varies at random
+    /// by up to half in either direction, so that sagas that failed together do not retry together.
+    /// Default: 100 ms.
     pub initial_backoff: Duration,
-    /// The longest delay before a retry. Default: 100 s.
+    /// The longest delay before a retry, apart from that variation. Default: 100 s.
     pub max_backoff: Duration,
     /// The number of attempts with an unknown outcome after which a compensatable step is abandoned
     /// and the saga compensates. For the pivot (the irreversible step), the saga instead asks the
@@ -39,11 +45,22 @@ impl Default for StepConfig {
 }
 
 impl StepConfig {
-    /// Returns the retry delay after `attempts` attempts.
+    /// Returns the mean retry delay after `attempts` attempts.
     #[must_use]
     pub fn backoff(&self, attempts: u32) -> Duration {
         let exponent = attempts.saturating_sub(1).min(31);
         exponential_backoff(self.initial_backoff, exponent).min(self.max_backoff)
+    }
+
+    /// Returns the retry delay after `attempts` attempts, with jitter from `random`.
+    ///
+    /// It is at least `retry_after`, which the receiver has asked for, up to a year. That is
+    /// extended by up to half, because a short backoff would hardly spread the retries after it.
+    #[must_use]
+    pub fn retry_delay(&self, attempts: u32, retry_after: Duration, random: u64) -> Duration {
+        let retry_after = retry_after.min(MAX_RETRY_AFTER);
+        let extension = jittered(retry_after / 2, random) - retry_after / 4;
+        jittered(self.backoff(attempts), random).saturating_add(retry_after + extension)
     }
 }
 

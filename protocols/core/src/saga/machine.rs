@@ -23,6 +23,17 @@ pub enum Input<R> {
     StepFinished(usize, StepOutcome<R>),
     /// An attempt to compensate the step succeeded (`true`) or failed (`false`).
     CompensationFinished(usize, bool),
+    /// Follows the input for a failed attempt, and replaces the mean backoff before the next one
+    /// with a [random delay](super::StepConfig::retry_delay). Ignored unless the step waits for a
+    /// retry.
+    DelayRetry {
+        /// The step whose attempt has failed.
+        step: usize,
+        /// The delay that the receiver has asked for, or zero.
+        retry_after: Duration,
+        /// A uniformly distributed number.
+        random: u64,
+    },
     /// The write with this sequence number is durable.
     Persisted(u64),
     /// Requests compensation of the saga. Has no effect once the saga has passed its pivot.
@@ -262,6 +273,18 @@ impl<R: Clone> Saga<R> {
             .set(Timer::Retry(step), now.saturating_add(backoff));
     }
 
+    fn delay_retry(&mut self, now: Duration, step: usize, retry_after: Duration, random: u64) {
+        use StepState::{Compensating, Executing, Resolving};
+        if let Some(Executing(attempts) | Resolving(attempts) | Compensating(attempts)) =
+            self.steps.get(step)
+            && self.timers.get(&Timer::Retry(step)).is_some()
+        {
+            let config = self.plan.config(step);
+            let retry_at = now.saturating_add(config.retry_delay(*attempts, retry_after, random));
+            self.timers.set(Timer::Retry(step), retry_at);
+        }
+    }
+
     /// Starts every step or compensation that is ready, and finishes the saga if none remains.
     fn advance(&mut self, now: Duration) {
         if self.outcome.is_some() {
@@ -458,6 +481,11 @@ impl<R: Clone> Machine for Saga<R> {
             Input::CompensationFinished(step, succeeded) => {
                 self.handle_compensation_finished(now, step, succeeded)
             }
+            Input::DelayRetry {
+                step,
+                retry_after,
+                random,
+            } => self.delay_retry(now, step, retry_after, random),
             Input::Persisted(seq) => self.outputs.handle_persisted(seq),
             Input::Cancel => self.abort(now, AbortCause::Cancelled),
             Input::Signal(step, value) => {

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use greenroom_machine::SeededRng;
+
 use super::transaction::Presumption;
-use crate::exponential_backoff;
+use crate::backoff::{exponential_backoff, jittered};
 
 /// Timeouts, limits and protocol options for coordinators and participants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TwoPhaseConfig {
     /// The delay before an unanswered message is resent. It doubles with each attempt, up to 16
-    /// times this value. Default: 100 ms, far longer than a round trip within a data center.
+    /// times this value. From the second delay on, it varies at random by up to half in either
+    /// direction. Default: 100 ms, far longer than a round trip within a data center.
     pub resend_interval: Duration,
     /// The time that the coordinator waits for votes before it aborts the transaction. Default: 5
     /// s, the same as the `ask` timeout.
@@ -45,8 +48,11 @@ impl Default for TwoPhaseConfig {
 }
 
 impl TwoPhaseConfig {
-    /// Returns the resend delay after `attempts` attempts.
-    pub(super) fn backoff(&self, attempts: u32) -> Duration {
-        exponential_backoff(self.resend_interval, attempts.min(4))
+    /// Returns the resend delay after `attempts` attempts. The first one has no jitter, because a
+    /// shorter one would resend messages that are only slow.
+    pub(super) fn backoff(&self, attempts: u32, jitter: Option<&mut SeededRng>) -> Duration {
+        let delay = exponential_backoff(self.resend_interval, attempts.min(4));
+        let jitter = jitter.filter(|_| attempts > 0);
+        jitter.map_or(delay, |rng| jittered(delay, rng.next_u64()))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use greenroom_machine::{Machine, Timers};
+use greenroom_machine::{Machine, SeededRng, Timers};
 
 use super::config::TwoPhaseConfig;
 use super::log::{CoordinatorLog, CoordinatorRecord};
@@ -69,6 +69,7 @@ pub struct Coordinator<N: Ord + Clone, W> {
     awaiting_persist: BTreeMap<u64, TransactionId<N>>,
     last_write_seq: u64,
     timers: Timers<TransactionId<N>>,
+    jitter: Option<SeededRng>,
     outputs: VecDeque<CoordinatorOutput<N, W>>,
 }
 
@@ -123,6 +124,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             awaiting_persist: BTreeMap::new(),
             last_write_seq: 0,
             timers: Timers::new(),
+            jitter: None,
             outputs: VecDeque::new(),
         };
         for (id, (decision, to_notify)) in log.0 {
@@ -139,6 +141,13 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             coordinator.send_pending(now, &id);
         }
         coordinator
+    }
+
+    /// Adds jitter from `seed` to the delays of resends. Default: no jitter.
+    #[must_use]
+    pub fn with_jitter(mut self, seed: u64) -> Self {
+        self.jitter = Some(SeededRng::new(seed));
+        self
     }
 
     fn send(&mut self, to: &N, message: Message<N, W>) {
@@ -232,7 +241,9 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
-        let delay = self.config.backoff(transaction.attempts);
+        let delay = self
+            .config
+            .backoff(transaction.attempts, self.jitter.as_mut());
         transaction.attempts += 1;
         let mut wake_at = now.saturating_add(delay);
         if let Phase::Voting(deadline) = transaction.phase {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use greenroom_machine::{Machine, Timers};
+use greenroom_machine::{Machine, SeededRng, Timers};
 
 use super::config::TwoPhaseConfig;
 use super::log::{ParticipantLog, ParticipantRecord};
@@ -60,6 +60,7 @@ pub struct Participant<N: Ord + Clone, W> {
     log: ParticipantLog<N>,
     branches: BTreeMap<TransactionId<N>, BranchState<N>>,
     timers: Timers<TransactionId<N>>,
+    jitter: Option<SeededRng>,
     outputs: VecDeque<ParticipantOutput<N, W>>,
 }
 
@@ -120,12 +121,20 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             branches: in_doubt.collect(),
             log,
             timers: Timers::new(),
+            jitter: None,
             outputs: VecDeque::new(),
         };
         for id in participant.branches.keys().cloned().collect::<Vec<_>>() {
             participant.schedule_inquiry(now, &id, 0);
         }
         participant
+    }
+
+    /// Adds jitter from `seed` to the delays of inquiries. Default: no jitter.
+    #[must_use]
+    pub fn with_jitter(mut self, seed: u64) -> Self {
+        self.jitter = Some(SeededRng::new(seed));
+        self
     }
 
     /// Returns the in-doubt transactions. They hold their locks until they are decided.
@@ -167,7 +176,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
     }
 
     fn schedule_inquiry(&mut self, now: Duration, id: &TransactionId<N>, attempts: u32) {
-        let delay = self.config.backoff(attempts);
+        let delay = self.config.backoff(attempts, self.jitter.as_mut());
         self.timers.set(id.clone(), now.saturating_add(delay));
     }
 

@@ -185,8 +185,8 @@ impl<E: DurableEntity> Projection<E> {
         self
     }
 
-    /// Sets the first and the longest delay after a failure. Each delay doubles the previous one.
-    /// Default: 100 ms to 10 s.
+    /// Sets the first and the longest delay after a failure. Each delay doubles the previous one,
+    /// and then varies at random by up to half in either direction. Default: 100 ms to 10 s.
     pub const fn retry_delays(mut self, delays: RangeInclusive<Duration>) -> Self {
         self.definition.retry_delays = delays;
         self

@@ -21,11 +21,11 @@ use tokio::time::{sleep, timeout};
 
 use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
-use crate::durable::dispatcher::backoff;
 use crate::durable::feed::{Content, Item, MAX_PAGE_SIZE};
 use crate::durable::host::Host;
 use crate::durable::shard::{Ownership, Shard};
 use crate::durable::wire::Refusal;
+use crate::host::delay_after;
 
 /// The most shards in one transaction.
 #[cfg(feature = "postgres")]
@@ -320,13 +320,9 @@ impl Host {
                 } else {
                     cursor.failures.saturating_add(1)
                 };
-                let delays = [
-                    *definition.retry_delays.start(),
-                    *definition.retry_delays.end(),
-                ];
-                cursor.retry_at = self
-                    .uptime()
-                    .saturating_add(backoff(delays, cursor.failures));
+                let random = self.runtime.0.system.random();
+                let delay = delay_after(cursor.failures, definition.retry_delays.clone(), random);
+                cursor.retry_at = self.uptime().saturating_add(delay);
                 // The entities report an outage of their store or a lost lease.
                 if let Refusal::Failed(text) = error {
                     (cursor.page_len, cursor.stored.error) = (1, Some(text.clone()));

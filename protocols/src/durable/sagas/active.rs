@@ -338,6 +338,8 @@ impl Active {
             return;
         }
         let size = size_of_writes(&attempted.writes);
+        let error = attempted.result.as_ref().err();
+        let retry_after = error.map_or(Duration::ZERO, StepError::requested_delay);
         let outcome = match attempted.result {
             Ok(_) if size > max_size => self.note_error(
                 step,
@@ -353,13 +355,24 @@ impl Active {
                 StepOutcome::Completed(self.limit_result(step, value, max_size - size))
             }
             Err(StepError::Refused(reason)) => self.note_error(step, reason, StepOutcome::Refused),
-            Err(StepError::Unknown(error)) => self.note_error(step, error, StepOutcome::Unknown),
+            Err(StepError::Unknown(error) | StepError::RetryAfter { error, .. }) => {
+                self.note_error(step, error, StepOutcome::Unknown)
+            }
         };
         self.report_failures(step, sagas);
+        let has_succeeded = matches!(outcome, StepOutcome::Completed(_));
         self.handle(match is_compensation {
-            true => Input::CompensationFinished(step, matches!(outcome, StepOutcome::Completed(_))),
+            true => Input::CompensationFinished(step, has_succeeded),
             false => Input::StepFinished(step, outcome),
         });
+        if !has_succeeded {
+            let random = sagas.host.runtime.0.system.random();
+            self.handle(Input::DelayRetry {
+                step,
+                retry_after,
+                random,
+            });
+        }
     }
 
     /// The step has taken effect, so it completes even if its result cannot be stored.

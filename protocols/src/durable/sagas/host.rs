@@ -155,7 +155,7 @@ impl SagaHost {
         mut orders: mpsc::Receiver<Order>,
     ) -> Infallible {
         let shard = self.host.runtime.0.sharding.shard_of(key_of(partition));
-        let mut retry = Retry::new(RETRY_DELAYS);
+        let mut retry = Retry::new(RETRY_DELAYS, &self.host.runtime.0.system);
         loop {
             let leased = self.wait_for_lease(shard);
             let ownership = refuse_during(&mut orders, &not_owned(), leased).await;

@@ -87,7 +87,8 @@ impl Partition {
                     false => Ok(StoredSaga::default()),
                 }
             };
-            let stored = Retry::new(RETRY_DELAYS).run(load, is_transient).await;
+            let retry = Retry::new(RETRY_DELAYS, &host.runtime.0.system);
+            let stored = retry.run(load, is_transient).await;
             Event::Loaded(id, stored)
         }));
     }

@@ -46,6 +46,7 @@ pub trait Election: Debug + Send + Sync + 'static {
 }
 
 struct Backend {
+    system: System,
     name: String,
     requests: mpsc::Sender<Request>,
     local_reads: mpsc::Sender<LocalRead>,
@@ -107,18 +108,19 @@ impl Backend {
             state_type,
         );
         let mut task = tokio::spawn(replica.run(queue, Arc::clone(&halted)));
-        let system = system.clone();
+        let watched = system.clone();
         tokio::spawn(async move {
-            let terminated = pin!(system.terminated());
+            let terminated = pin!(watched.terminated());
             if let Either::Right((Err(error), _)) = select(terminated, &mut task).await
                 && error.is_panic()
             {
-                system.fail(error);
+                watched.fail(error);
             }
             task.abort();
             lease.close();
         });
         Self {
+            system: system.clone(),
             name: name.to_owned(),
             requests,
             local_reads,
@@ -144,6 +146,10 @@ impl Backend {
 }
 
 impl AnyBackend for Backend {
+    fn jitter_seed(&self) -> u64 {
+        self.system.random()
+    }
+
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
         Box::pin(async move {
             if command.len() > MAX_BATCH_SIZE {

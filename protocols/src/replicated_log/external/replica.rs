@@ -142,7 +142,7 @@ impl Replica {
         mut queue: mpsc::Receiver<Request>,
         halted: Arc<OnceLock<ProposeError>>,
     ) {
-        let (mut next, mut retry) = (None, Retry::fixed(RETRY_DELAY));
+        let (mut next, mut retry) = (None, Retry::fixed(RETRY_DELAY, &self.system));
         loop {
             let mut batch = Batch::collect(&mut next, &mut queue);
             match self.serve(&mut batch).await {

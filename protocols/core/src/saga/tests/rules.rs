@@ -139,6 +139,31 @@ fn exhausted_compensation_is_stuck_until_resumed() {
 }
 
 #[test]
+fn retry_has_jitter_and_is_never_earlier_than_the_receiver_asks() {
+    let (ms, year) = (Duration::from_millis, Duration::from_secs(365 * 86_400));
+    for (retry_after, random, expected) in [
+        (ms(0), 0, ms(50)),
+        (ms(0), 3 << 30, ms(125)),
+        (ms(1_000), 0, ms(1_050)),
+        (ms(1_000), 3 << 30, ms(1_500)),
+        (Duration::MAX, 0, year + ms(50)),
+    ] {
+        let (mut saga, step) = (trip(&SagaConfig::default()), 0);
+        let delay = Input::DelayRetry {
+            step,
+            retry_after,
+            random,
+        };
+        drain_outputs(&mut saga);
+        saga.handle(Duration::ZERO, delay.clone());
+        assert_eq!(saga.poll_timeout(), None, "the attempt is still in flight");
+        finish_step(&mut saga, step, StepOutcome::Unknown);
+        saga.handle(Duration::ZERO, delay);
+        assert_eq!(saga.poll_timeout(), Some(expected));
+    }
+}
+
+#[test]
 fn deadline_includes_time_spent_down() {
     let config = SagaConfig {
         deadline: Some(Duration::from_secs(9)),
