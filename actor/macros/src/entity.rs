@@ -12,14 +12,16 @@ use crate::model::{Actor, Input, Message, Output};
 use crate::parse::{self, Arguments, types};
 
 /// The items of the block that belong to `DurableEntity`.
-const TRAIT_ITEMS: [&str; 7] = [
+const TRAIT_ITEMS: [&str; 9] = [
     "apply",
     "migrate_state",
     "migrate_event",
     "migrate_command",
+    "migrate_reply",
     "STATE_VERSION",
     "EVENT_VERSION",
     "COMMAND_VERSION",
+    "REPLY_VERSION",
 ];
 
 const USAGE: &str = "expected `name = \"carts\"` and `state = Type`, and optionally a visibility, \
@@ -278,8 +280,9 @@ fn arm(actor: &Actor, message: &Message, command: &Ident, context: &Ident) -> To
         #command::#variant { #(#names),* } => {
             use ::greenroom::durable::DetectRejection as _;
             let #reply: #reply_type = Self::#method(#this, #(#inputs),*) #maybe_await #maybe_try;
-            let rejection = (&&&::greenroom::durable::Probe(&#reply)).rejection();
-            ::greenroom::durable::Output::new(&#reply, rejection)
+            let rejection = (&&&&::greenroom::durable::Probe(&#reply)).rejection();
+            let version = <Self as ::greenroom::durable::DurableEntity>::REPLY_VERSION;
+            ::greenroom::durable::Output::new(version, &#reply, rejection)
         }
     }
 }

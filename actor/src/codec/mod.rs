@@ -7,6 +7,7 @@ mod entity_key;
 mod error;
 mod lost_fields;
 mod raw_value;
+mod repeat;
 mod ser;
 
 use std::any::type_name;
@@ -20,6 +21,8 @@ pub use entity_key::{decode_key, encode_key};
 pub use error::CodecError;
 use error::Error;
 pub use raw_value::RawValue;
+#[doc(hidden)]
+pub use repeat::is_repeat;
 use ser::{Mode, Serializer};
 
 /// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one

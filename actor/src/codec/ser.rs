@@ -20,6 +20,8 @@ pub(super) enum Mode {
     Plain,
     /// Sorts maps and hash sets, so that the output does not depend on their iteration order.
     Canonical,
+    /// Like `Canonical`, and rounds each `f64` to an `f32`.
+    CanonicalF32,
     /// For re-encoding a decoded value to check that it lost no field: writes `undefined` in place
     /// of [`OPAQUE`] values, such as actor references, and marks sets with a CBOR tag.
     Inspect,
@@ -151,9 +153,16 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         serialize_u64(u64) => u64,
         serialize_u128(u128) => u128,
         serialize_f32(f32) => f32,
-        serialize_f64(f64) => f64,
         serialize_str(&str) => str,
         serialize_bytes(&[u8]) => bytes,
+    }
+
+    fn serialize_f64(self, value: f64) -> Result {
+        match self.mode {
+            Mode::CanonicalF32 => self.cbor.f32(value as f32)?,
+            _ => self.cbor.f64(value)?,
+        };
+        Ok(())
     }
 
     fn serialize_char(self, value: char) -> Result {
@@ -315,7 +324,8 @@ impl Compound<'_, '_> {
     }
 
     fn finish(mut self) -> Result {
-        if self.serializer.mode == Mode::Canonical && self.kind != Kind::Sequence {
+        let is_canonical = matches!(self.serializer.mode, Mode::Canonical | Mode::CanonicalF32);
+        if is_canonical && self.kind != Kind::Sequence {
             self.sort()?;
         }
         match self.len {

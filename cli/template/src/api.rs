@@ -13,8 +13,8 @@ use crate::order::PAID;
 use crate::popularity::PopularityCalls;
 use crate::shop::Shop;
 
-/// The longest cart ID and item name. The projection uses them in a key and a request ID, and an
-/// event that it cannot handle would hold up those behind it.
+/// The longest cart ID and item name. The projection uses the name as a key, and an event that it
+/// cannot handle would hold up those behind it.
 const MAX_NAME_LEN: usize = 64;
 
 pub fn routes(shop: Shop) -> Router {

@@ -13,7 +13,8 @@ const PAY_WITHIN: Duration = Duration::from_secs(15 * 60);
 
 pub type Step = StepContext<Items>;
 
-/// Another service. A call can be repeated, so it must take effect once for each action and order.
+/// Another service. A call can be repeated or late, so each action must take effect once for each
+/// order. A release undoes a reservation if there is one, and refuses one that arrives after it.
 pub trait Warehouse: Clone + Send + Sync + 'static {
     fn call(self, action: &str, order: Step) -> impl Future<Output = Result<(), StepError>> + Send;
 }

@@ -20,16 +20,12 @@ impl Popularity {
     }
 }
 
-/// An event can arrive again after a crash, so its cart and number are the request ID.
-pub fn projection(items: DurableEntities<Popularity>) -> Projection<Cart> {
-    Projection::at_least_once("popularity", move |it: FeedItem<Cart>| {
-        let items = items.clone();
-        async move {
-            if let Change::Event(Event::Added { item, quantity }) = it.change {
-                let id = format!("{}/{}", it.key, it.number);
-                items.get(&item).count(quantity).request_id(id).await?;
-            }
-            Ok(())
+/// Each event is counted exactly once, because its message is stored with the progress.
+pub fn projection() -> Projection<Cart> {
+    Projection::to_entities("popularity", |it: FeedItem<Cart>, outbox| {
+        if let Change::Event(Event::Added { item, quantity }) = it.change {
+            outbox.send::<Popularity>(&item).count(quantity);
         }
+        Ok(())
     })
 }

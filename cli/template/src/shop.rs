@@ -21,7 +21,6 @@ pub async fn start(cluster: Cluster, warehouse: impl Warehouse) -> anyhow::Resul
         carts: cluster.durable(|_| Cart).await?,
         items: cluster.durable(|_| Popularity).await?,
     };
-    let projection = popularity::projection(shop.items.clone());
-    cluster.project(projection).await?;
+    cluster.project(popularity::projection()).await?;
     Ok(shop)
 }

@@ -1,7 +1,8 @@
-//! Data that earlier releases have written, which each later one must read or migrate.
+//! Stored data of the current format, which must stay readable, and of earlier ones, which must be
+//! refused.
 //!
-//! Never change or remove an archive in `formats/`. After a change of a stored format, add new ones
-//! with `GREENROOM_GOLDEN=write`.
+//! Never change an archive in `formats/`. After a change of a stored format, add new ones with
+//! `GREENROOM_GOLDEN=write`.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -59,7 +60,7 @@ async fn write(archive: &str, postgres: Option<&postgres::Server>) {
     run(&rig, "tar", &arguments);
 }
 
-async fn read(archive: &str, postgres: Option<&postgres::Server>) {
+fn restore(archive: &str, postgres: Option<&postgres::Server>) -> Rig {
     let mut rig = rig(postgres);
     run(&rig, "tar", &["-xzf", archive]);
     // Request IDs expire after a day, so the node starts an hour after the archive was written.
@@ -75,6 +76,31 @@ async fn read(archive: &str, postgres: Option<&postgres::Server>) {
         ];
         run(&rig, "psql", &restore);
     }
+    rig
+}
+
+async fn refuse(archive: &str, postgres: Option<&postgres::Server>) {
+    let mut rig = restore(archive, postgres);
+    let copy = "CREATE TABLE before AS TABLE greenroom_greenroom.greenroom_records";
+    postgres.inspect(|server| server.psql(copy));
+    rig.spawn("n1");
+    let is_refused = async || {
+        let (status, reason) = rig.get("n1", "/readyz").await;
+        status == 503 && reason.contains("format that this release cannot read")
+    };
+    eventually("the node reports the format", is_refused).await;
+    assert_ne!(rig.get("n1", "/counters/other").await.0, 200, "{archive}");
+    let compare = "DO $$ BEGIN
+        ASSERT (SELECT array_agg(it::text ORDER BY it::text) FROM before it) =
+            (SELECT array_agg(it::text ORDER BY it::text)
+             FROM greenroom_greenroom.greenroom_records it);
+        DROP TABLE before;
+    END $$";
+    postgres.inspect(|server| server.psql(compare));
+}
+
+async fn read(archive: &str, postgres: Option<&postgres::Server>) {
+    let mut rig = restore(archive, postgres);
     rig.start(&["n1"]).await;
     assert_eq!(rig.increment("n1", "visits", "first").await, 1, "{archive}");
     assert_eq!(rig.increment("n1", "visits", "third").await, 3, "{archive}");
@@ -95,18 +121,19 @@ async fn check(kind: &str, postgres: Option<&postgres::Server>) {
         write(&text(archive(count)), postgres).await;
     }
     assert!(count > 0, "there is no archive in {}", directory.display());
-    for number in 1..=count {
-        read(&text(archive(number)), postgres).await;
+    for number in 1..count {
+        refuse(&text(archive(number)), postgres).await;
     }
+    read(&text(archive(count)), postgres).await;
 }
 
 #[tokio::test]
-async fn data_directories_of_earlier_releases_stay_readable() {
+async fn data_directories_are_read_or_refused_by_their_format() {
     check("embedded", None).await;
 }
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn databases_of_earlier_releases_stay_readable() {
+async fn databases_are_read_or_refused_by_their_format() {
     check("postgres", Some(&postgres::Server::start().unwrap())).await;
 }

@@ -3,6 +3,7 @@
 //! An order is a saga that charges the bank, sets a timer on the customer's account, and writes to
 //! a ledger under a lock. The timer sends a bonus to another account.
 
+mod bank;
 #[cfg(tokio_unstable)]
 mod seeded_tokio;
 
@@ -86,8 +87,6 @@ impl Bank {
 struct Clients {
     cluster: Cluster,
     bank: ExternalService<Bank>,
-    accounts: DurableEntities<Account>,
-    bonus_delay: Duration,
 }
 
 type StepResult = Result<(), Box<dyn Error + Send + Sync>>;
@@ -97,13 +96,6 @@ impl Clients {
         let (key, order) = (step.idempotency_key().to_string(), *step.input());
         let charge = move |bank: &mut Bank| _ = bank.charges.insert(key, order);
         Ok(self.bank.call(charge).await?)
-    }
-
-    async fn schedule_bonus(self, step: StepContext<u32>) -> StepResult {
-        let (key, order) = (step.idempotency_key().to_string(), *step.input());
-        let account = self.accounts.get(&(order % ACCOUNTS));
-        let promise = account.promise_bonus(order, self.bonus_delay);
-        Ok(promise.request_id(key).await?)
     }
 
     async fn book(self, step: StepContext<u32>) -> StepResult {
@@ -147,12 +139,16 @@ async fn setup(
     let clients = Clients {
         cluster: cluster.clone(),
         bank,
-        accounts: accounts.clone(),
-        bonus_delay,
     };
     let order = SagaDefinition::builder("order")
         .retriable("charge", [], clients.step(Clients::charge))
-        .retriable("bonus", ["charge"], clients.step(Clients::schedule_bonus))
+        .retriable_on(
+            "bonus",
+            ["charge"],
+            &accounts,
+            |step| step.input() % ACCOUNTS,
+            move |account, step| account.promise_bonus(*step.input(), bonus_delay),
+        )
         .retriable("book", ["charge"], clients.step(Clients::book));
     let orders = cluster.sagas("orders", order.build()?).await?;
     Ok(Shop { accounts, orders })

@@ -277,6 +277,9 @@ fn nodes_without_data_join_the_cluster_and_never_replace_it() {
         hosts
             .start_all(&[0, 1, 2], &expecting("3", &[0, 1, 2, 3]))
             .await;
+        // The earlier partitions do not include the new nodes, which n3 may refer to the others.
+        hosts.isolate(&[4]);
+        hosts.isolate(&[5]);
         sleep(Duration::from_secs(15)).await;
         hosts.assert_waiting(0, "n3 belongs to a cluster").await;
         network.heal_all();

@@ -322,7 +322,7 @@ fn command_that_is_rejected_or_fails_stores_nothing() {
 }
 
 #[test]
-fn command_that_changes_nothing_commits_nothing() {
+fn command_that_changes_nothing_commits_only_with_a_request_id() {
     one_host().run(0..1, async |sim| {
         let node = sim.node(0).await;
         let counter = node.counters.get("a");
@@ -330,9 +330,10 @@ fn command_that_changes_nothing_commits_nothing() {
         assert_eq!(node.statistic("counters", "commits_total").await, 0);
         assert_eq!(counter.add(3).await, Ok(3));
         assert_eq!(counter.value().await, Ok(3));
-        assert_eq!(counter.value().request_id("read").await, Ok(3));
         assert_eq!(counter.add(0).await, Ok(3));
         assert_eq!(node.statistic("counters", "commits_total").await, 1);
+        assert_eq!(counter.value().request_id("read").await, Ok(3));
+        assert_eq!(node.statistic("counters", "commits_total").await, 2);
 
         let contents = node.journals.get("a").contents().await;
         assert_eq!(contents, Ok((Vec::new(), false)));

@@ -91,7 +91,7 @@ pub(super) fn digest(bytes: &[u8]) -> [u64; 2] {
     [hash.h1, hash.h2]
 }
 
-fn run_user_code<T>(code: impl FnOnce() -> Result<T, CodecError>) -> Result<T, Refusal> {
+pub(super) fn run_user_code<T>(code: impl FnOnce() -> Result<T, CodecError>) -> Result<T, Refusal> {
     Ok(catch_panic(code).map_err(Refusal::failed)??)
 }
 
@@ -103,7 +103,7 @@ impl Activation {
         key: &str,
     ) -> Result<Box<Self>, Refusal> {
         let mut this = Box::new(Self {
-            instance: run_user_code(|| (host.factory)(key))?,
+            instance: run_user_code(|| (host.entity_type.factory)(key))?,
             revision: 0,
             marks: Marks::default(),
             digest: [0; 2],
@@ -184,6 +184,10 @@ impl Activation {
     ) -> Result<Output, Refusal> {
         let scope = self.instance.scope();
         (scope.now, scope.tick) = (host.0.wall_time(), None);
+        let (limit, setting) = match origin {
+            Origin::Call(_) => (host.0.config.call_timeout, "call_timeout"),
+            Origin::Message(_, limit) | Origin::Timer(.., limit) => (limit, "delivery_timeout"),
+        };
         scope.host = Some(host);
         // First, so that the handler can replace or cancel the next tick.
         if let Origin::Timer(timer, body, _) = origin {
@@ -205,33 +209,37 @@ impl Activation {
             scope.tick = Some(Box::new(Tick { name, due, missed }));
         }
         let instance = &mut *self.instance;
-        let mut handler = match catch_panic(move || instance.handle(command, span)) {
+        let (name, mut handler) = match catch_panic(move || instance.handle(command, span)) {
             Ok(Ok(handler)) => handler,
-            Ok(Err(error)) => Box::pin(ready(Err(error.into()))),
-            Err(panic) => Box::pin(ready(Err(panic))),
+            Ok(Err(error)) => ("", Box::pin(ready(Err(error.into()))) as _),
+            Err(panic) => ("", Box::pin(ready(Err(panic))) as _),
         };
         let poll = |cx: &mut std::task::Context<'_>| {
             let poll = catch_panic(|| span.in_scope(|| handler.as_mut().poll(cx)));
             poll.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
         };
-        let result = match origin {
-            Origin::Call(_) => Ok(poll_fn(poll).await),
-            // No caller gives up on these, so a handler that hangs would block its entity forever.
-            Origin::Message(_, limit) | Origin::Timer(.., limit) => {
-                let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
-                result
-                    .map_err(|_| format!("the handler has exceeded `delivery_timeout` ({limit:?})"))
-            }
-        };
+        let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
         drop(handler);
-        let changes = self.instance.scope().changes.get_mut();
+        let scope = self.instance.scope();
+        if let (Err(_), Some((host, ..))) = (&result, &scope.host) {
+            host.on_handler_timeout(name, (limit, setting));
+        }
+        let changes = scope.changes.get_mut();
         // A panic or a cancellation may have left the fields of the entity inconsistent.
         changes.is_dirty |= result
             .as_ref()
             .map_or(true, |it| it.as_ref().is_err_and(Failure::is_panic));
-        let result = result.unwrap_or_else(|late| Err(Failure::message(late)));
-        let invalid = changes.error.take().map_or(Ok(()), Err);
-        invalid.and(result).map_err(Refusal::failed)
+        let late = || format!("the handler of `{name}` has exceeded `{setting}` ({limit:?})");
+        match changes.error.take() {
+            // The caller resends it, whereas a message is retried after a failure too.
+            Some(error) if changes.lacks_sagas && matches!(origin, Origin::Call(_)) => {
+                Err(Refusal::Unavailable(error.to_string()))
+            }
+            Some(error) => Err(Refusal::failed(error)),
+            None => result
+                .unwrap_or_else(|_| Err(Failure::message(late())))
+                .map_err(Refusal::failed),
+        }
     }
 
     /// Drops the changes that were not committed, and returns whether the state is still valid.
@@ -481,6 +489,27 @@ fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
 }
 
 impl Host {
+    fn on_handler_timeout(&self, handler: &'static str, (limit, setting): (Duration, &str)) {
+        *self
+            .state
+            .lock()
+            .counters
+            .timeouts
+            .entry(handler)
+            .or_default() += 1;
+        if let Some(suppressed) = self.admit_warning("handler timeout") {
+            let entity_type = &*self.name;
+            tracing::warn!(
+                entity_type,
+                handler,
+                ?limit,
+                suppressed,
+                "cancelled a handler that blocks its entity; give what it awaits a timeout, or \
+                 raise `{setting}`"
+            );
+        }
+    }
+
     /// Returns the record `snapshot` with the state from its parts, if it has any.
     async fn join_parts(
         &self,

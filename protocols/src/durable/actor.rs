@@ -9,21 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use greenroom::panic::catch_panic;
 use greenroom::{Actor, ActorResult, Context, StopReason};
 use tokio::time::Instant;
 
-use super::activation::{Activation, Origin};
+use super::activation::{Activation, Origin, run_user_code};
+use super::entity::Output;
 use super::followers::fit_message;
 use super::host::Host;
+use super::inbox::Sender;
 use super::records::{
-    Body, EntityKeys, MessageId, Position, Queued, ShardKey, StoredCall, StoredEvent, StoredParked,
-    StoredRequest, decode, encode, last_number,
+    EntityKeys, Inbox, Position, Queued, ShardKey, StepOutcome, StoredCall, StoredEvent,
+    StoredParked, StoredRequest, Timer, decode, encode, last_number,
 };
-use super::schedule::{MAX_MILLIS, millis};
+use super::schedule::millis;
 use super::shard::{Commit, Ownership};
 use super::wire::{
-    Command, Delivery, Follow, Receipt, Refusal, Request, Resolution, Response, Updates,
+    Cleanup, Command, Delivery, Follow, Identity, Message, Receipt, Refusal, Request, Resolution,
+    Response, StepAction, StepId, Updates,
 };
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
@@ -87,6 +91,10 @@ impl Actor for EntityActor {
                         .control(self.ownership, self.feed_end, &request, reply),
                     Err(refusal) => reply.send(Err(refusal)),
                 },
+                Request::CleanUp(cleanup, reply) => {
+                    let result = Box::pin(self.on_cleanup(*cleanup)).await;
+                    self.respond(reply, result);
+                }
                 Request::Saga(_, reply) => reply.send(Err(Refusal::failed("not a type of sagas"))),
             }
             Ok(())
@@ -106,6 +114,7 @@ impl Actor for EntityActor {
             Request::Follow(..) => "Follow",
             Request::Resolve(..) => "Resolve",
             Request::Project(..) => "Project",
+            Request::CleanUp(..) => "CleanUp",
             Request::Saga(..) => "Saga",
         }
     }
@@ -179,13 +188,14 @@ impl EntityActor {
         }
     }
 
-    /// Runs a handler and commits its changes. `finish` adds to the commit, given the reply.
+    /// Runs a handler and commits its changes. `finish` adds to the commit, or prevents it. If the
+    /// reply is an `Err`, the commit has nothing else.
     async fn execute(
         &mut self,
         command: &[u8],
         origin: Origin<'_>,
-        finish: impl FnOnce(&Self, &mut Commit, &[u8]),
-    ) -> Result<Vec<u8>, Refusal> {
+        finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
+    ) -> Result<Output, Refusal> {
         let mut activation = self.take_activation().await?;
         let link = (Arc::clone(&self.host), self.ownership, self.last_write);
         let span = origin.span(&self.host, &self.key);
@@ -209,12 +219,14 @@ impl EntityActor {
                     output.reply.len()
                 )))
             }
-            Ok(output) => match (output.rejection, origin) {
-                (None, _) => self.commit(&mut activation, output.reply, origin, finish),
-                (Some(_), Origin::Call(_)) => Ok(output.reply),
-                // Nobody would see the reply to a message.
-                (Some(error), _) => Err(Refusal::failed(error)),
-            },
+            Ok(output) => {
+                let finish = |this: &Self, commit: &mut Commit| finish(this, commit, &output);
+                let committed = match output.rejection {
+                    None => self.commit(&mut activation, origin, finish),
+                    Some(_) => self.commit_records(finish),
+                };
+                committed.map(|()| output)
+            }
             Err(refusal) => Err(refusal),
         };
         (self.host).log_execution(&self.key, (command, origin), is_rejected, &result);
@@ -227,22 +239,14 @@ impl EntityActor {
     fn commit(
         &mut self,
         activation: &mut Activation,
-        reply: Vec<u8>,
         origin: Origin<'_>,
-        finish: impl FnOnce(&Self, &mut Commit, &[u8]),
-    ) -> Result<Vec<u8>, Refusal> {
+        finish: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         let (host, mut commit) = (&self.host, Commit::default());
         let mut prepared = activation.prepare(host, self.ownership, &self.key, &mut commit)?;
-        if commit.size > 0 || matches!(origin, Origin::Message(..)) {
-            finish(self, &mut commit, &reply);
-            let limit = host.max_commit_size();
-            if commit.size > limit {
-                return Err(Refusal::failed(format_args!(
-                    "the commit takes {} bytes, but the store's limit is {limit}; store large \
-                     values elsewhere, or split the command",
-                    commit.size
-                )));
-            }
+        finish(self, &mut commit)?;
+        if commit.size > 0 {
+            host.check_size(&commit)?;
             let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
             let is_message = matches!(origin, Origin::Message(..));
             (self.last_write, self.feed_end) = host.commit(self.ownership, commit, is_message)?;
@@ -253,70 +257,97 @@ impl EntityActor {
         for (follower, updates) in activation.finish(prepared) {
             self.respond(follower, Ok(updates));
         }
-        Ok(reply)
+        Ok(())
+    }
+
+    /// Commits the records that `add` adds, which are not part of the entity's state.
+    fn commit_records(
+        &mut self,
+        add: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut commit = Commit::default();
+        add(self, &mut commit)?;
+        if commit.size > 0 {
+            self.host.check_size(&commit)?;
+            let mut state = self.host.state.lock();
+            self.last_write = self.host.push(&mut state, self.ownership, commit)?;
+        }
+        Ok(())
     }
 
     async fn on_command(&mut self, command: &Command) -> Result<Bytes, Refusal> {
         self.enter().await?;
-        let (id, remaining) = (command.id, Duration::from_millis(command.remaining));
-        let is_resident = remaining <= MAX_RESIDENT_TIMEOUT;
-        let request = self.request_key(command, is_resident);
-        let stored = self.stored_reply(command, is_resident, request.as_ref());
-        let stored = stored.await;
+        let (keys, epoch) = (EntityKeys(&self.key), self.ownership.owner.epoch);
+        let is_resident = command.remaining <= millis(MAX_RESIDENT_TIMEOUT);
+        let key = match &command.identity {
+            Identity::Step(step, action) => {
+                let outcome = Box::pin(self.on_step(step, *action, &command.payload)).await?;
+                return Ok(encode(&outcome).into());
+            }
+            Identity::Request(id) => Some(keys.request(id.as_bytes())),
+            Identity::Call(known) if *known < epoch => return Err(Refusal::Outdated(epoch)),
+            // An earlier attempt had more time left, and may have taken this path.
+            Identity::Call(_) if !is_resident || command.attempt > 1 => {
+                // No text starts with this byte.
+                Some(keys.request(&[&[0xff][..], &encode(&command.id)].concat()))
+            }
+            Identity::Call(_) => None,
+        };
+        let stored = self.stored_reply(command, is_resident, key.as_ref()).await;
         self.host.log_lookup(&self.key, command, &stored);
         if let Some(reply) = stored? {
             self.host.state.lock().counters.duplicates += 1;
             return Ok(reply);
         }
-        let store_reply = |this: &Self, commit: &mut Commit, reply: &[u8]| match request {
-            Some((key, digest)) if command.request.is_some() || !is_resident => {
-                let retention = match command.request {
-                    Some(_) => this.host.config.request_retention.max(remaining),
-                    None => remaining.saturating_add(CLOCK_MARGIN),
-                };
-                // Whole seconds, so that many expire in one read.
-                let due = this.host.wall_time().saturating_add(millis(retention));
-                let due = due.clamp(1, MAX_MILLIS).next_multiple_of(1_000);
-                let id = this.host.next_id(this.ownership);
-                let expiry = encode(&Queued::Expiry(key.clone().into()));
-                commit.enqueue(Position { due, id }, expiry);
-                commit.put(key, encode(&StoredRequest { digest, reply }));
+        let store_reply = |this: &Self, commit: &mut Commit, output: &Output| {
+            this.store_reply(commit, command, (is_resident, key), &output.reply);
+            Ok(())
+        };
+        let output = self.execute(&command.payload, Origin::of_call(command), store_reply);
+        Ok(output.await?.reply.into())
+    }
+
+    /// Adds `reply` to `commit`, unless no other attempt of `command` needs it.
+    fn store_reply(
+        &self,
+        commit: &mut Commit,
+        command: &Command,
+        (is_resident, key): (bool, Option<Vec<u8>>),
+        reply: &[u8],
+    ) {
+        let (remaining, has_changes) = (Duration::from_millis(command.remaining), commit.size > 0);
+        let (key, payload, retention) = match (&command.identity, key) {
+            (Identity::Request(_), Some(key)) => {
+                let retention = self.host.config.request_retention.max(remaining);
+                (key, &command.payload[..], retention)
             }
-            _ => {
+            // Nothing in memory would stop an earlier attempt of a call that lasts this long.
+            (_, Some(key)) if !is_resident && (has_changes || command.attempt > 1) => {
+                (key, &[][..], remaining.saturating_add(CLOCK_MARGIN))
+            }
+            _ if has_changes => {
                 let call = StoredCall {
                     remaining: command.remaining,
                     reply,
                 };
-                commit.put(ShardKey::Call(id).encode(), encode(&call));
-                commit.call = Some((id, remaining));
+                commit.call = Some((command.id, remaining));
+                return commit.put(ShardKey::Call(command.id).encode(), encode(&call));
             }
+            _ => return,
         };
-        Ok(self
-            .execute(&command.payload, Origin::of_call(command), store_reply)
-            .await?
-            .into())
+        let expires_at = self.host.wall_time().saturating_add(millis(retention));
+        let position = self.host.expiry_position(self.ownership, expires_at);
+        commit.enqueue(position, encode(&Queued::Expiry(key.clone().into())));
+        let command = payload;
+        commit.put(key, encode(&StoredRequest { command, reply }));
     }
 
-    /// Returns the key of the record that may have the reply, and the digest that it must have.
-    fn request_key(&self, command: &Command, is_resident: bool) -> Option<(Vec<u8>, [u64; 2])> {
-        let keys = EntityKeys(&self.key);
-        match &command.request {
-            Some((id, digest)) => Some((keys.request(id.as_bytes()), *digest)),
-            // An earlier attempt had more time left, and may have taken this path.
-            None if !is_resident || command.attempt > 1 => {
-                // No text starts with this byte.
-                let id = [&[0xff][..], &encode(&command.id)].concat();
-                Some((keys.request(&id), [0; 2]))
-            }
-            None => None,
-        }
-    }
-
+    /// Returns the reply to an earlier attempt. `key` is that of the record which may have it.
     async fn stored_reply(
         &mut self,
         command: &Command,
         is_resident: bool,
-        request: Option<&(Vec<u8>, [u64; 2])>,
+        key: Option<&Vec<u8>>,
     ) -> Result<Option<Bytes>, Refusal> {
         let (host, ownership) = (&self.host, self.ownership);
         let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
@@ -330,48 +361,106 @@ impl EntityActor {
                 decode::<StoredCall<'_>>(&call)?.reply,
             )));
         }
-        let Some((key, digest)) = request else {
+        let Some(key) = key else {
             return Ok(None);
         };
-        let stored = host.get(ownership, key.clone()).await?;
-        match stored
-            .as_deref()
-            .map(decode::<StoredRequest<'_>>)
-            .transpose()?
-        {
-            Some(stored) if stored.digest != *digest => Err(Refusal::Conflict),
-            stored => Ok(stored.map(|stored| Bytes::copy_from_slice(stored.reply))),
+        let Some(stored) = host.get(ownership, key.clone()).await? else {
+            return Ok(None);
+        };
+        let stored: StoredRequest<'_> = decode(&stored)?;
+        let is_repeat = || (host.entity_type.is_repeat)(stored.command, &command.payload);
+        match stored.command.is_empty() || run_user_code(is_repeat)? {
+            true => Ok(Some(Bytes::copy_from_slice(stored.reply))),
+            false => Err(Refusal::Conflict),
         }
+    }
+
+    /// Returns the outcome that `step` has after `action`.
+    async fn on_step(
+        &mut self,
+        step: &StepId,
+        action: StepAction,
+        command: &[u8],
+    ) -> Result<StepOutcome, Refusal> {
+        let (entity_type, sender_key) = (&*step.sender_type, &*step.sender);
+        let key = EntityKeys(&self.key).step(entity_type, sender_key, step.saga, step.index);
+        let record = |outcome| Inbox::Step {
+            saga: step.saga,
+            since: step.started_at,
+            outcome,
+        };
+        let mut stored = match self.host.read_inbox(self.ownership, key.clone()).await? {
+            Some(Inbox::Step { outcome, .. }) => Some(outcome),
+            _ => None,
+        };
+        let (sender, is_new) = (Sender::new(entity_type, sender_key), stored.is_none());
+        let (host, cancelled) = (&self.host, record(StepOutcome::Cancelled));
+        if is_new && host.is_obsolete(self.ownership, sender, &cancelled).await? {
+            stored = Some(StepOutcome::Cancelled);
+        }
+        let put = |this: &Self, commit: &mut Commit, record: &Inbox| {
+            if is_new {
+                this.host
+                    .schedule_cleanup(commit, this.ownership, &this.key, &key);
+            }
+            commit.put(key.clone(), encode(record));
+            Ok(())
+        };
+        let outcome_of = |output: &Output| match (action, &output.rejection) {
+            (StepAction::Execute, Some(reason)) => Ok(StepOutcome::Refused(reason.clone())),
+            (StepAction::Compensate, _) => accept(output).map(|()| StepOutcome::Cancelled),
+            _ => accept(output).map(|()| StepOutcome::Done(output.reply.clone().into())),
+        };
+        let outcome = match (stored, action) {
+            (None, StepAction::Resolve | StepAction::Compensate) => {
+                self.commit_records(|this, commit| put(this, commit, &cancelled))?;
+                StepOutcome::Cancelled
+            }
+            (None, _) | (Some(StepOutcome::Done(_)), StepAction::Compensate) => {
+                let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                    put(this, commit, &record(outcome_of(output)?))
+                };
+                return outcome_of(&self.execute(command, Origin::Call(None), finish).await?);
+            }
+            (Some(outcome), _) => {
+                self.host.state.lock().counters.duplicates += 1;
+                outcome
+            }
+        };
+        self.host.log_skipped_step(&self.key, command, &outcome);
+        Ok(outcome)
     }
 
     async fn on_delivery(&mut self, delivery: &Delivery) -> Result<Vec<Receipt>, Refusal> {
         self.enter().await?;
         let Delivery(sender_type, channels, limit) = delivery;
         let limit = Duration::from_millis(*limit);
-        let mut inboxes = Vec::new();
+        let mut reads = Vec::new();
         for (sender, messages) in channels {
-            let is_timer = messages.iter().all(|(position, _)| position.is_timer());
+            let is_timer = messages.iter().all(|it| it.position.is_timer());
             let key = (!is_timer).then(|| EntityKeys(&self.key).inbox(sender_type, sender));
-            inboxes.push(key.map(|key| (self.host.get(self.ownership, key.clone()), key)));
+            reads.push(key.map(|key| self.host.read_inbox(self.ownership, key)));
         }
         let (mut receipts, mut slice_end) = (Vec::new(), None);
-        for ((_, messages), inbox) in channels.iter().zip(inboxes) {
-            let (last, inbox): (Option<MessageId>, _) = match inbox {
-                Some((last, key)) => (last.await?.as_deref().map(decode).transpose()?, key),
-                None => (None, Vec::new()),
-            };
+        for ((sender, messages), read) in channels.iter().zip(reads) {
+            let sender = Sender::new(sender_type, sender);
+            let mut inbox = OptionFuture::from(read).await.transpose()?.flatten();
             let mut receipt = Receipt(0, None);
-            for (position, body) in messages {
+            for message in messages {
                 if slice_end.is_some_and(|end| Instant::now() >= end) {
                     receipts.extend((receipt.0 > 0).then_some(receipt));
                     return Ok(receipts);
                 }
-                if Some(position.id) > last {
+                let id = message.position.id;
+                if !matches!(inbox, Some(Inbox::Messages { last, .. }) if id <= last) {
                     slice_end.get_or_insert_with(|| Instant::now() + DELIVERY_TIME_SLICE);
-                    receipt.1 = self.on_message(*position, body, &inbox, limit).await.err();
-                }
-                if Some(position.id) <= last {
-                    self.host.log_repeated_message(&self.key, &body.0);
+                    let handled = match message.position.is_timer() {
+                        true => self.on_timer(message, limit).await,
+                        false => self.on_message(sender, message, &mut inbox, limit).await,
+                    };
+                    receipt.1 = handled.err();
+                } else {
+                    self.host.log_repeated_message(&self.key, &message.body.0);
                 }
                 match receipt.1 {
                     None => receipt.0 += 1,
@@ -384,36 +473,66 @@ impl EntityActor {
         Ok(receipts)
     }
 
+    /// Handles a message that `inbox`, the record of its sender, does not include.
     async fn on_message(
         &mut self,
-        position: Position,
-        body: &Body,
-        inbox: &[u8],
+        sender: Sender<'_>,
+        message: &Message,
+        inbox: &mut Option<Inbox>,
         limit: Duration,
     ) -> Result<(), Refusal> {
-        if !position.is_timer() {
-            let consume = |_: &Self, commit: &mut Commit, _: &[u8]| {
-                commit.put(inbox.to_vec(), encode(&position.id));
-            };
-            return self
-                .execute(&body.0, Origin::Message(body, limit), consume)
-                .await
-                .map(drop);
-        }
-        let activation = self.take_activation().await?;
-        let timers = &self.activation.insert(activation).instance.scope().timers;
-        match body
-            .1
-            .as_deref()
-            .filter(|it| timers.get(&it.name) == Some(&position))
+        let (last, since, is_new) = (message.position.id, message.since, inbox.is_none());
+        let since = inbox.as_ref().map_or(since, |it| it.since().max(since));
+        let record = Inbox::Messages { last, since };
+        if is_new
+            && self
+                .host
+                .is_obsolete(self.ownership, sender, &record)
+                .await?
         {
+            self.host.log_repeated_message(&self.key, &message.body.0);
+            return Ok(());
+        }
+        let consume = |this: &Self, commit: &mut Commit, output: &Output| {
+            accept(output)?;
+            let key = EntityKeys(&this.key).inbox(sender.entity_type, sender.key);
+            if is_new {
+                this.host
+                    .schedule_cleanup(commit, this.ownership, &this.key, &key);
+            }
+            commit.put(key, encode(&record));
+            Ok(())
+        };
+        let origin = Origin::Message(&message.body, limit);
+        self.execute(&message.body.0, origin, consume).await?;
+        *inbox = Some(record);
+        Ok(())
+    }
+
+    async fn on_timer(&mut self, tick: &Message, limit: Duration) -> Result<(), Refusal> {
+        let (activation, body) = (self.take_activation().await?, &*tick.body);
+        let timers = &self.activation.insert(activation).instance.scope().timers;
+        let is_set = |timer: &&Timer| timers.get(&timer.name) == Some(&tick.position);
+        match body.1.as_deref().filter(is_set) {
             Some(timer) => {
                 let origin = Origin::Timer(timer, body, limit);
-                self.execute(&body.0, origin, |_, _, _| ()).await.map(drop)
+                let handled = self.execute(&body.0, origin, |_, _, output| accept(output));
+                handled.await.map(drop)
             }
             // The timer has fired already, or was cancelled or replaced.
             None => Ok(()),
         }
+    }
+
+    /// Runs in the actor, so that no message or step changes the record meanwhile.
+    async fn on_cleanup(&mut self, cleanup: Cleanup) -> Result<(), Refusal> {
+        self.enter().await?;
+        let finished = self.host.finish_cleanup(self.ownership, &self.key, cleanup);
+        let commit = finished.await?;
+        self.commit_records(|_, records| {
+            *records = commit;
+            Ok(())
+        })
     }
 
     async fn on_follow(
@@ -491,6 +610,16 @@ impl EntityActor {
             .host
             .unpark(self.ownership, commit, (position, parked), action)?;
         Ok(true)
+    }
+}
+
+/// Turns an `Err` that no caller would see into a failure, so that its command is retried.
+fn accept(output: &Output) -> Result<(), Refusal> {
+    match &output.rejection {
+        Some(error) => Err(Refusal::failed(format_args!(
+            "the handler returned an error: {error}"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
+use std::mem::take;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::str::FromStr;
@@ -11,18 +12,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use greenroom::Outcome;
-use greenroom::codec::{self, CodecError};
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom_resilience::deadline::Deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use super::activation::digest;
-use super::entity::{CommandTarget, DurableEntity, REPLY_VERSION};
+use super::entity::{CommandTarget, DurableEntity};
+use super::instance::decode_command;
+use super::records::{StepOutcome, decode};
 use super::runtime::{EntityRuntime, Unanswered};
 use super::schedule::millis;
-use super::wire::{Command, Refusal, Request, Response};
+use super::wire::{Command, Identity, Refusal, Request, Response, StepAction, StepId};
 use crate::host::Retry;
 use crate::saga::StepError;
 
@@ -72,12 +74,14 @@ pub struct Call<R> {
     reply: PhantomData<fn() -> R>,
 }
 
+/// Converts a reply to the current version, given its command.
+type MigrateReply = fn(&[u8], Bytes) -> Result<Bytes, CodecError>;
+
 struct Unsent {
     entity_type: &'static str,
     target: Target,
     payload: Result<Vec<u8>, CodecError>,
-    /// Returns bytes for a payload that do not depend on the order of its hash maps.
-    canonical: fn(&[u8]) -> Result<Vec<u8>, CodecError>,
+    migrate_reply: MigrateReply,
     request_id: Option<String>,
     timeout: Duration,
 }
@@ -131,6 +135,7 @@ impl From<Refusal> for CommandError {
             Refusal::Overloaded(text) | Refusal::Blocked(text) => Self::Overloaded(text),
             Refusal::Failed(text) => Self::Failed(text),
             Refusal::Conflict => Self::Conflict,
+            Refusal::Outdated(_) => Self::Unavailable(refusal.text().to_owned()),
         }
     }
 }
@@ -186,9 +191,7 @@ impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
             entity_type: E::NAME,
             target: self.target.clone(),
             payload: codec::encode_unverified(E::COMMAND_VERSION, &command),
-            canonical: |payload| {
-                codec::canonical(&codec::Stored::parse(payload)?.decode::<E::Command>()?)
-            },
+            migrate_reply: migrate_reply::<E>,
             request_id: None,
             timeout: DEFAULT_TIMEOUT,
         };
@@ -198,6 +201,16 @@ impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
             reply: PhantomData,
         }
     }
+}
+
+fn migrate_reply<E: DurableEntity>(command: &[u8], reply: Bytes) -> Result<Bytes, CodecError> {
+    let stored = Stored::parse(&reply)?;
+    if stored.version() == E::REPLY_VERSION {
+        return Ok(reply);
+    }
+    let migrated = E::migrate_reply(&decode_command::<E>(command)?, stored);
+    let migrated = migrated.map_err(|error| error.in_record("the reply"))?;
+    Ok(migrated.map_or(reply, Bytes::from))
 }
 
 impl<R> Call<R> {
@@ -212,10 +225,10 @@ impl<R> Call<R> {
 
     /// Sets the caller's own request ID, such as an HTTP `Idempotency-Key`, of 1 to 256 bytes.
     ///
-    /// If the command changes something, a repeat to the same entity within the
-    /// [retention](super::DurableConfig::request_retention) gets the same reply and has no effect.
-    /// Another command with that ID then fails with [`CommandError::Conflict`]. A command that
-    /// changes nothing leaves the ID unused.
+    /// The first reply is final, even if it is an `Err` or the command changes nothing. A repeat to
+    /// the same entity within the [retention](super::DurableConfig::request_retention) gets that
+    /// reply and has no effect. Another command with that ID fails with [`CommandError::Conflict`].
+    /// The command and the reply count toward the [size of the commit](super#commits).
     #[doc(alias = "idempotency_key")]
     pub fn request_id(mut self, id: impl Into<String>) -> Self {
         if let Some(unsent) = &mut self.unsent {
@@ -223,47 +236,94 @@ impl<R> Call<R> {
         }
         self
     }
+
+    /// Sends the command for `step`, and returns the outcome that the step then has.
+    pub(crate) fn send_step(
+        self,
+        step: StepId,
+        action: StepAction,
+    ) -> BoxFuture<'static, Result<StepOutcome, CommandError>> {
+        Unsent::send_step(self.unsent, step, action)
+    }
 }
 
 impl Unsent {
-    async fn send(self) -> Result<Bytes, CommandError> {
-        let payload = self.payload.map_err(CommandError::Invalid)?;
-        let identify = |id: String| {
-            check_len("request ID", &id, MAX_REQUEST_ID_LEN)?;
-            Ok((id, digest(&(self.canonical)(&payload)?)))
-        };
-        let request = self
-            .request_id
-            .map(identify)
-            .transpose()
-            .map_err(CommandError::Invalid)?;
-        let (payload, mut call) = (Bytes::from(payload), None);
-        let command = |runtime: &EntityRuntime, remaining, reply| {
-            let call = call.get_or_insert_with(|| runtime.0.session.open(remaining));
-            call.attempts += 1;
+    async fn send(mut self) -> Result<Bytes, CommandError> {
+        let id = self.request_id.take();
+        let checked = id
+            .iter()
+            .try_for_each(|it| check_len("request ID", it, MAX_REQUEST_ID_LEN));
+        checked.map_err(CommandError::Invalid)?;
+        let migrate_reply = self.migrate_reply;
+        let (payload, reply) = self.send_as(id.map(Identity::Request)).await?;
+        migrate_reply(&payload, reply).map_err(CommandError::Response)
+    }
+
+    fn send_step(
+        unsent: Option<Self>,
+        step: StepId,
+        action: StepAction,
+    ) -> BoxFuture<'static, Result<StepOutcome, CommandError>> {
+        Box::pin(async move {
+            let polled = || CodecError::new("the call of a step must not be awaited");
+            let unsent = unsent.ok_or_else(polled).map_err(CommandError::Invalid)?;
+            // There is no such entity, so no attempt has had an effect.
+            if let Err(error) = &unsent.target.key {
+                return Ok(StepOutcome::Refused(error.to_string()));
+            }
+            let migrate_reply = unsent.migrate_reply;
+            let (payload, outcome) = unsent.send_as(Some(Identity::Step(step, action))).await?;
+            let outcome = match decode(&outcome) {
+                Ok(StepOutcome::Done(reply)) => {
+                    migrate_reply(&payload, reply).map(StepOutcome::Done)
+                }
+                outcome => outcome,
+            };
+            outcome.map_err(CommandError::Response)
+        })
+    }
+
+    /// Returns the payload and the response. Without an `identity`, the call has a generated one.
+    async fn send_as(self, identity: Option<Identity>) -> Result<(Bytes, Bytes), CommandError> {
+        let payload = Bytes::from(self.payload.map_err(CommandError::Invalid)?);
+        let mut call = None;
+        let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
+            let call = call.get_or_insert_with(|| runtime.0.session.open(attempt.remaining));
+            call.attempts += u32::from(!attempt.replaces_outdated);
             let command = Command {
                 id: call.id,
                 finished: call.finished,
                 attempt: call.attempts,
-                remaining: millis(remaining).saturating_add(2),
-                request: request.clone(),
+                remaining: millis(attempt.remaining).saturating_add(2),
+                identity: identity.clone().unwrap_or(Identity::Call(attempt.epoch)),
                 payload: payload.clone(),
             };
             Request::Command(Box::new(command), reply)
         };
-        self.target
-            .call(self.entity_type, self.timeout, command)
-            .await
+        let response = self.target.call(self.entity_type, self.timeout, command);
+        let response = response.await?;
+        Ok((payload, response))
     }
 }
 
+/// What is known when a request is sent.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt {
+    /// The time until the caller gives up.
+    remaining: Duration,
+    /// The latest epoch of the entity's shard that the caller has heard of, or 0.
+    epoch: u64,
+    /// Whether the previous attempt was refused as outdated, and so can never take effect.
+    replaces_outdated: bool,
+}
+
 impl Target {
-    /// Sends requests until one is answered or the time is up. `request` gets the remaining time.
+    /// Sends requests until one is answered or the time is up.
     pub(super) async fn call<T: Send + 'static>(
         &self,
         entity_type: &str,
         timeout: Duration,
-        mut request: impl FnMut(&EntityRuntime, Duration, Response<T>) -> Request,
+        mut request: impl FnMut(&EntityRuntime, Attempt, Response<T>) -> Request,
     ) -> Result<T, CommandError> {
         let key = self
             .key
@@ -276,9 +336,16 @@ impl Target {
         let started_at = Instant::now();
         let mut retry = Retry::new(RESEND_DELAYS, &runtime.0.system);
         let (mut remaining, mut was_unknown, mut cause) = (timeout, false, None);
+        let (mut epoch, mut replaces_outdated) = (0, false);
         while !remaining.is_zero() {
             let attempt = runtime.ask(entity_type, key, remaining, |it| {
-                request(runtime, remaining, it)
+                epoch = epoch.max(runtime.0.sharding.last_epoch(entity_type, key).unwrap_or(0));
+                let attempt = Attempt {
+                    remaining,
+                    epoch,
+                    replaces_outdated: take(&mut replaces_outdated),
+                };
+                request(runtime, attempt, it)
             });
             let Unanswered {
                 refusal,
@@ -290,6 +357,10 @@ impl Target {
             was_unknown |= is_unknown;
             remaining = timeout.saturating_sub(started_at.elapsed());
             match refusal {
+                Refusal::Outdated(current) => {
+                    (epoch, replaces_outdated) = (current, true);
+                    continue;
+                }
                 Refusal::Unavailable(_) => {}
                 // The caller must not be told that the command had no effect.
                 Refusal::Overloaded(_) if was_unknown => {}
@@ -321,7 +392,7 @@ impl<R: Serialize + DeserializeOwned> Future for Call<R> {
         }
         let running = self.running.as_mut().expect("a call is unsent or running");
         let reply = ready!(running.as_mut().poll(cx))?;
-        let reply = codec::decode(&reply, REPLY_VERSION, |other| other.unsupported());
+        let reply = Stored::parse(&reply).and_then(Stored::decode);
         Poll::Ready(reply.map_err(CommandError::Response))
     }
 }

@@ -32,8 +32,13 @@ pub struct DurableConfig {
     /// also kept until all projections have handled them. Default: `None`, or forever.
     pub event_retention: Option<Duration>,
     /// For how long the reply to a caller's own [request ID](super::Call::request_id) is kept, by
-    /// the wall clock. Default: 24 h.
+    /// the wall clock. The record of a message or a saga step is kept for at least as long, and
+    /// until its sender has finished with it. Default: 24 h.
     pub request_retention: Duration,
+    /// The time after which the handler of a call is cancelled, so that its entity can continue.
+    /// The call then fails, and nothing is stored. It is also the handler's deadline, unless the
+    /// caller's is earlier. Default: 30 s, like `delivery_timeout`.
+    pub call_timeout: Duration,
     /// The most timers of one entity. Default: 100.
     pub max_timers: usize,
     /// The most undelivered messages. One sender can have a tenth of them, and half of those for
@@ -71,6 +76,7 @@ impl Default for DurableConfig {
             snapshot_interval: 100,
             event_retention: None,
             request_retention: Duration::from_secs(24 * 60 * 60),
+            call_timeout: Duration::from_secs(30),
             max_timers: 100,
             max_backlog: 500_000,
             max_in_flight: 32,
@@ -95,6 +101,7 @@ impl DurableConfig {
                 "max_concurrent_recipients",
                 self.max_concurrent_recipients == 0,
             ),
+            ("call_timeout", self.call_timeout.is_zero()),
             ("delivery_timeout", self.delivery_timeout.is_zero()),
             ("max_attempts", self.max_attempts == 0),
             (

@@ -17,15 +17,12 @@ use super::client::{CommandError, EntityRef, key_text};
 use super::entity::{CommandTarget, DurableEntity, NoEvents};
 use super::host::Host;
 use super::records::{Address, Body, Destination, Position, Timer};
-use super::sagas::{check_id, check_size, max_value_size};
+use super::sagas::{check_id, check_size, max_value_size, sagas_not_started};
 use super::schedule::{Schedule, Tick, system_time, unix_millis};
 use super::shard::Ownership;
 
 /// The longest name of a timer, which has room for a UUID and a prefix.
 const MAX_TIMER_NAME_LEN: usize = 128;
-
-/// The version of a saga's input while it waits to be delivered.
-pub(super) const SAGA_INPUT_VERSION: u32 = 1;
 
 /// The state of a durable entity, and the changes that the current command makes.
 ///
@@ -63,9 +60,25 @@ pub(super) struct Changes {
     /// The timers that are set or cancelled, in order and each once.
     pub(super) timers: Vec<(String, Option<Body>)>,
     pub(super) error: Option<Failure>,
+    /// Whether the error is that this node lacks some sagas, which it may be about to start.
+    pub(super) lacks_sagas: bool,
 }
 
 impl Scope {
+    /// Returns the schema version that the inputs of the sagas `name` have in this release.
+    fn saga_version(&self, name: &str) -> Option<u32> {
+        let Some((host, ..)) = &self.host else {
+            return Some(1);
+        };
+        let version = host.runtime.saga_host(name).map(|it| it.version());
+        if version.is_none() {
+            let mut changes = self.changes.lock();
+            changes.lacks_sagas |= changes.error.is_none();
+            changes.fail(Failure::message(sagas_not_started(name)));
+        }
+        version
+    }
+
     fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
         const INPUT: &str = "the input of a saga";
         let store = self.host.as_ref().map(|it| &it.0.runtime.0.store);
@@ -170,12 +183,7 @@ impl<E: DurableEntity> EntityContext<E> {
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> Outgoing<'_, T> {
-        let address = |key| Address(Destination::Entities(T::NAME.into()), Arc::from(key));
-        let key = key_text(&key.to_owned()).map_err(|it| it.in_record("the key of a recipient"));
-        self.outgoing(
-            key.map(|key| Target::Entity(address(key)))
-                .map_err(Failure::from),
-        )
+        Outgoing::message(&self.scope.changes, &key.to_owned())
     }
 
     /// Sets the [timer](super#timers) `name`, which has 1 to 128 bytes, and replaces an earlier
@@ -194,15 +202,7 @@ impl<E: DurableEntity> EntityContext<E> {
                 repeat: schedule.repeat,
             })))
         };
-        self.outgoing(target())
-    }
-
-    fn outgoing<T>(&self, target: Result<Target, Failure>) -> Outgoing<'_, T> {
-        Outgoing {
-            changes: &self.scope.changes,
-            target,
-            entity: PhantomData,
-        }
+        Outgoing::new(&self.scope.changes, target())
     }
 
     /// Cancels the timer `name`, and returns whether it was set. It does not fire afterward.
@@ -236,10 +236,13 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
     /// [sagas](crate::saga::Sagas) `name` that this node has started. `input` must have their type.
-    /// The command fails if `id` or `input` exceeds the [limits](crate::saga#limitations).
+    /// The command fails if this node has not started them, or if `id` or `input` exceeds the
+    /// [limits](crate::saga#limitations).
     pub fn start_saga<I: Serialize + DeserializeOwned>(&self, name: &str, id: &str, input: &I) {
-        let input = codec::encode(SAGA_INPUT_VERSION, input);
-        self.scope.start_saga(name, id, input);
+        if let Some(version) = self.scope.saga_version(name) {
+            self.scope
+                .start_saga(name, id, codec::encode(version, input));
+        }
     }
 
     /// Returns a reference to the entity `key` of type `T`, to read from it.
@@ -295,7 +298,23 @@ enum Target {
     Timer(Box<Timer>),
 }
 
-impl<E> Outgoing<'_, E> {
+impl<'a, E: DurableEntity> Outgoing<'a, E> {
+    /// Creates a message to the entity `key`, which is added to `changes`.
+    pub(super) fn message(changes: &'a Mutex<Changes>, key: &E::Key) -> Self {
+        let address = |key| Address(Destination::Entities(E::NAME.into()), Arc::from(key));
+        let key = key_text(key).map_err(|it| it.in_record("the key of a recipient"));
+        let target = key.map(|key| Target::Entity(address(key)));
+        Self::new(changes, target.map_err(Failure::from))
+    }
+
+    const fn new(changes: &'a Mutex<Changes>, target: Result<Target, Failure>) -> Self {
+        Self {
+            changes,
+            target,
+            entity: PhantomData,
+        }
+    }
+
     fn record(self, command: Result<Vec<u8>, CodecError>) {
         let mut changes = self.changes.lock();
         match (self.target, command) {

@@ -11,10 +11,12 @@ use tokio::time::{sleep, timeout};
 
 use super::dispatcher::{Batch, Effect, Pending, Route};
 use super::host::{Host, State, not_owned};
+use super::projection::is_projection;
 use super::records::{Body, Destination, Queued, ShardKey, StoredParked, decode, encode};
+use super::sagas::sagas_not_started;
 use super::schedule::millis;
 use super::shard::Commit;
-use super::wire::{Delivery, Messages, Receipt, Refusal, Request};
+use super::wire::{Delivery, Message, Messages, Receipt, Refusal, Request};
 
 /// The number of attempts after which a message is logged. The first few are normal while a cluster
 /// starts or a shard moves.
@@ -98,8 +100,11 @@ impl Host {
         for (turn, messages) in &mut batch.channels {
             let mut bodies = Vec::new();
             for (message, read) in messages.iter_mut().zip(&mut reads) {
-                let body = message.body.insert(read.await?);
-                bodies.push((message.position, Arc::clone(body)));
+                bodies.push(Message {
+                    position: message.position,
+                    since: message.since,
+                    body: Arc::clone(message.body.insert(read.await?)),
+                });
             }
             channels.push((Arc::clone(&turn.route.sender), bodies));
         }
@@ -107,11 +112,9 @@ impl Host {
         match &batch.link.to.0 {
             Destination::Sagas(name) => match runtime.saga_host(name) {
                 Some(sagas) => sagas.deliver(key, channels).await,
-                None => Err(Refusal::failed(format_args!(
-                    "this node has not started the sagas {name:?}; start them on each node that \
-                     hosts the entity, or correct their name"
-                ))),
+                None => Err(Refusal::failed(sagas_not_started(name))),
             },
+            Destination::Cleanup => self.clean_up(key, channels).await,
             Destination::Entities(name) if !runtime.0.sharding.has_owner(name, key) => {
                 Err(Refusal::failed(format_args!(
                     "no node hosts the entity type {name:?}; start it, or correct its name"
@@ -162,11 +165,19 @@ impl Host {
             Ok(receipts) => (Some(receipts), None),
             Err(refusal) => (None, Some(refusal)),
         };
+        let routes = batch.channels.iter().map(|(turn, _)| &turn.route);
+        let projected: Vec<_> = routes
+            .filter(|it| is_projection(&it.sender))
+            .cloned()
+            .collect();
         let mut state = self.state.lock();
         let effects = state.dispatcher.complete(self.uptime(), batch, receipts);
         effects
             .iter()
             .for_each(|it| self.store_effect(&mut state, it));
+        for route in projected {
+            self.on_projection_delivered(&state, &route);
+        }
         let outage = outage.filter(|_| state.dispatcher.outages(&link) >= QUIET_OUTAGES);
         drop(state);
         if let Some(outage) = outage

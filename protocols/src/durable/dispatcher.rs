@@ -323,6 +323,13 @@ impl Dispatcher {
             && of_channel < limit.div_ceil(20)
     }
 
+    /// Returns whether any message or due timer of `sender` is undelivered.
+    pub(super) fn has_sender(&self, sender: &str) -> bool {
+        self.backlogs
+            .iter()
+            .any(|it| it.senders.contains_key(sender))
+    }
+
     /// Returns whether the last batch to the partition of `to` found its recipient unavailable.
     pub(super) fn is_unavailable(&self, to: &Address) -> bool {
         self.backlogs[self.partitions.of_recipient(to)].is_unavailable

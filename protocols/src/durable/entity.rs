@@ -9,9 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::context::EntityContext;
-
-/// The schema version of replies. They are short-lived, so they have no migration.
-pub(super) const REPLY_VERSION: u32 = 1;
+use super::wire::shorten;
 
 /// An entity whose state is stored. Implement it with [`entity`](macro@super::entity).
 ///
@@ -39,9 +37,13 @@ pub trait DurableEntity: Sized + Send + 'static {
     /// The schema version of events; see [`migrate_event`](Self::migrate_event). Default: 1.
     const EVENT_VERSION: u32 = 1;
 
-    /// The schema version of commands, which are stored in messages and timers; see
-    /// [`migrate_command`](Self::migrate_command). Default: 1.
+    /// The schema version of commands, which are stored in messages and timers, and with request
+    /// IDs; see [`migrate_command`](Self::migrate_command). Default: 1.
     const COMMAND_VERSION: u32 = 1;
+
+    /// The schema version of replies, which are stored with request IDs and saga steps; see
+    /// [`migrate_reply`](Self::migrate_reply). Default: 1.
+    const REPLY_VERSION: u32 = 1;
 
     /// The type of the keys. The text of a key has 1 to 1,024 bytes, and parses to an equal key.
     type Key: Display + FromStr + PartialEq + Clone + Send + Sync + 'static;
@@ -84,6 +86,50 @@ pub trait DurableEntity: Sized + Send + 'static {
     /// Fails by default. A call then fails, and a message or a timer is parked.
     fn migrate_command(command: Stored<'_>) -> Result<Self::Command, CodecError> {
         command.unsupported()
+    }
+
+    /// Converts the `reply` to `command` from another [`REPLY_VERSION`](Self::REPLY_VERSION). Each
+    /// handler has its own type of reply, so this returns the new reply as a record from
+    /// [`codec::encode`], or `None` if the reply of this handler has not changed.
+    ///
+    /// ```
+    /// use greenroom::codec::{self, CodecError, Stored};
+    /// use greenroom::prelude::*;
+    ///
+    /// struct Account;
+    ///
+    /// #[entity(name = "accounts", state = u64)]
+    /// impl Account {
+    ///     const REPLY_VERSION: u32 = 2;
+    ///
+    ///     fn migrate_reply(
+    ///         command: &AccountCommand,
+    ///         reply: Stored<'_>,
+    ///     ) -> Result<Option<Vec<u8>>, CodecError> {
+    ///         match (reply.version(), command) {
+    ///             // It was in euros.
+    ///             (1, AccountCommand::Balance {}) => {
+    ///                 codec::encode(2, &(100 * reply.decode::<u64>()?)).map(Some)
+    ///             }
+    ///             _ => reply.unsupported(),
+    ///         }
+    ///     }
+    ///
+    ///     #[message]
+    ///     fn balance(&self, ctx: &mut EntityContext<Self>) -> u64 {
+    ///         *ctx.state()
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The caller then gets [`CommandError::Response`](super::CommandError).
+    fn migrate_reply(
+        _command: &Self::Command,
+        reply: Stored<'_>,
+    ) -> Result<Option<Vec<u8>>, CodecError> {
+        reply.unsupported()
     }
 
     /// Returns the name of the variant of `command`.
@@ -129,16 +175,18 @@ impl Output {
     ///
     /// Fails if the caller could not decode it.
     pub fn new<R: Serialize + DeserializeOwned>(
+        version: u32,
         reply: &R,
         rejection: Option<String>,
     ) -> Result<Self, Failure> {
-        let reply = codec::encode(REPLY_VERSION, reply).map_err(|it| it.in_record("the reply"))?;
+        let reply = codec::encode(version, reply).map_err(|it| it.in_record("the reply"))?;
+        let rejection = rejection.map(shorten);
         Ok(Self { reply, rejection })
     }
 }
 
-/// Tells whether a reply is an `Err`, even if its type is an alias. `(&&&Probe(reply)).rejection()`
-/// selects the implementation with the most references that applies to the type.
+/// Tells whether a reply is an `Err`, even if its type is an alias. Called on `&&&&Probe(reply)`,
+/// `rejection` selects the implementation with the most references that applies to the type.
 #[derive(Debug)]
 pub struct Probe<'a, R>(pub &'a R);
 
@@ -148,17 +196,23 @@ pub trait DetectRejection {
     fn rejection(&self) -> Option<String>;
 }
 
+impl<T, E: Display> DetectRejection for &&&Probe<'_, Result<T, E>> {
+    fn rejection(&self) -> Option<String> {
+        self.0.as_ref().err().map(ToString::to_string)
+    }
+}
+
 impl<T, E: Debug> DetectRejection for &&Probe<'_, Result<T, E>> {
     fn rejection(&self) -> Option<String> {
-        let error = self.0.as_ref().err()?;
-        Some(format!("the handler returned the error {error:?}"))
+        self.0.as_ref().err().map(|error| format!("{error:?}"))
     }
 }
 
 impl<T, E> DetectRejection for &Probe<'_, Result<T, E>> {
     fn rejection(&self) -> Option<String> {
-        let text = || "the handler returned an error".to_owned();
-        self.0.is_err().then(text)
+        self.0
+            .is_err()
+            .then(|| std::any::type_name::<E>().to_owned())
     }
 }
 

@@ -57,6 +57,8 @@ pub(super) struct Feed {
     stored: Option<(u64, u64)>,
     /// The generation of the shard's owner, which is also in the head.
     generation: u64,
+    /// See [`StoredHead::forgotten_until`].
+    forgotten_until: Option<u64>,
     /// The latest durable rows, which spare a projection that keeps up a read from the store.
     tail: VecDeque<Row>,
     tail_size: usize,
@@ -113,6 +115,7 @@ impl Feed {
             end,
             stored: Some((start, end)),
             generation: head.generation,
+            forgotten_until: head.forgotten_until,
             ..Self::default()
         })
     }
@@ -124,6 +127,17 @@ impl Feed {
     pub(super) fn begin_generation(&mut self, now: u64) -> u64 {
         (self.generation, self.stored) = (now.max(self.generation + 1), None);
         self.generation
+    }
+
+    pub(super) const fn forgotten_until(&self) -> Option<u64> {
+        self.forgotten_until
+    }
+
+    /// Notes that a record of an inbox with the time `since` is about to be removed.
+    pub(super) fn forget(&mut self, since: u64) {
+        if Some(since) > self.forgotten_until {
+            (self.forgotten_until, self.stored) = (Some(since), None);
+        }
     }
 
     /// Adds a durable row to the tail.
@@ -147,6 +161,7 @@ impl Feed {
             feed_start: self.start,
             feed_near_end: self.end,
             generation: self.generation,
+            forgotten_until: self.forgotten_until,
         })
     }
 }
@@ -344,7 +359,7 @@ impl Host {
                 commit.delete_range(feed_row(feed.start)..feed_row(start + 1));
                 feed.start = start;
             }
-            if trim.is_deletion || feed.start >= trim.offset {
+            if !trim.events.is_empty() && (trim.is_deletion || feed.start >= trim.offset) {
                 let step = trim.events.start..trim.events.end.min(trim.events.start + TRIM_STEP);
                 trim.events.start = step.end;
                 // Earlier events are left if their trim was due under another retention.
@@ -358,7 +373,15 @@ impl Host {
             now
         };
         if !trim.events.is_empty() {
-            self.enqueue_trim(commit, shard.ownership, next, trim);
+            return self.enqueue_trim(commit, shard.ownership, next, trim);
+        }
+        // The items of a deleted entity stay in the feed for the retention, like any others.
+        trim.is_deletion = false;
+        if let Some(due) = self
+            .trim_due(&trim)
+            .filter(|_| shard.feed.start < trim.offset)
+        {
+            self.enqueue_trim(commit, shard.ownership, next.max(due), trim);
         }
     }
 }

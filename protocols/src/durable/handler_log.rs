@@ -6,29 +6,20 @@
 //! their fields. They have no arguments, replies or errors of handlers, which can be personal data.
 
 use bytes::Bytes;
-use greenroom::codec;
 use greenroom::panic::catch_panic;
 
 use super::activation::Origin;
-use super::entity::DurableEntity;
+use super::entity::Output;
 use super::host::Host;
+use super::records::StepOutcome;
 use super::wire::{Command, Refusal};
 use crate::saga::StepError;
 
 const TARGET: &str = "greenroom::handlers";
 
-/// Returns the name of the handler of an encoded command, or `None` if it cannot be decoded.
-pub(super) type HandlerName = fn(&[u8]) -> Option<&'static str>;
-
-/// Decodes the command again, because a repeat is answered without loading its entity.
-pub(super) fn handler_name<E: DurableEntity>(command: &[u8]) -> Option<&'static str> {
-    let decode = || codec::decode(command, E::COMMAND_VERSION, E::migrate_command).ok();
-    Some(E::describe(&catch_panic(decode).ok()??))
-}
-
 impl<'a> Origin<'a> {
     pub(super) fn of_call(command: &'a Command) -> Self {
-        Self::Call(command.request.as_ref().map(|it| &*it.0))
+        Self::Call(command.request_id())
     }
 }
 
@@ -39,7 +30,7 @@ impl Host {
         key: &str,
         (command, origin): (&[u8], Origin<'_>),
         is_rejected: bool,
-        result: &Result<Vec<u8>, Refusal>,
+        result: &Result<Output, Refusal>,
     ) {
         let outcome = match (result, origin) {
             _ if is_rejected => "returns an Err",
@@ -69,8 +60,18 @@ impl Host {
             Err(Refusal::Conflict) => "conflicts with another command",
             Err(_) => "is refused",
         };
-        let request_id = command.request.as_ref().map(|it| &*it.0);
+        let request_id = command.request_id();
         self.log_command(key, &command.payload, ("call", request_id), outcome);
+    }
+
+    /// Logs a request of a saga that the outcome of its step has kept from running a handler.
+    pub(super) fn log_skipped_step(&self, key: &str, command: &[u8], outcome: &StepOutcome) {
+        let outcome = match outcome {
+            StepOutcome::Done(_) => "is skipped, because its step is done",
+            StepOutcome::Refused(_) => "is skipped, because its step is refused",
+            StepOutcome::Cancelled => "is skipped, because its step is cancelled",
+        };
+        self.log_command(key, command, ("call", None), outcome);
     }
 
     pub(super) fn log_repeated_message(&self, key: &str, command: &[u8]) {
@@ -89,7 +90,7 @@ impl Host {
             entity_type = &*self.name,
             key,
             kind,
-            handler = (self.handler_name)(command),
+            handler = catch_panic(|| (self.entity_type.handler_name)(command)).ok().flatten(),
             request_id,
             outcome,
             "an entity has received a command"

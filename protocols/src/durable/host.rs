@@ -22,14 +22,13 @@ use tokio::time::Instant;
 
 use super::config::DurableConfig;
 use super::dispatcher::Dispatcher;
-use super::handler_log::HandlerName;
-use super::instance::Factory;
+use super::instance::EntityType;
 use super::partitions::Partitions;
 use super::projection::Running;
 use super::reader::Read;
-use super::records::{CallId, MessageId, ShardKey};
+use super::records::{CallId, MessageId, Position, ShardKey};
 use super::runtime::EntityRuntime;
-use super::schedule::unix_millis;
+use super::schedule::{MAX_MILLIS, unix_millis};
 use super::session::Sessions;
 use super::shard::{Call, Commit, Ownership, Shard, WRITE_OVERHEAD, Waiter};
 use super::wire::{Command, Refusal};
@@ -44,8 +43,7 @@ pub(super) struct Host {
     pub(super) name: Arc<str>,
     pub(super) runtime: EntityRuntime,
     pub(super) config: DurableConfig,
-    pub(super) factory: Box<Factory>,
-    pub(super) handler_name: HandlerName,
+    pub(super) entity_type: EntityType,
     pub(super) state: Mutex<State>,
     /// Wakes the entities that wait in [`enter`](Self::enter).
     pub(super) changed: Notify,
@@ -97,13 +95,15 @@ pub(super) struct State {
     warnings: WarningLimiter<&'static str>,
 }
 
-#[derive(Default, Clone, Copy)]
+#[derive(Default)]
 pub(super) struct Counters {
     pub(super) commits: u64,
     pub(super) duplicates: u64,
     pub(super) refusals: u64,
     pub(super) delivered: u64,
     pub(super) failures: u64,
+    /// The handlers that were cancelled at their timeout, by the name of their command.
+    pub(super) timeouts: BTreeMap<&'static str, u64>,
 }
 
 impl State {
@@ -143,14 +143,13 @@ impl Host {
         runtime: &EntityRuntime,
         name: &str,
         config: DurableConfig,
-        factory: Box<Factory>,
+        entity_type: EntityType,
     ) -> Self {
         let partitions = &runtime.0.partitions;
         Self {
             name: name.into(),
             runtime: runtime.clone(),
-            factory,
-            handler_name: |_| None,
+            entity_type,
             state: Mutex::new(State {
                 shards: BTreeMap::new(),
                 partitions: partitions.defaults(),
@@ -201,6 +200,26 @@ impl Host {
     pub(super) fn max_commit_size(&self) -> usize {
         let size = self.runtime.0.store.max_write_size();
         size.saturating_sub(WRITE_OVERHEAD)
+    }
+
+    pub(super) fn check_size(&self, commit: &Commit) -> Result<(), Refusal> {
+        let (size, limit) = (commit.size, self.max_commit_size());
+        if size > limit {
+            return Err(Refusal::failed(format_args!(
+                "the commit takes {size} bytes, but the store's limit is {limit}; store large \
+                 values elsewhere, or split the command"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns a new position in the queue for a record that expires at the wall time `at`.
+    pub(super) fn expiry_position(&self, ownership: Ownership, at: u64) -> Position {
+        Position {
+            // Whole seconds, so that many expire in one read.
+            due: at.clamp(1, MAX_MILLIS).next_multiple_of(1_000),
+            id: self.next_id(ownership),
+        }
     }
 
     /// Returns the number of suppressed warnings of this `kind`, if one may be logged now.
@@ -299,7 +318,17 @@ impl Host {
         commit: Commit,
         is_message: bool,
     ) -> Result<(u64, u64), Refusal> {
-        let (mut state, backlog_factor) = (self.state.lock(), 1 + usize::from(is_message));
+        self.commit_locked(&mut self.state.lock(), ownership, commit, is_message)
+    }
+
+    pub(super) fn commit_locked(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        commit: Commit,
+        is_message: bool,
+    ) -> Result<(u64, u64), Refusal> {
+        let backlog_factor = 1 + usize::from(is_message);
         let mut routes = commit.messages.iter().map(|(route, _)| route);
         if let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor)) {
             state.counters.refusals += 1;
@@ -313,7 +342,7 @@ impl Host {
                 self.name, route.sender, route.to
             )));
         }
-        let sequence = self.push(&mut state, ownership, commit)?;
+        let sequence = self.push(state, ownership, commit)?;
         state.counters.commits += 1;
         Ok((sequence, state.shard(ownership)?.feed.end))
     }

@@ -13,6 +13,16 @@ use super::entity::{DurableEntity, NoEvents, Output};
 /// Creates the instance for the text of a key, with the default state.
 pub(super) type Factory = dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
 
+/// The functions of an entity type that its host needs. They run user code and can panic.
+pub(super) struct EntityType {
+    pub(super) factory: Box<Factory>,
+    /// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a
+    /// stored one.
+    pub(super) is_repeat: fn(&[u8], &[u8]) -> Result<bool, CodecError>,
+    /// Returns the name of the handler of a command, or `None` if that cannot be decoded.
+    pub(super) handler_name: fn(&[u8]) -> Option<&'static str>,
+}
+
 type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
 
 /// Except for `scope` and `has_events`, the methods run user code and can panic.
@@ -29,23 +39,38 @@ pub(super) trait AnyInstance: Send {
     /// same after a restart.
     fn encode_state(&mut self) -> Result<Vec<u8>, CodecError>;
 
-    /// Decodes `command`, records its name in `span`, and returns its handler.
-    fn handle(&mut self, command: &[u8], span: &Span) -> Result<Handler<'_>, CodecError>;
+    /// Decodes `command`, records its name in `span`, and returns that name and its handler.
+    fn handle(
+        &mut self,
+        command: &[u8],
+        span: &Span,
+    ) -> Result<(&'static str, Handler<'_>), CodecError>;
 }
 
 struct Instance<E: DurableEntity>(E, EntityContext<E>);
 
 pub(super) fn erase<E: DurableEntity>(
     factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
-) -> Box<Factory> {
-    Box::new(move |key| {
+) -> EntityType {
+    let factory: Box<Factory> = Box::new(move |key| {
         let context = EntityContext {
             key: codec::decode_key(key)?,
             state: E::State::default(),
             scope: Scope::default(),
         };
         Ok(Box::new(Instance(factory(&context.key), context)))
-    })
+    });
+    let is_repeat =
+        |stored: &[u8], command: &[u8]| codec::is_repeat(stored, command, &decode_command::<E>);
+    EntityType {
+        factory,
+        is_repeat,
+        handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
+    }
+}
+
+pub(super) fn decode_command<E: DurableEntity>(record: &[u8]) -> Result<E::Command, CodecError> {
+    codec::decode(record, E::COMMAND_VERSION, E::migrate_command)
 }
 
 impl<E: DurableEntity> AnyInstance for Instance<E> {
@@ -76,12 +101,17 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
         Ok(record)
     }
 
-    fn handle(&mut self, command: &[u8], span: &Span) -> Result<Handler<'_>, CodecError> {
-        let command = codec::decode(command, E::COMMAND_VERSION, E::migrate_command)?;
+    fn handle(
+        &mut self,
+        command: &[u8],
+        span: &Span,
+    ) -> Result<(&'static str, Handler<'_>), CodecError> {
+        let command = decode_command::<E>(command)?;
+        let name = E::describe(&command);
         if !span.is_none() {
-            name_span(span, E::NAME, E::describe(&command));
+            name_span(span, E::NAME, name);
         }
-        Ok(Box::pin(self.0.dispatch(command, &mut self.1)))
+        Ok((name, Box::pin(self.0.dispatch(command, &mut self.1))))
     }
 }
 

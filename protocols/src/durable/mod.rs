@@ -15,6 +15,7 @@ mod followers;
 mod handler_log;
 mod history;
 mod host;
+mod inbox;
 mod instance;
 mod interception;
 mod opener;
@@ -53,8 +54,10 @@ pub use parked::ParkedMessage;
 #[cfg(feature = "postgres")]
 pub use projection::ProjectionTransaction;
 pub use projection::{
-    Change, FeedItem, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
+    Change, FeedItem, Outbox, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
 };
+pub(crate) use records::StepOutcome;
 pub use runtime::EntityRuntime;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
 pub use subscription::{Subscription, Update};
+pub(crate) use wire::{StepAction, StepId};

@@ -1,6 +1,7 @@
 //! The task of a [`Host`] that claims the shards that this node is assigned, and drops the others.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +12,10 @@ use super::dispatcher::{Pending, Route};
 use super::feed::Feed;
 use super::host::{Host, State, not_owned};
 use super::projection::Cursor;
+use super::reader::MAX_SCANS;
 use super::records::{Position, Queued, ShardKey, StoredCall, decode, successor};
 use super::shard::{Ownership, Shard};
-use super::store::{Owner, Rejection};
+use super::store::{Owner, Rejection, Scan};
 use super::wire::Refusal;
 use super::writer::RETRY_DELAYS;
 use crate::host::Retry;
@@ -28,6 +30,7 @@ const QUIET_ATTEMPTS: u32 = 8;
 impl Host {
     pub(super) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
+        let mut is_readable = false;
         loop {
             let moved = pin!(self.runtime.0.sharding.routes_changed());
             let claims = self.follow_routes(partition);
@@ -37,12 +40,71 @@ impl Host {
                     pin!(self.wake.partitions[partition].opener.notified()),
                 )
                 .await;
+            } else if !is_readable && let Err(refusal) = self.check_format(partition).await {
+                for (shard, owner) in claims {
+                    let generation = 0;
+                    self.on_open_failed(
+                        Ownership {
+                            shard,
+                            owner,
+                            generation,
+                        },
+                        &refusal,
+                    );
+                }
+                self.changed.notify_waiters();
+                select(moved, pin!(retry.wait())).await;
+            } else if !std::mem::replace(&mut is_readable, true) {
+                // The routes may have changed during the check.
+                retry.reset();
             } else if self.open(&claims, retry.retries()).await {
                 retry.reset();
             } else {
                 select(moved, pin!(retry.wait())).await;
             }
         }
+    }
+
+    /// Fails if any shard of `partition` has another format. The empty ones must then stay empty,
+    /// so that the release which wrote the others can still use them.
+    async fn check_format(&self, partition: usize) -> Result<(), Refusal> {
+        let runtime = &self.runtime.0;
+        let shards = 0..runtime.sharding.shard_count();
+        let shards = shards.filter(|it| runtime.partitions.of_shard(*it) == partition);
+        let head = ShardKey::Head.encode();
+        let scan = |shard| Scan {
+            shard,
+            keys: head.clone()..successor(&head),
+            limit: 1,
+            sequence: None,
+        };
+        let mut scans: Vec<_> = shards.map(scan).collect();
+        while !scans.is_empty() {
+            let next = &scans[..scans.len().min(MAX_SCANS)];
+            let pages = match runtime.store.read(&self.name, next).await {
+                Ok(pages) => pages,
+                Err(error) => match error.source().and_then(|it| it.downcast_ref()) {
+                    Some(&Rejection::Moved(first)) if next.iter().any(|it| it.shard >= first) => {
+                        scans.retain(|it| it.shard < first);
+                        continue;
+                    }
+                    _ => return Err(Refusal::Unavailable(self.describe_error("open", error))),
+                },
+            };
+            let mut pages = pages.into_iter();
+            let mut heads = Vec::new();
+            scans.retain(|_| {
+                pages.next().is_none_or(|page| {
+                    let is_unread = page.records.is_empty() && page.has_more;
+                    heads.extend(page.records);
+                    is_unread
+                })
+            });
+            for head in &heads {
+                Feed::from_first_record(Some(head))?;
+            }
+        }
+        Ok(())
     }
 
     /// Makes the shards of `partition` match the routes, and returns some that are not open yet.

@@ -216,7 +216,10 @@ impl Host {
             to: parked.to,
             timer: position.is_timer().then_some(position),
         };
-        state.dispatcher.unpark(route, action == Resolution::Retry);
+        state
+            .dispatcher
+            .unpark(route.clone(), action == Resolution::Retry);
+        self.on_projection_delivered(&state, &route);
         self.wake.delivery.notify_one();
         Ok(sequence)
     }

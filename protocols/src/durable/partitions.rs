@@ -40,7 +40,9 @@ impl Partitions {
         let shard_count = self.by_shard.len() as u32;
         match to.0 {
             _ if self.last == 0 => 0,
-            Destination::Entities(_) => self.of_shard(shard_of(&to.1, shard_count)),
+            Destination::Entities(_) | Destination::Cleanup => {
+                self.of_shard(shard_of(&to.1, shard_count))
+            }
             Destination::Sagas(_) => self.of_shard(shard_of_saga(&to.1, shard_count)),
         }
     }

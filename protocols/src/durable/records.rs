@@ -11,9 +11,11 @@
 //! | `ENTITIES`, entity, `MARKS` | [`Marks`] |
 //! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
 //! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
-//! | `ENTITIES`, entity, `INBOX`, sender's type, sender | the [`MessageId`] handled last |
+//! | `ENTITIES`, entity, `INBOX`, sender's type, sender | [`Inbox::Messages`] |
+//! | `ENTITIES`, entity, `INBOX`, sender's type, sender, saga, step | [`Inbox::Step`] |
 //! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
+//! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one write |
 //! | `KEYS`, entity | nothing; the entity has a state |
 //! | `SAGAS`, ... | the records of [sagas](super::sagas) |
@@ -33,7 +35,7 @@ use super::schedule::Repeat;
 pub(super) use crate::disk_map::encode;
 
 /// The version of this format.
-pub(super) const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 3;
 
 const HEAD: u8 = 0;
 const CALLS: u8 = 1;
@@ -54,6 +56,7 @@ const EVENT: u8 = 3;
 const INBOX: u8 = 4;
 const REQUEST: u8 = 5;
 const PART: u8 = 6;
+const UNFINISHED: u8 = 7;
 
 pub(super) const END: u8 = 0xff;
 
@@ -87,6 +90,8 @@ pub(super) struct Position {
 pub(super) enum Destination {
     Entities(Arc<str>),
     Sagas(Arc<str>),
+    /// The cleanup of an entity's [inbox](super::inbox). The body is the key of the record.
+    Cleanup,
 }
 
 /// The recipient of a message: an entity by its key, or a saga by its ID.
@@ -105,11 +110,11 @@ pub(super) enum Queued {
     /// The record with this key is deleted when it is due.
     Expiry(Bytes),
     Trim(Trim),
-    /// Like `Expiry`, for this many keys. Each has this prefix, and then its number in four bytes.
-    ListExpiry(Bytes, u32),
+    /// Like `Expiry`, for several keys. Each has this prefix, and then a number in four bytes.
+    ListExpiry(Bytes, Vec<u32>),
 }
 
-/// A pending deletion of events.
+/// A pending deletion of events, and of the items of the feed before `offset`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Trim {
     pub(super) entity: Arc<str>,
@@ -118,7 +123,7 @@ pub(super) struct Trim {
     pub(super) offset: u64,
     /// When the snapshot was taken or the entity deleted, in milliseconds since the Unix epoch.
     pub(super) time: u64,
-    /// Whether the entity was deleted. Otherwise, the retention applies.
+    /// Whether `events` are those of a deleted entity, which do not wait for the retention.
     pub(super) is_deletion: bool,
 }
 
@@ -132,6 +137,8 @@ pub(super) struct StoredHead {
     pub(super) feed_near_end: u64,
     /// The generation of the last owner that has written. See [`MessageId`].
     pub(super) generation: u64,
+    /// The latest [`Inbox::since`] of the records that have been removed.
+    pub(super) forgotten_until: Option<u64>,
 }
 
 /// The progress of a projection in one shard.
@@ -201,10 +208,53 @@ pub(super) struct StoredCall<'a> {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredRequest<'a> {
-    /// A hash of the command.
-    pub(super) digest: [u64; 2],
+    /// A hash would not do, because the next release may encode the same command differently. It
+    /// is empty if the ID was generated.
+    #[serde(with = "serde_bytes")]
+    pub(super) command: &'a [u8],
     #[serde(with = "serde_bytes")]
     pub(super) reply: &'a [u8],
+}
+
+/// What an entity has handled of one sender. Times are those of the sender's wall clock, in
+/// milliseconds since the Unix epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Inbox {
+    /// The messages up to `last`, of which the latest was committed at `since`.
+    Messages { last: MessageId, since: u64 },
+    /// A step of the saga with this number, which started at `since`.
+    Step {
+        saga: u64,
+        since: u64,
+        outcome: StepOutcome,
+    },
+}
+
+/// What has become of a saga step on an entity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StepOutcome {
+    /// The handler's changes were committed, and this was its reply.
+    Done(Bytes),
+    /// The handler returned an `Err` with this text.
+    Refused(String),
+    /// The step was compensated, or given up before it had arrived.
+    Cancelled,
+}
+
+impl Inbox {
+    pub(super) const fn since(&self) -> u64 {
+        match *self {
+            Self::Messages { since, .. } | Self::Step { since, .. } => since,
+        }
+    }
+
+    /// Returns the key of the record that `sender` has for as long as it can repeat this.
+    pub(super) fn sender_record(&self, sender: &str) -> Vec<u8> {
+        match *self {
+            Self::Messages { last, .. } => ShardKey::Queue(Position { due: 0, id: last }).encode(),
+            Self::Step { saga, .. } => EntityKeys(sender).unfinished_saga(saga),
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -424,6 +474,23 @@ impl EntityKeys<'_> {
         self.key(INBOX, &suffix.concat())
     }
 
+    pub(super) fn step(self, sender_type: &str, sender: &str, saga: u64, step: u32) -> Vec<u8> {
+        let inbox = self.inbox(sender_type, sender);
+        [&inbox[..], &[END], &saga.to_be_bytes(), &step.to_be_bytes()].concat()
+    }
+
+    /// Returns the sender's type and the sender in a key of the inbox.
+    pub(super) fn decode_sender(self, key: &[u8]) -> Result<[&str; 2], CodecError> {
+        let suffix = key.strip_prefix(&self.key(INBOX, &[])[..]);
+        let mut texts = suffix.unwrap_or_default().split(|byte| *byte == END);
+        let mut next = || decode_text(key, texts.next().ok_or_else(|| corrupt(key))?);
+        Ok([next()?, next()?])
+    }
+
+    pub(super) fn unfinished_saga(self, saga: u64) -> Vec<u8> {
+        self.key(UNFINISHED, &saga.to_be_bytes())
+    }
+
     pub(super) fn request(self, id: &[u8]) -> Vec<u8> {
         self.key(REQUEST, id)
     }
@@ -492,6 +559,7 @@ impl std::fmt::Display for Address {
         match &self.0 {
             Destination::Entities(name) => write!(f, "{name}/{}", self.1),
             Destination::Sagas(name) => write!(f, "saga {name}/{}", self.1),
+            Destination::Cleanup => write!(f, "the inbox of {}", self.1),
         }
     }
 }

@@ -20,9 +20,8 @@ use super::client::DurableEntities;
 use super::config::DurableConfig;
 use super::entity::DurableEntity;
 use super::followers::WaitingPolls;
-use super::handler_log::{HandlerName, handler_name};
 use super::host::Host;
-use super::instance::{Factory, erase};
+use super::instance::{EntityType, erase};
 use super::interception::{Interceptor, offer};
 use super::partitions::Partitions;
 use super::polls::Polls;
@@ -124,8 +123,7 @@ impl EntityRuntime {
         config: DurableConfig,
         factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
     ) -> Result<DurableEntities<E>, SpawnError> {
-        let start = self.start_erased(E::NAME, config, erase(factory), handler_name::<E>);
-        start.await?;
+        self.start_erased(E::NAME, config, erase(factory)).await?;
         Ok(self.entities())
     }
 
@@ -133,17 +131,14 @@ impl EntityRuntime {
         &self,
         name: &'static str,
         config: DurableConfig,
-        factory: Box<Factory>,
-        handler_name: HandlerName,
+        entity_type: EntityType,
     ) -> BoxFuture<'_, Result<(), SpawnError>> {
         Box::pin(async move {
             if let Some(setting) = config.zero_setting() {
                 let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
-            let mut host = Host::new(self, name, config, factory);
-            host.handler_name = handler_name;
-            let host = Arc::new(host);
+            let host = Arc::new(Host::new(self, name, config, entity_type));
             let hosted = Arc::clone(&host);
             let actor = move |key: &str| EntityActor::new(&hosted, key);
             self.start_host(host, actor).await.map(drop)

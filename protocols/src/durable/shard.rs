@@ -100,11 +100,12 @@ impl Commit {
         self.trim = Some(trim);
     }
 
-    /// Adds the records and the trim of `other`.
+    /// Adds the records, the messages and the trim of `other`.
     pub(super) fn append(&mut self, other: Self) {
         self.size += other.size;
         self.changes.extend(other.changes);
         self.deleted_ranges.extend(other.deleted_ranges);
+        self.messages.extend(other.messages);
         self.trim = other.trim;
     }
 

@@ -73,7 +73,7 @@ impl Host {
         let absent: BTreeSet<_> = cursors
             .filter(|it| !state.projections.contains_key(*it))
             .collect();
-        samples! {
+        let mut samples = samples! {
             /// Undelivered messages and due timers in memory, including parked ones.
             "greenroom_entity_backlog" => state.dispatcher.len(),
             /// The number of undelivered messages at which commands that send more are refused.
@@ -96,7 +96,19 @@ impl Host {
             "greenroom_entity_delivered_total" => state.counters.delivered,
             /// Failed attempts to handle a message or a timer.
             "greenroom_entity_delivery_failures_total" => state.counters.failures,
+        };
+        for (handler, count) in &state.counters.timeouts {
+            let timeouts = samples! {
+                /// Handlers that were cancelled at `call_timeout` or `delivery_timeout`.
+                "greenroom_entity_handler_timeouts_total" => *count,
+            };
+            let label = || Some(("handler".into(), (*handler).into()));
+            samples.extend(timeouts.into_iter().map(|it| Sample {
+                label: label(),
+                ..it
+            }));
         }
+        samples
     }
 }
 

@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::context::{Changes, EntityContext, SAGA_INPUT_VERSION, Scope};
+use super::context::{Changes, EntityContext, Scope};
 use super::entity::DurableEntity;
 use super::records::{Address, Body, Destination, Position};
 use super::schedule::{Tick, system_time, unix_millis};
@@ -86,12 +86,7 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Removes and returns the IDs and inputs with which the sagas `name` were started.
     pub fn take_sagas<I: Serialize + DeserializeOwned>(&mut self, name: &str) -> Vec<(String, I)> {
         let starts = self.take_sent(&Destination::Sagas(name.into())).into_iter();
-        let decode = |(to, body): (Address, Body)| {
-            (
-                to.1.as_ref().to_owned(),
-                decode(&body.0, SAGA_INPUT_VERSION),
-            )
-        };
+        let decode = |(to, body): (Address, Body)| (to.1.as_ref().to_owned(), decode(&body.0, 1));
         starts.map(decode).collect()
     }
 

@@ -112,9 +112,10 @@ impl Host {
             let mut commit = Commit::default();
             match entry {
                 Queued::Expiry(expired) => commit.delete(expired.into()),
-                Queued::ListExpiry(prefix, len) => {
-                    (0..len)
-                        .for_each(|it| commit.delete([&prefix, &it.to_be_bytes()[..]].concat()));
+                Queued::ListExpiry(prefix, numbers) => {
+                    for number in numbers {
+                        commit.delete([&prefix, &number.to_be_bytes()[..]].concat());
+                    }
                 }
                 Queued::Trim(trim) => self.trim(shard, trim, &mut commit),
                 Queued::Message { .. } => {

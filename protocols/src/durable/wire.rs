@@ -7,14 +7,14 @@ use greenroom::Reply;
 use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
-use super::records::{Body, CallId, Position};
+use super::records::{Body, CallId, Inbox, Position};
 use super::sagas::{Answer, SagaRequest};
 use super::session::Finished;
 
 pub(super) type Response<T> = Reply<Result<T, Refusal>>;
 
-/// The message type of all durable entities. Commands travel encoded, because they are resent,
-/// hashed and stored.
+/// The message type of all durable entities. Commands travel encoded, because they are resent
+/// and stored.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
     #[serde(rename = "c")]
@@ -25,6 +25,7 @@ pub(super) enum Request {
     Resolve(Box<(Position, Resolution)>, Response<bool>),
     /// Concerns a projection in the entity's shard, and not the entity itself.
     Project(Box<(String, Control)>, Response<()>),
+    CleanUp(Box<Cleanup>, Response<()>),
     /// The only request to the entity that stands for a partition of sagas.
     #[serde(rename = "s")]
     Saga(Box<SagaRequest>, Response<Answer>),
@@ -56,7 +57,7 @@ pub(super) enum Control {
 }
 
 impl RemoteMessage for Request {
-    const NAME: &'static str = "greenroom/entity@1";
+    const NAME: &'static str = "greenroom/entity@2";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -73,11 +74,74 @@ pub(super) struct Command {
     /// The time until the caller gives up, in milliseconds.
     #[serde(rename = "t")]
     pub(super) remaining: u64,
-    /// The caller's own request ID, and a hash of the command.
     #[serde(rename = "r")]
-    pub(super) request: Option<(String, [u64; 2])>,
+    pub(super) identity: Identity,
     #[serde(rename = "p")]
     pub(super) payload: Bytes,
+}
+
+impl Command {
+    /// Returns the caller's own request ID.
+    pub(super) fn request_id(&self) -> Option<&str> {
+        match &self.identity {
+            Identity::Request(id) => Some(id),
+            Identity::Call(_) | Identity::Step(..) => None,
+        }
+    }
+}
+
+/// How an entity tells that a command has been answered before.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Identity {
+    /// By the ID of the call. If a command changes nothing, only the owner that has answered it
+    /// knows. So an attempt is valid only up to this epoch, which is the latest that the caller
+    /// has heard of, and a delayed one cannot take effect under a later owner.
+    #[serde(rename = "e")]
+    Call(u64),
+    /// By the caller's own request ID.
+    #[serde(rename = "r")]
+    Request(String),
+    /// By the step of a saga. The response is the encoded outcome of the step.
+    #[serde(rename = "s")]
+    Step(StepId, StepAction),
+}
+
+/// A step of one saga.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StepId {
+    /// The entity type and the key that stand for the saga's partition.
+    pub(super) sender_type: Arc<str>,
+    pub(super) sender: Arc<str>,
+    /// The number of the saga, which is unique in its partition.
+    pub(super) saga: u64,
+    /// In milliseconds since the Unix epoch.
+    pub(super) started_at: u64,
+    /// The index of the step in the saga's graph.
+    pub(super) index: u32,
+}
+
+/// What a saga wants from the entity of a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StepAction {
+    /// Runs the command, unless the step has an outcome.
+    Execute,
+    /// Like `Execute`, but an `Err` is no outcome, because the saga repeats the step until it is
+    /// done.
+    ExecuteRetriable,
+    /// Cancels the step, unless it has an outcome.
+    Resolve,
+    /// Runs the command if the step is done, and cancels the step.
+    Compensate,
+}
+
+/// The result of checking a record of an entity's inbox.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Cleanup {
+    /// The entry of the queue that has caused the check.
+    pub(super) position: Position,
+    pub(super) key: Bytes,
+    /// The record, if its sender has finished with it.
+    pub(super) obsolete: Option<Inbox>,
 }
 
 /// Messages for one recipient: the senders' entity type, the next messages of each channel, and the
@@ -90,7 +154,19 @@ pub(super) struct Delivery(
 );
 
 /// A sender, and its messages in order.
-pub(super) type Messages = (Arc<str>, Vec<(Position, Arc<Body>)>);
+pub(super) type Messages = (Arc<str>, Vec<Message>);
+
+/// A message or a due timer. The short names keep it small on the wire.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Message {
+    #[serde(rename = "p")]
+    pub(super) position: Position,
+    /// When it was committed or due, in milliseconds since the Unix epoch.
+    #[serde(rename = "s")]
+    pub(super) since: u64,
+    #[serde(rename = "b")]
+    pub(super) body: Arc<Body>,
+}
 
 /// The number of a channel's messages that are durably handled, and why the next one is not. The
 /// channels that a recipient had no time for get no receipt.
@@ -127,15 +203,21 @@ pub(super) enum Refusal {
     /// Like `Overloaded`, but the handler of a message found no room because of an outage. Unlike
     /// other overload, that never parks the message.
     Blocked(String),
+    /// The attempt was [meant for](Identity::Call) an earlier owner than the one with this epoch,
+    /// and had no effect.
+    Outdated(u64),
+}
+
+/// Keeps the text of an error from filling the store or the connection.
+pub(super) fn shorten(mut text: String) -> String {
+    const MAX_LEN: usize = 2_000;
+    text.truncate(text.floor_char_boundary(MAX_LEN));
+    text
 }
 
 impl Refusal {
-    /// Keeps the text of an error from filling the store or the connection.
     pub(super) fn failed(error: impl std::fmt::Display) -> Self {
-        const MAX_LEN: usize = 2_000;
-        let mut text = format!("{error:#}");
-        text.truncate(text.floor_char_boundary(MAX_LEN));
-        Self::Failed(text)
+        Self::Failed(shorten(format!("{error:#}")))
     }
 
     pub(super) fn text(&self) -> &str {
@@ -143,6 +225,7 @@ impl Refusal {
             Self::Unavailable(text) | Self::Failed(text) => text,
             Self::Overloaded(text) | Self::Blocked(text) => text,
             Self::Conflict => "the request ID was used for another command",
+            Self::Outdated(_) => "the entity has moved",
         }
     }
 }

@@ -115,13 +115,21 @@ impl Labels {
 
     /// Reports each sample as a counter or a gauge, according to its name.
     fn report(&self, samples: Vec<Sample>) {
-        for Sample { name, help, value } in samples {
+        for Sample {
+            name,
+            help,
+            value,
+            label,
+        } in samples
+        {
+            let mut labels = self.0.clone();
+            labels.extend(label.map(|(key, value)| Label::new(key, value)));
             if name.ends_with("_total") {
                 describe_counter!(name.clone(), help);
-                counter!(name, self.0.clone()).absolute(value);
+                counter!(name, labels).absolute(value);
             } else {
                 describe_gauge!(name.clone(), help);
-                gauge!(name, self.0.clone()).set(value as f64);
+                gauge!(name, labels).set(value as f64);
             }
         }
     }

@@ -27,6 +27,9 @@ pub struct Sample {
     pub help: Cow<'static, str>,
     /// The value, in the unit that the name states.
     pub value: u64,
+    /// The name and the value of a label, if the component has several samples of this metric.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<(Cow<'static, str>, Cow<'static, str>)>,
 }
 
 impl Sample {
@@ -37,6 +40,7 @@ impl Sample {
             name: Cow::Borrowed(name),
             help: Cow::Borrowed(help),
             value,
+            label: None,
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use greenroom::codec::CodecError;
+use greenroom::codec::{self, CodecError};
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::{SagaConfig, SagaPlan, StepGraph};
 use serde::Serialize;
@@ -15,16 +15,20 @@ use super::input::{AnyInput, SagaInput};
 
 type DecodeFn = dyn Fn(&str, &[u8]) -> Result<SagaInput, CodecError> + Send + Sync;
 
+type CompareFn = dyn Fn(&[u8], &[u8]) -> Result<bool, CodecError> + Send + Sync;
+
 /// One version of a saga definition.
 pub(crate) struct AnyDefinition {
     pub(crate) graph: Arc<StepGraph>,
-    /// That of `graph`, which is slow to compute.
+    /// That of `graph`, which is slow to compute, and of which steps are on entities. An entity
+    /// would not compensate a step that has reached it as a plain call.
     pub(crate) fingerprint: u32,
     pub(crate) plan: Arc<SagaPlan>,
     pub(crate) config: SagaConfig,
     pub(crate) version: u32,
     pub(crate) steps: Vec<StepHandlers<AnyInput>>,
     decode: Box<DecodeFn>,
+    is_repeat: Box<CompareFn>,
 }
 
 impl AnyDefinition {
@@ -32,17 +36,29 @@ impl AnyDefinition {
         run_user_code(|| (self.decode)(saga, record))
     }
 
+    /// Returns whether `input` [repeats](codec::is_repeat) the `stored` one.
+    pub(crate) fn is_same_input(&self, stored: &[u8], input: &[u8]) -> Result<bool, CodecError> {
+        run_user_code(|| (self.is_repeat)(stored, input))
+            .map_err(|it| it.in_record("the input of a saga"))
+    }
+
     /// Returns the index of the step that waits for the signal `name`.
     pub(crate) fn signal_step(&self, name: &str) -> Option<usize> {
         let step = self.graph.steps().position(|step| step == name)?;
-        self.steps[step].signal.and(Some(step))
+        self.steps[step].signal.as_ref().and(Some(step))
     }
 
-    /// Returns the hash of a value for the signal of `step`, provided that it has the right type.
-    pub(crate) fn digest_signal(&self, step: usize, value: &[u8]) -> Result<u64, CodecError> {
-        let digest = self.steps[step].signal.unwrap_or(|_| Ok(0));
-        let name = self.graph.name_of(step);
-        run_user_code(|| digest(value)).map_err(|it| it.in_record(format_args!("signal {name:?}")))
+    /// Checks that `value` has the type of the signal of `step`, and returns whether it repeats the
+    /// `earlier` one.
+    pub(crate) fn check_signal(
+        &self,
+        step: usize,
+        earlier: Option<&[u8]>,
+        value: &[u8],
+    ) -> Result<bool, CodecError> {
+        let (check, name) = (self.steps[step].signal.as_ref(), self.graph.name_of(step));
+        run_user_code(|| check.map_or(Ok(false), |check| check(earlier, value)))
+            .map_err(|it| it.in_record(format_args!("signal {name:?}")))
     }
 }
 
@@ -54,24 +70,31 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
     /// Returns this definition without its previous versions.
     pub(super) fn into_current_version(self) -> AnyDefinition {
         let (version, migrate) = (self.parts.version, self.parts.migrate);
-        let mut steps = Vec::new();
-        for handlers in self.parts.steps {
+        let (mut steps, mut fingerprint) = (Vec::new(), self.graph.fingerprint());
+        for (index, handlers) in (0_u32..).zip(self.parts.steps) {
+            if handlers.is_on_entity {
+                fingerprint = crc32c::crc32c_append(fingerprint, &index.to_be_bytes());
+            }
             steps.push(StepHandlers {
                 execute: erase(handlers.execute),
                 resolve: erase(handlers.resolve),
                 compensate: erase(handlers.compensate),
                 signal: handlers.signal,
                 wait: handlers.wait,
+                is_on_entity: handlers.is_on_entity,
             });
         }
         AnyDefinition {
-            fingerprint: self.graph.fingerprint(),
+            fingerprint,
             graph: self.graph,
             plan: Arc::new(self.plan),
             config: self.parts.config,
             version,
             steps,
             decode: Box::new(move |saga, record| SagaInput::decode(saga, record, version, migrate)),
+            is_repeat: Box::new(move |stored, input| {
+                codec::is_repeat(stored, input, &|it| codec::decode(it, version, migrate))
+            }),
         }
     }
 

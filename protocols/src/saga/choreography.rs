@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use greenroom::remote::{Node, ShareError};
 use greenroom::supervision::RestartType;
-use greenroom::{ActorRef, SlowSubscriber, System, Topic};
+use greenroom::{ActorRef, Failure, SlowSubscriber, SpawnError, System, Topic};
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -97,7 +97,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// # Errors
     ///
     /// Returns a [`SagaError`] if the journal fails or contains other data, or if `definition`
-    /// lacks one of `steps` or has a step that waits.
+    /// lacks one of `steps` or has a step that waits or is on an entity.
     ///
     /// # Cancel safety
     ///
@@ -111,6 +111,15 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         let definition = definition.inner.into_current_version();
         if let Some((step, ..)) = definition.graph.describe().find(|it| it.1.is_wait()) {
             return Err(SagaError::CannotWait(step.to_owned()));
+        }
+        if let Some(step) = definition.steps.iter().position(|it| it.is_on_entity) {
+            let step = definition.graph.name_of(step);
+            return Err(SagaError::Spawn(SpawnError::Failed(Failure::message(
+                format!(
+                    "step `{step}` is on an entity, which a choreography does not support; run the \
+                 definition as `Sagas`"
+                ),
+            ))));
         }
         let index_of = |name: &str| {
             let index = definition.graph.steps().position(|step| step == name);

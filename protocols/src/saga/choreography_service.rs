@@ -615,6 +615,7 @@ fn spawn_step(
         outputs,
         Arc::clone(&writes),
         definition.version,
+        None,
     );
     let kind = definition.graph.kind_of(step);
     let handlers = &definition.steps[step];

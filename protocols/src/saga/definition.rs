@@ -23,14 +23,14 @@ use greenroom_protocols_core::saga::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::input::{MigrateFn, digest};
+use super::input::MigrateFn;
 use super::step_context::{StepContext, StepError};
 
 pub(crate) type StepFn<I, R> =
     Box<dyn Fn(StepContext<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
 
-/// Decodes the value of a signal, and returns its hash.
-pub(crate) type DigestFn = fn(&[u8]) -> Result<u64, CodecError>;
+/// Decodes the value of a signal, and returns whether it repeats an earlier one.
+type SignalFn = Box<dyn Fn(Option<&[u8]>, &[u8]) -> Result<bool, CodecError> + Send + Sync>;
 
 /// The handlers of one step.
 pub(crate) struct StepHandlers<I: ?Sized> {
@@ -39,27 +39,57 @@ pub(crate) struct StepHandlers<I: ?Sized> {
     /// returns the step's result if the step took effect, and otherwise rejects it permanently.
     pub(crate) resolve: StepFn<I, Bytes>,
     pub(crate) compensate: StepFn<I, ()>,
-    pub(crate) signal: Option<DigestFn>,
+    pub(crate) signal: Option<SignalFn>,
     pub(super) wait: Duration,
+    pub(super) is_on_entity: bool,
 }
 
 /// The name of a signal, and the type `T` of its value. Declare it as a constant, for the step that
 /// [waits](SagaDefinitionBuilder::wait_for) for it and the code that [sends](super::Sagas::signal)
 /// it. It is modeled on the signals of Temporal and the durable promises of Restate.
-pub struct SagaSignal<T>(&'static str, PhantomData<fn(T)>);
+pub struct SagaSignal<T> {
+    name: &'static str,
+    decode: Option<MigrateFn<T>>,
+}
 
 impl<T> SagaSignal<T> {
     /// Creates the signal `name`, which is also the name of its step. If that step is part of a
     /// subsaga, the sender must use the name `subsaga/step`.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
-        Self(name, PhantomData)
+        Self { name, decode: None }
+    }
+
+    /// Sets the migration hook. `decode` receives each value with the
+    /// [version](SagaDefinitionBuilder::version) that its sender had. Default: a value of any
+    /// version is decoded as `T`.
+    ///
+    /// ```
+    /// use greenroom::saga::SagaSignal;
+    ///
+    /// /// The amount in cents. It was in euros.
+    /// const PAID: SagaSignal<u64> = SagaSignal::new("paid").decode_with(|it| match it.version() {
+    ///     1 => Ok(100 * it.decode::<u64>()?),
+    ///     _ => it.decode(),
+    /// });
+    /// ```
+    #[must_use]
+    pub const fn decode_with(mut self, decode: fn(Stored<'_>) -> Result<T, CodecError>) -> Self {
+        self.decode = Some(decode);
+        self
     }
 
     /// Returns the name of the signal.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        self.0
+        self.name
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> SagaSignal<T> {
+    pub(super) fn decode(self, value: Stored<'_>) -> Result<T, CodecError> {
+        self.decode
+            .map_or_else(|| value.decode(), |decode| decode(value))
     }
 }
 
@@ -98,13 +128,14 @@ pub struct SagaDefinitionBuilder<I, O = ()> {
 }
 
 impl<I> StepHandlers<I> {
-    fn waiting(wait: Duration, signal: Option<DigestFn>) -> Self {
+    fn waiting(wait: Duration, signal: Option<SignalFn>) -> Self {
         Self {
             execute: unsupported_step_fn(),
             resolve: unsupported_step_fn(),
             compensate: unsupported_step_fn(),
             signal,
             wait,
+            is_on_entity: false,
         }
     }
 }
@@ -122,8 +153,12 @@ impl<I: Send + Sync + 'static> StepHandlers<I> {
     }
 }
 
-fn digest_signal<T: Serialize + DeserializeOwned>(record: &[u8]) -> Result<u64, CodecError> {
-    digest(&Stored::parse(record)?.decode::<T>()?)
+fn signal_fn<T: Serialize + DeserializeOwned + 'static>(signal: SagaSignal<T>) -> SignalFn {
+    let decode = move |record: &[u8]| signal.decode(Stored::parse(record)?);
+    Box::new(move |earlier, value| match earlier {
+        Some(earlier) => codec::is_repeat(earlier, value, &decode),
+        None => decode(value).map(|_| false),
+    })
 }
 
 fn step_fn<I, R, S, F>(
@@ -163,8 +198,8 @@ fn encode_output<R: Serialize + DeserializeOwned>(
 }
 
 impl<I: Send + Sync + 'static> SagaDefinition<I> {
-    /// Returns a builder for a definition named `name`. Changing the name or the order of the steps
-    /// makes it a different definition.
+    /// Returns a builder for a definition named `name`. Changing the name, the order of the
+    /// steps, or which of them are on entities makes it a different definition.
     pub fn builder(name: impl Into<String>) -> SagaDefinitionBuilder<I> {
         SagaDefinitionBuilder {
             graph: StepGraph::builder(name),
@@ -192,12 +227,12 @@ impl<I, O> SagaDefinition<I, O> {
 }
 
 impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
-    /// Sets the schema version of the input and of step results, and the hook that converts inputs
-    /// of other versions. Default: 1, with no migration.
+    /// Sets the schema version of the input, the signals and the results, and the hook that
+    /// converts inputs of other versions. Default: 1, with no migration.
     ///
-    /// Raise the version for an [incompatible change](codec). Steps convert results with
-    /// [`StepContext::output_of_with`]. A definition that is used as a [`subsaga`](Self::subsaga)
-    /// has the version of the enclosing definition.
+    /// Raise the version for an [incompatible change](codec). The other values have
+    /// [hooks of their own](super#changing-inputs-and-results). A definition that is used as a
+    /// [`subsaga`](Self::subsaga) has the version of the enclosing definition.
     pub fn version(
         mut self,
         version: u32,
@@ -222,8 +257,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
 
     /// Adds a step that can be compensated. `execute` runs once all `dependencies` have completed.
     ///
-    /// `compensate` reverses the step. It can also be called for a step that never took effect, and
-    /// must then succeed.
+    /// `compensate` reverses the step. It can also be called for a step that never took effect, so
+    /// the receiver must follow [three rules](super#steps-on-other-services). For a step on a
+    /// durable entity, use [`compensatable_on`](Self::compensatable_on).
     pub fn compensatable<'a, R, F, U>(
         self,
         name: &str,
@@ -299,26 +335,31 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// Adds a step that [waits](super#waiting) for `signal`, and has its name and value. If the
     /// signal has not arrived `timeout` after all `dependencies` have completed, the saga is
     /// compensated. So the step must come before the pivot and the retriable steps.
-    pub fn wait_for<'a, T: Serialize + DeserializeOwned>(
+    pub fn wait_for<'a, T: Serialize + DeserializeOwned + 'static>(
         self,
         signal: SagaSignal<T>,
         dependencies: impl IntoIterator<Item = &'a str>,
         timeout: Duration,
     ) -> SagaDefinitionBuilder<I, T> {
-        let handlers = StepHandlers::waiting(timeout, Some(digest_signal::<T>));
-        self.add_step(signal.0, StepKind::Signal, dependencies, handlers)
+        let handlers = StepHandlers::waiting(timeout, Some(signal_fn(signal)));
+        self.add_step(signal.name, StepKind::Signal, dependencies, handlers)
     }
 
     /// Like [`wait_for`](Self::wait_for), but the saga continues after `timeout`, so the step can
     /// be anywhere. Later steps learn from [`StepContext::signal`] whether the signal has arrived.
-    pub fn wait_for_optional<'a, T: Serialize + DeserializeOwned>(
+    pub fn wait_for_optional<'a, T: Serialize + DeserializeOwned + 'static>(
         self,
         signal: SagaSignal<T>,
         dependencies: impl IntoIterator<Item = &'a str>,
         timeout: Duration,
     ) -> SagaDefinitionBuilder<I> {
-        let handlers = StepHandlers::waiting(timeout, Some(digest_signal::<T>));
-        self.add_step(signal.0, StepKind::OptionalSignal, dependencies, handlers)
+        let handlers = StepHandlers::waiting(timeout, Some(signal_fn(signal)));
+        self.add_step(
+            signal.name,
+            StepKind::OptionalSignal,
+            dependencies,
+            handlers,
+        )
     }
 
     /// Adds all steps of `definition` as a subsaga, which runs once all `dependencies` have
@@ -378,8 +419,16 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             compensate: subsaga_step_fn(&subsaga, &input, handlers.compensate),
             signal: handlers.signal,
             wait: handlers.wait,
+            is_on_entity: handlers.is_on_entity,
         }));
         self.with_result()
+    }
+
+    /// Notes that the step which was added last runs on an entity.
+    pub(super) fn on_entity(mut self) -> Self {
+        let last = self.parts.steps.last_mut();
+        last.expect("a step has been added").is_on_entity = true;
+        self
     }
 
     fn with_result<R>(self) -> SagaDefinitionBuilder<I, R> {
@@ -479,7 +528,7 @@ impl<T> Copy for SagaSignal<T> {}
 
 impl<T> fmt::Debug for SagaSignal<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SagaSignal").field(&self.0).finish()
+        f.debug_tuple("SagaSignal").field(&self.name).finish()
     }
 }
 

@@ -47,8 +47,8 @@ pub enum SagaError {
     /// There is no saga with this ID, or it is no longer [retained](super#retention).
     #[error("there is no saga {0:?}; it has not been started, or is no longer retained")]
     NotFound(String),
-    /// A saga with this ID already exists. Either it has a different input, or it has finished and
-    /// its input can no longer be [compared](super#retention).
+    /// A saga with this ID already exists. It has a different input, or one that this release
+    /// cannot decode.
     #[error("a saga with this ID already exists with a different input")]
     DuplicateId,
     /// The signal was not accepted, because the wait for it had already timed out.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::SagaOutcome;
 use greenroom_resilience::deadline::{self, Deadline};
@@ -21,6 +21,7 @@ use tokio::time::timeout_at;
 use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
 use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
+use super::input::MigrateFn;
 use super::status::{ActiveSaga, HistoryEvent, SagaState};
 use crate::durable::EntityRuntime;
 use crate::durable::sagas::{
@@ -50,7 +51,8 @@ pub struct Sagas<I, O = ()> {
     shared: Arc<Shared>,
     /// The schema version with which inputs and signals are encoded.
     version: u32,
-    types: PhantomData<fn(I) -> O>,
+    decode_result: Option<MigrateFn<O>>,
+    input: PhantomData<fn(I)>,
 }
 
 /// A handle to [`Sagas`] of any type. It can do everything except start one or decode its result.
@@ -82,11 +84,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
         definition: SagaDefinition<I, O>,
     ) -> Result<Self, SagaError> {
         let sagas = Self::client(runtime, name).version(definition.inner.parts.version);
-        let (starter, definitions) = (sagas.cast::<I, ()>(), definition.inner.into_all_versions());
-        let start = move |id: String, input: Result<I, CodecError>| {
-            let sagas = starter.clone();
-            async move { sagas.start(id, input?).await }.boxed()
-        };
+        let (starter, definitions) = (
+            Arc::clone(&sagas.shared),
+            definition.inner.into_all_versions(),
+        );
+        let start = Box::new(move |id, input| Shared::start(Arc::clone(&starter), id, input));
         runtime.host_sagas(name, definitions, start).await?;
         Ok(sagas)
     }
@@ -103,7 +105,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
                 timeout: Mutex::new(DEFAULT_TIMEOUT),
             }),
             version: 1,
-            types: PhantomData,
+            decode_result: None,
+            input: PhantomData,
         }
     }
 
@@ -121,11 +124,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     ///
     /// If cancelled, the saga may or may not be started.
     pub async fn start(&self, id: impl Into<String>, input: I) -> Result<(), SagaError> {
-        let (id, shared) = (id.into(), &self.shared);
-        let start = Action::Start(self.encode("the input of a saga", &input)?);
-        let slot = shared.admission(&id).admit().await?;
-        let started = Slot::hold(&mut Some(slot), shared.call(&id, start)).await;
-        started.map(drop)
+        let input = self.encode("the input of a saga", &input)?;
+        Shared::start(Arc::clone(&self.shared), id.into(), input).await
     }
 }
 
@@ -151,7 +151,10 @@ where
         input: I,
     ) -> Result<Result<O, Aborted>, SagaError> {
         let input = self.encode("the input of a saga", &input)?;
-        decode_result(self.shared.run(&id.into(), input).await?)
+        decode_result(
+            self.shared.run(&id.into(), input).await?,
+            self.decode_result,
+        )
     }
 }
 
@@ -168,7 +171,7 @@ impl<I, O: Serialize + DeserializeOwned> Sagas<I, O> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn result(&self, id: impl Into<String>) -> Result<Result<O, Aborted>, SagaError> {
-        decode_result(self.shared.result(&id.into()).await?)
+        decode_result(self.shared.result(&id.into()).await?, self.decode_result)
     }
 }
 
@@ -181,8 +184,9 @@ const fn outcome_of(result: &SagaResult) -> SagaOutcome {
 
 fn decode_result<O: Serialize + DeserializeOwned>(
     result: SagaResult,
+    hook: Option<MigrateFn<O>>,
 ) -> Result<Result<O, Aborted>, SagaError> {
-    let decode = |record: &[u8]| Stored::parse(record)?.decode();
+    let decode = |record: &[u8]| hook.unwrap_or(|it| it.decode())(Stored::parse(record)?);
     let value = match result {
         Err(aborted) => return Ok(Err(aborted)),
         Ok(record) if record.is_empty() => Err(CodecError::new(
@@ -203,6 +207,18 @@ impl<I, O> Sagas<I, O> {
     #[must_use]
     pub const fn version(mut self, version: u32) -> Self {
         self.version = version;
+        self
+    }
+
+    /// Sets the migration hook for results. `decode` receives each one with the
+    /// [version](super::SagaDefinitionBuilder::version) of the definition that stored it. Default:
+    /// a result of any version is decoded as `O`.
+    #[must_use]
+    pub const fn decode_results_with(
+        mut self,
+        decode: fn(Stored<'_>) -> Result<O, CodecError>,
+    ) -> Self {
+        self.decode_result = Some(decode);
         self
     }
 
@@ -437,7 +453,8 @@ impl<I, O> Sagas<I, O> {
         Sagas {
             shared: Arc::clone(&self.shared),
             version: self.version,
-            types: PhantomData,
+            decode_result: None,
+            input: PhantomData,
         }
     }
 
@@ -459,6 +476,18 @@ fn is_transient(error: &SagaError) -> bool {
 impl Shared {
     fn admission(&self, id: &str) -> &Arc<Admission> {
         &self.admissions[self.client.database_of(id)]
+    }
+
+    fn start(
+        self: Arc<Self>,
+        id: String,
+        input: Bytes,
+    ) -> BoxFuture<'static, Result<(), SagaError>> {
+        Box::pin(async move {
+            let slot = self.admission(&id).admit().await?;
+            let start = self.call(&id, Action::Start(input));
+            Slot::hold(&mut Some(slot), start).await.map(drop)
+        })
     }
 
     async fn run(self: &Arc<Self>, id: &str, input: Bytes) -> Result<SagaResult, SagaError> {
@@ -640,7 +669,10 @@ impl Statistics for AnySagas {
 
 impl<I, O> Clone for Sagas<I, O> {
     fn clone(&self) -> Self {
-        self.cast()
+        Self {
+            decode_result: self.decode_result,
+            ..self.cast()
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use greenroom::codec::{self, CodecError, Stored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,9 +18,10 @@ pub(crate) type AnyInput = dyn Any + Send + Sync;
 /// A saga input as decoded from its stored record, so that it is the same after a restart.
 pub(crate) struct SagaInput {
     pub(crate) value: Arc<AnyInput>,
-    /// A hash of `value`, used to compare inputs. It is computed after decoding, so that it follows
-    /// changes of the input type.
-    pub(crate) digest: u64,
+    /// What `value` was decoded from.
+    pub(crate) record: Bytes,
+    /// A hash of `value`, by which a choreography compares inputs.
+    pub(super) digest: u64,
 }
 
 impl SagaInput {
@@ -32,7 +34,7 @@ impl SagaInput {
     ) -> Result<(Vec<u8>, Self), CodecError> {
         let (record, value) =
             codec::round_trip(version, input).map_err(|error| with_saga_context(error, saga))?;
-        Ok((record, Self::new(value)?))
+        Self::new(value, &record).map(|input| (record, input))
     }
 
     pub(super) fn decode<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
@@ -43,19 +45,19 @@ impl SagaInput {
     ) -> Result<Self, CodecError> {
         let value = codec::decode(record, version, migrate)
             .map_err(|error| with_saga_context(error, saga))?;
-        Self::new(value)
+        Self::new(value, record)
     }
 
-    fn new<I: Serialize + Send + Sync + 'static>(value: I) -> Result<Self, CodecError> {
-        let digest = digest(&value)?;
-        let value = Arc::new(value);
-        Ok(Self { value, digest })
+    fn new<I: Serialize + Send + Sync + 'static>(
+        value: I,
+        record: &[u8],
+    ) -> Result<Self, CodecError> {
+        Ok(Self {
+            digest: SipHasher13::new().hash(&codec::canonical(&value)?),
+            value: Arc::new(value),
+            record: Bytes::copy_from_slice(record),
+        })
     }
-}
-
-/// Returns a hash of `value` that does not depend on the order of its hash maps.
-pub(super) fn digest(value: &impl Serialize) -> Result<u64, CodecError> {
-    Ok(SipHasher13::new().hash(&codec::canonical(value)?))
 }
 
 fn with_saga_context(error: CodecError, saga: &str) -> CodecError {

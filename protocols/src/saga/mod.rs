@@ -8,6 +8,7 @@ mod archive;
 mod choreography;
 mod choreography_service;
 mod definition;
+mod entity_step;
 mod error;
 mod handle;
 mod idempotency_keys;

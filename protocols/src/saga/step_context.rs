@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use super::definition::SagaSignal;
 use super::input::AnyInput;
+use crate::durable::StepId;
 
 /// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
 /// results of completed steps.
@@ -30,6 +31,8 @@ pub struct StepContext<I: ?Sized> {
     writes: StepWrites,
     /// The saga definition's schema version, with which this step's result is encoded.
     pub(super) version: u32,
+    /// What an entity knows the step by. A choreography has none.
+    pub(super) step: Option<StepId>,
 }
 
 /// The encoded results and signals of a saga, by the name of their step.
@@ -115,6 +118,7 @@ impl StepContext<AnyInput> {
         outputs: Outputs,
         writes: StepWrites,
         version: u32,
+        step: Option<StepId>,
     ) -> Self {
         Self {
             id,
@@ -124,6 +128,7 @@ impl StepContext<AnyInput> {
             prefix: String::new(),
             writes,
             version,
+            step,
         }
     }
 
@@ -137,6 +142,7 @@ impl StepContext<AnyInput> {
             prefix: self.prefix,
             writes: self.writes,
             version: self.version,
+            step: self.step,
         }
     }
 }
@@ -153,6 +159,7 @@ impl<I> StepContext<I> {
             prefix: format!("{}{subsaga}/", self.prefix),
             writes: self.writes,
             version: self.version,
+            step: self.step,
         }
     }
 
@@ -171,9 +178,10 @@ impl<I> StepContext<I> {
     /// Returns the idempotency key, which is the same for every attempt of this step and unique
     /// among all steps of all sagas.
     ///
-    /// The receiver uses it to recognize retries. An actor passes it to an
-    /// [`IdempotencyTable`](super::IdempotencyTable); an external service can use its text as an
-    /// idempotency key. The step's compensation gets the same key.
+    /// The step's compensation gets the same key. An actor passes it to an
+    /// [`IdempotencyTable`](super::IdempotencyTable), and [another
+    /// service](super#steps-on-other-services) stores its text. A [step on an
+    /// entity](super#steps-on-entities) does not need it.
     #[must_use]
     pub fn idempotency_key(&self) -> &IdempotencyKey {
         &self.key
@@ -222,7 +230,7 @@ impl<I> StepContext<I> {
         &self,
         signal: SagaSignal<T>,
     ) -> Result<Option<T>, CodecError> {
-        self.output_of(signal.name())
+        self.output_of_with(signal.name(), |value| signal.decode(value))
     }
 
     /// Like [`output_of`](Self::output_of), with a migration hook. `decode` receives the result and

@@ -132,9 +132,12 @@ impl Sharding {
 
     /// Returns whether this node has ever learned of an owner for `key`.
     pub(crate) fn has_owner(&self, entity_type: &str, key: &str) -> bool {
-        self.routing
-            .last_epoch(entity_type, self.shard_of(key))
-            .is_some()
+        self.last_epoch(entity_type, key).is_some()
+    }
+
+    /// Returns the epoch of the last known owner of `key`.
+    pub(crate) fn last_epoch(&self, entity_type: &str, key: &str) -> Option<u64> {
+        self.routing.last_epoch(entity_type, self.shard_of(key))
     }
 
     /// Returns the number of shards of `entity_type` that this node owns now.

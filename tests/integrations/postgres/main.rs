@@ -6,6 +6,7 @@ mod journal;
 mod replicated_log;
 #[path = "../../../protocols/tests/protocols/replicated_log/restarts.rs"]
 mod restarts;
+mod saga_receiver;
 #[allow(dead_code, reason = "shared with another test target")]
 #[path = "../../../protocols/tests/protocols/replicated_log/support.rs"]
 mod support;

@@ -14,7 +14,7 @@ use greenroom::durable::{
     CommandError, DurableConfig, EntityRef, EntityRuntime, ParkedMessage, Schedule,
 };
 use greenroom::prelude::*;
-use greenroom::saga::{SagaDefinition, StepError};
+use greenroom::saga::SagaDefinition;
 use greenroom::testkit::ClusterFault::{Crash, Stop};
 use greenroom::testkit::{SimulatedCluster, Simulation};
 use parking_lot::Mutex;
@@ -643,12 +643,13 @@ fn rejected_command_changes_no_timer_and_sends_nothing() {
 fn entity_starts_a_saga_whose_step_calls_that_entity() {
     let setup = async |cluster: Cluster| {
         let member = Member::start(cluster.clone(), quick(), Arc::default()).await?;
-        let peers = member.peers.clone();
-        let order = SagaDefinition::<u32>::builder("order").retriable("confirm", [], move |step| {
-            let call = peers.get(step.input()).post(42, Vec::new());
-            let call = call.request_id(step.idempotency_key().to_string());
-            async move { call.await.map_err(StepError::from) }
-        });
+        let order = SagaDefinition::<u32>::builder("order").retriable_on(
+            "confirm",
+            [],
+            &member.peers,
+            |step| *step.input(),
+            |peer, _| peer.post(42, Vec::new()),
+        );
         let order = order.build().expect("the saga is valid");
         cluster.sagas("orders", order).await.map(|_| member)
     };

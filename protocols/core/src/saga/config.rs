@@ -73,12 +73,13 @@ pub struct SagaConfig {
     /// passed its pivot or started a retriable step. It does not limit the compensation. A change
     /// applies only to new sagas, except in a choreography. Default: `None`.
     pub deadline: Option<Duration>,
-    /// How long the ID and the result of a finished saga are kept. Until then, repeating the ID
-    /// returns the result; afterwards, it starts a new saga. It must exceed the time for which any
-    /// client retries. Default: 24 hours, like the idempotency keys of payment APIs.
+    /// How long the ID, the input, the signals and the result of a finished saga are kept. Until
+    /// then, repeating the ID returns the result; afterwards, it starts a new saga. It must exceed
+    /// the time for which any client retries. Default: 24 hours, like the idempotency keys of
+    /// payment APIs.
     pub retention: Duration,
-    /// How long the history and the input of a finished saga are kept. They are much larger than
-    /// its ID, and are never kept longer than that. Default: 1 hour.
+    /// How long the history of a finished saga is kept, and the input of a choreography. They are
+    /// never kept longer than the ID. Default: 1 hour.
     pub history_retention: Duration,
     /// The most sagas in memory in the whole cluster, beyond which new ones are refused. Sagas that
     /// only wait do not count, and can wake up until there are twice as many. Default: 65,536.

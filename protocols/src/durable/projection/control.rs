@@ -24,6 +24,9 @@ use crate::durable::wire::{Control, Request};
 /// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(35);
 
+/// The start of the reserved keys that stand for projections.
+pub(super) const KEY_PREFIX: &str = "greenroom.projection.";
+
 /// The most shards that are asked at once.
 const CONCURRENT_SHARDS: usize = 64;
 
@@ -68,7 +71,7 @@ pub struct ProjectionStatus {
 #[serde(rename_all = "lowercase")]
 pub enum ProjectionAction {
     /// Stops the handler until the projection is resumed or rebuilt, even across restarts. It is
-    /// complete once the running handlers have returned.
+    /// complete once the running handlers have returned, and their messages have been handled.
     Pause,
     /// Continues a paused projection, and retries a failing one at once. In exactly-once mode, it
     /// also reads the offsets again, which is needed after the read model has been restored.
@@ -224,7 +227,7 @@ impl EntityRuntime {
         };
         for control in controls {
             let ask = |key| self.ask_shard([entity_type, name], Ok(key), control, CONTROL_TIMEOUT);
-            let asks: Vec<_> = self.shard_keys().map(ask).collect();
+            let asks: Vec<_> = self.shard_keys(name).map(ask).collect();
             let answers = stream::iter(asks).buffer_unordered(CONCURRENT_SHARDS);
             let is_check = matches!(control, Control::CheckRebuild | Control::CheckRemove);
             answers
@@ -238,11 +241,12 @@ impl EntityRuntime {
         Ok(())
     }
 
-    /// Returns a key in each shard, because only entities can be addressed.
-    fn shard_keys(&self) -> impl Iterator<Item = String> + use<> {
+    /// Returns the key that stands for the projection `name` in each shard, because only entities
+    /// can be addressed or send messages.
+    pub(super) fn shard_keys(&self, name: &str) -> impl Iterator<Item = String> + use<> {
         let (sharding, mut keys) = (&self.0.sharding, BTreeMap::new());
         for number in 0_u64.. {
-            let key = format!("greenroom.projection.{number}");
+            let key = format!("{KEY_PREFIX}{name}.{number}");
             keys.entry(sharding.shard_of(&key)).or_insert(key);
             if keys.len() == sharding.shard_count() as usize {
                 break;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::definition::Definition;
+use super::definition::{Definition, Mode};
 use crate::durable::host::{Host, State};
 use crate::durable::records::{ShardKey, StoredCursor, encode};
 use crate::durable::shard::{Commit, Ownership, Shard};
@@ -16,6 +16,8 @@ const FIRST_PAGE_LEN: usize = 4;
 pub(in crate::durable) struct Running {
     pub(in crate::durable) failures: u64,
     starts_at_oldest: bool,
+    /// The key that sends its messages in each shard. It is empty if it sends none.
+    pub(super) senders: Vec<Arc<str>>,
 }
 
 pub(in crate::durable) struct Cursor {
@@ -25,6 +27,8 @@ pub(in crate::durable) struct Cursor {
     /// Whether the offset is known to agree with the one in the user's database.
     pub(super) is_verified: bool,
     pub(super) is_running: bool,
+    /// Whether messages for the items before the offset may be undelivered.
+    pub(super) is_delivering: bool,
     pub(super) page_len: usize,
     /// The number of attempts in a row that have failed.
     pub(super) failures: u32,
@@ -42,6 +46,7 @@ impl Cursor {
             behind_since: None,
             is_verified: false,
             is_running: false,
+            is_delivering: true,
             page_len: FIRST_PAGE_LEN,
             failures: 0,
             retry_at: Duration::ZERO,
@@ -50,10 +55,15 @@ impl Cursor {
         }
     }
 
+    /// Returns the number of items that have taken effect, if that is known.
+    fn reached(&self) -> Option<u64> {
+        (self.is_verified && !self.is_delivering).then_some(self.stored.offset)
+    }
+
     /// Answers the callers whose offsets have been reached. If the projection is stuck, the others
     /// ask again, and so learn why.
     pub(super) fn answer_waiters(&mut self) {
-        let reached = self.is_verified.then_some(self.stored.offset);
+        let reached = self.reached();
         let is_stuck = self.stored.is_paused || self.stored.error.is_some();
         for (target, reply) in self
             .waiters
@@ -77,6 +87,14 @@ pub(super) fn store(name: &str, cursor: &StoredCursor) -> Commit {
 impl Host {
     /// Registers a projection in all shards. Returns `false` if this node already runs it.
     pub(super) fn add_projection(&self, definition: &Definition) -> bool {
+        let senders = match definition.mode {
+            Mode::ToEntities(_) => self
+                .runtime
+                .shard_keys(&definition.name)
+                .map(Arc::from)
+                .collect(),
+            _ => Vec::new(),
+        };
         let (mut state, name) = (self.state.lock(), &definition.name);
         if state.projections.contains_key(name) {
             return false;
@@ -86,6 +104,7 @@ impl Host {
             Running {
                 failures: 0,
                 starts_at_oldest: definition.starts_at_oldest,
+                senders,
             },
         );
         let open = state.shards.values().filter(|shard| shard.is_open);
@@ -163,7 +182,7 @@ impl Host {
         let cursor = cursor.filter(|_| is_running);
         let problem = match cursor {
             None => "does not run on the entity's node".to_owned(),
-            Some(cursor) if cursor.is_verified && cursor.stored.offset >= target => {
+            Some(cursor) if cursor.reached() >= Some(target) => {
                 return Ok(());
             }
             // The caller asks again, and learns the reason if its time runs out.
@@ -257,6 +276,10 @@ impl Host {
         let commit = store(name, &cursor.stored);
         self.on_feed_grown(shard);
         self.wakers(ownership.shard).projections.notify_waiters();
-        self.push(state, ownership, commit).map(drop)
+        self.push(state, ownership, commit)?;
+        match control {
+            Control::Pause if reply.is_some() => state.check_delivered(ownership, name),
+            _ => Ok(()),
+        }
     }
 }

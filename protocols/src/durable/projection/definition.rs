@@ -12,6 +12,7 @@ use greenroom::codec::{self, CodecError};
 use greenroom::{ActorResult, Failure, SpawnError};
 
 use super::control::ProjectionRef;
+use super::outbox::{Outbox, SendHandler};
 #[cfg(feature = "postgres")]
 use super::postgres::{Database, ProjectionTransaction};
 use crate::durable::entity::{DurableEntity, NoEvents};
@@ -47,6 +48,7 @@ pub(super) struct Definition {
 
 pub(super) enum Mode {
     AtLeastOnce(Box<Handler<()>>),
+    ToEntities(Box<SendHandler>),
     #[cfg(feature = "postgres")]
     ExactlyOnce(Box<Database>),
 }
@@ -116,6 +118,21 @@ impl<E: DurableEntity> Projection<E> {
         let handler: Box<Handler<()>> =
             Box::new(move |(), item| Ok(Box::pin(handler(FeedItem::decode(item)?))));
         Self::new(name, Mode::AtLeastOnce(handler), 64)
+    }
+
+    /// Defines the projection `name`, whose `handler` sends messages to entities. They are stored
+    /// with the progress, so each item takes effect exactly once, and once more after a rebuild.
+    /// The handler can run again for an item, so it must have no other effects.
+    ///
+    /// If a message fails, it is retried and [parked](crate::durable#messages), and holds up the
+    /// later items of its shard. See [projections](crate::durable#projections) for an example.
+    pub fn to_entities(
+        name: &str,
+        handler: impl Fn(FeedItem<E>, &Outbox) -> ActorResult + Send + Sync + 'static,
+    ) -> Self {
+        let handler: Box<SendHandler> =
+            Box::new(move |item, outbox| Ok(handler(FeedItem::decode(item)?, outbox)));
+        Self::new(name, Mode::ToEntities(handler), 64)
     }
 
     /// Defines the projection `name`, whose `handler` runs in a transaction of the database

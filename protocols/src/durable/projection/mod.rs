@@ -10,6 +10,7 @@
 mod control;
 mod cursor;
 mod definition;
+mod outbox;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod runner;
@@ -17,5 +18,7 @@ mod runner;
 pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};
 pub(super) use cursor::{Cursor, Running};
 pub use definition::{Change, FeedItem, Projection};
+pub use outbox::Outbox;
+pub(super) use outbox::is_projection;
 #[cfg(feature = "postgres")]
 pub use postgres::ProjectionTransaction;

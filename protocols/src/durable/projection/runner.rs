@@ -8,6 +8,7 @@
 //! as far as the item that fails, and holds up no other shard.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::future::{pending, poll_fn};
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
 use crate::durable::feed::{Content, Item, MAX_PAGE_SIZE};
-use crate::durable::host::Host;
+use crate::durable::host::{Host, State};
 use crate::durable::shard::{Ownership, Shard};
 use crate::durable::wire::Refusal;
 use crate::host::delay_after;
@@ -67,7 +68,7 @@ impl Part {
 impl Mode {
     const fn shards_per_round(&self) -> usize {
         match self {
-            Self::AtLeastOnce(_) => 1,
+            Self::AtLeastOnce(_) | Self::ToEntities(_) => 1,
             #[cfg(feature = "postgres")]
             Self::ExactlyOnce(_) => SHARDS_PER_TRANSACTION,
         }
@@ -85,6 +86,9 @@ impl Host {
         loop {
             let (changed, now) = (wake.notified(), self.uptime());
             let room = definition.concurrency - running.len();
+            self.state
+                .lock()
+                .update_deliveries(&definition.name, partition);
             let (rounds, retry_at) = self.plan(&definition, partition, room, &mut last_shard);
             running.extend(rounds.into_iter().map(|it| self.run_round(&definition, it)));
             let delay = async {
@@ -132,7 +136,8 @@ impl Host {
         } in shards
         {
             let cursor = cursors.get_mut(&definition.name);
-            let is_idle = |it: &&mut Cursor| !it.is_running && !it.stored.is_paused;
+            let is_idle =
+                |it: &&mut Cursor| !it.is_running && !it.is_delivering && !it.stored.is_paused;
             let Some(cursor) = cursor.filter(is_idle) else {
                 continue;
             };
@@ -179,6 +184,15 @@ impl Host {
                     part.is_verified = true;
                     part.error = self.load_part(definition, part).await.err();
                     self.handle_part(definition, handler, &(), part).await;
+                }
+            }
+            Mode::ToEntities(handler) => {
+                for part in &mut parts {
+                    part.is_verified = true;
+                    let loaded = self.load_part(definition, part).await;
+                    part.error = loaded
+                        .and_then(|()| self.send_part(definition, handler, part))
+                        .err();
                 }
             }
             #[cfg(feature = "postgres")]
@@ -231,22 +245,23 @@ impl Host {
             if item.content != Content::Absent
                 && let Err(error) = call(handler, argument, item, definition.timeout).await
             {
-                let (number, entity) = (item.number, &item.entity);
-                let text = format_args!("item {number} of {}/{entity}: {error:#}", self.name);
-                return part.error = Some(Refusal::failed(text));
+                return part.error = Some(self.item_failed(item, error));
             }
             part.handled += 1;
         }
     }
 
+    pub(super) fn item_failed(&self, item: &Item, error: impl Display) -> Refusal {
+        let (number, entity) = (item.number, &item.entity);
+        Refusal::failed(format_args!(
+            "item {number} of {}/{entity}: {error:#}",
+            self.name
+        ))
+    }
+
     fn may_continue(&self, name: &str, part: &Part) -> Result<bool, Refusal> {
         self.leased_epoch(part.ownership.shard)?;
-        let mut state = self.state.lock();
-        let cursor = state.shard(part.ownership)?.cursors.get(name);
-        Ok(
-            cursor
-                .is_some_and(|it| !it.stored.is_paused && it.stored.generation == part.generation),
-        )
+        self.state.lock().may_continue(name, part)
     }
 
     fn finish_part(&self, definition: &Definition, part: &Part) {
@@ -275,9 +290,11 @@ impl Host {
         if let Some(running) = state.projections.get_mut(name) {
             running.failures += u64::from(error.is_some());
         }
+        let delivered = state.check_delivered(part.ownership, name);
         drop(state);
         for reply in stoppers {
-            self.after_write(part.ownership, u64::MAX, |written| reply.send(written));
+            let delivered = delivered.clone();
+            self.after_write(part.ownership, u64::MAX, |it| reply.send(it.and(delivered)));
         }
         if let Some(error) = error
             && let Some(suppressed) = self.admit_warning("projection")
@@ -329,6 +346,18 @@ impl Host {
                 }
             }
         }
+    }
+}
+
+impl State {
+    /// Returns whether the projection `name` has been neither paused nor rebuilt during `part`.
+    pub(super) fn may_continue(&mut self, name: &str, part: &Part) -> Result<bool, Refusal> {
+        let stored = self
+            .shard(part.ownership)?
+            .cursors
+            .get(name)
+            .map(|it| &it.stored);
+        Ok(stored.is_some_and(|it| !it.is_paused && it.generation == part.generation))
     }
 }
 

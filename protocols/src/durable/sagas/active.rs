@@ -25,8 +25,9 @@ use tracing::{Span, info_span};
 
 use super::host::SagaHost;
 use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
-use super::wire::{Answer, Caller};
+use super::wire::{Answer, Caller, SagaResult};
 use crate::durable::handler_log::log_step;
+use crate::durable::wire::StepId;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,
@@ -90,6 +91,8 @@ pub(super) struct Active {
     /// The place after the last commit. A new saga counts as running.
     pub(super) place: Place,
     pub(super) log_len: u32,
+    /// The numbers of the entries that have the input or a signal.
+    pub(super) request_entries: Vec<u32>,
     /// The number of commits that are not durable yet.
     pub(super) unwritten: usize,
     /// The attempts in flight, each with its step.
@@ -134,6 +137,7 @@ impl Active {
             continued_by: None,
             place: Place::Running(number),
             log_len: 0,
+            request_entries: Vec::new(),
             unwritten: 0,
             attempts: Vec::new(),
             earlier_outputs: Arc::clone(&outputs),
@@ -190,6 +194,8 @@ impl Active {
                 _ => {}
             }
         }
+        self.request_entries
+            .extend(entry.has_request().then_some(self.log_len));
         match self.log_len {
             0 => self.started_by = entry.cause,
             _ => self.continued_by = entry.cause.or(self.continued_by),
@@ -275,7 +281,7 @@ impl Active {
     pub(super) fn attempt(
         &mut self,
         executor: &Executor,
-        run: u64,
+        (run, id): (u64, StepId),
         (step, handler): (usize, Handler),
         span: Span,
     ) -> impl Future<Output = Option<Attempted>> + use<> {
@@ -294,6 +300,7 @@ impl Active {
             Arc::clone(&self.outputs),
             Arc::clone(&writes),
             definition.version,
+            Some(id),
         );
         let handlers = &definition.steps[step];
         let call = match handler {
@@ -452,38 +459,31 @@ impl Active {
         }
     }
 
-    /// Returns the hash of the signal of `step` if it has arrived.
-    pub(super) fn signal(&self, step: usize) -> SignalState<u64> {
-        match self.machine.signal(step) {
-            SignalState::Received(value) => {
-                let digest = self.definition.digest_signal(step, value);
-                SignalState::Received(digest.unwrap_or_default())
-            }
-            SignalState::Open => SignalState::Open,
-            SignalState::TimedOut => SignalState::TimedOut,
-            SignalState::Closed => SignalState::Closed,
-        }
-    }
-
-    /// Returns what is kept of the saga, whose last entry must have been appended.
-    pub(super) fn outcome(&self) -> Outcome {
+    /// Returns the result of the saga, whose last entry must have been appended.
+    pub(super) fn result(&self) -> SagaResult {
         let (graph, last) = (&self.definition.graph, self.definition.steps.len() - 1);
         let has_result = graph.kind_of(last) != Some(StepKind::OptionalSignal);
         let value = self.outputs.get(graph.name_of(last)).filter(|_| has_result);
         let unit = || codec::encode(1, &()).unwrap_or_default().into();
-        let signal = |(step, name): (usize, &str)| match self.signal(step) {
-            SignalState::Received(digest) => Some((name.to_owned(), Some(digest))),
+        match self.machine.outcome() {
+            // Without a value, the last step only waits, or an operator has skipped it.
+            Some(SagaOutcome::Completed) => Ok(value.cloned().unwrap_or_else(unit)),
+            _ => Err(self.aborted.clone().unwrap_or(Aborted::Cancelled)),
+        }
+    }
+
+    /// Returns what is kept of the saga besides its log.
+    pub(super) fn outcome(&self, history_until: u64) -> Outcome {
+        let signal = |(step, name): (usize, &str)| match self.machine.signal(step) {
+            SignalState::Received(_) => Some((name.to_owned(), Some(step))),
             SignalState::TimedOut => Some((name.to_owned(), None)),
             SignalState::Open | SignalState::Closed => None,
         };
+        let steps = self.definition.graph.steps().enumerate();
         Outcome {
-            digest: self.input.digest,
-            result: match self.machine.outcome() {
-                // Without a value, the last step only waits, or an operator has skipped it.
-                Some(SagaOutcome::Completed) => Ok(value.cloned().unwrap_or_else(unit)),
-                _ => Err(self.aborted.clone().unwrap_or(Aborted::Cancelled)),
-            },
-            signals: graph.steps().enumerate().filter_map(signal).collect(),
+            result: self.result(),
+            signals: steps.filter_map(signal).collect(),
+            history_until,
         }
     }
 }

@@ -10,11 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
-use greenroom::codec::{self, CodecError};
+use greenroom::codec::CodecError;
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tracing::{Instrument, Span, info_span};
 
@@ -23,12 +21,12 @@ use super::partition::Partition;
 use super::wire::{Action, Answer, SagaRequest};
 use super::{PARTITIONS, key_of, partition_of};
 use crate::durable::config::DurableConfig;
-use crate::durable::context::SAGA_INPUT_VERSION;
 use crate::durable::host::{Host, not_owned};
+use crate::durable::instance::EntityType;
 use crate::durable::records::{Body, Position};
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::shard::Ownership;
-use crate::durable::wire::{Messages, Receipt, Refusal, Request, Response};
+use crate::durable::wire::{Message, Messages, Receipt, Refusal, Request, Response};
 use crate::durable::writer::RETRY_DELAYS;
 use crate::host::Retry;
 use crate::inspect::SagasInfo;
@@ -44,7 +42,7 @@ const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) type Order = (Box<SagaRequest>, Response<Answer>);
 
 type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
-type StartFn = dyn Fn(String, &Bytes) -> StartFuture + Send + Sync;
+type StartFn = dyn Fn(String, Bytes) -> StartFuture + Send + Sync;
 
 pub(in crate::durable) struct SagaHost {
     pub(super) name: Arc<str>,
@@ -72,19 +70,13 @@ pub(super) struct Gauges {
 
 impl EntityRuntime {
     /// Runs the sagas `name` on this node. `start` is called for those that entities start.
-    pub(crate) fn host_sagas<'a, I: Serialize + DeserializeOwned>(
+    pub(crate) fn host_sagas<'a>(
         &'a self,
         name: &'a str,
         definitions: Vec<Arc<AnyDefinition>>,
-        start: impl Fn(String, Result<I, CodecError>) -> StartFuture + Send + Sync + 'static,
+        start: Box<StartFn>,
     ) -> BoxFuture<'a, Result<(), SpawnError>> {
-        let start = move |id, input: &Bytes| {
-            start(
-                id,
-                codec::decode(input, SAGA_INPUT_VERSION, |it| it.unsupported()),
-            )
-        };
-        SagaHost::start(self, name, definitions, Box::new(start))
+        SagaHost::start(self, name, definitions, start)
     }
 }
 
@@ -106,7 +98,11 @@ impl SagaHost {
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
             let client = SagaClient::new(runtime, name);
-            let no_entities = Box::new(|_: &str| Err(CodecError::new("sagas have no entities")));
+            let no_entities = EntityType {
+                factory: Box::new(|_| Err(CodecError::new("sagas have no entities"))),
+                is_repeat: |_, _| Ok(false),
+                handler_name: |_| None,
+            };
             let config = DurableConfig {
                 max_backlog: config.max_due_timers,
                 ..DurableConfig::default()
@@ -195,6 +191,11 @@ impl SagaHost {
         }
     }
 
+    /// Returns the schema version of the inputs that this release encodes.
+    pub(in crate::durable) fn version(&self) -> u32 {
+        self.definitions[0].version
+    }
+
     /// Returns the registered definition that has the step graph with `fingerprint`.
     pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
         let mut definitions = self.definitions.iter();
@@ -210,7 +211,7 @@ impl SagaHost {
         let mut receipts = Vec::new();
         for (_, messages) in channels {
             let mut receipt = Receipt(0, None);
-            for (position, body) in messages {
+            for Message { position, body, .. } in messages {
                 let result = match position.is_timer() {
                     true => self.wake(id, position).await,
                     false => self.start_for_entity(id, &body).await,
@@ -246,7 +247,9 @@ impl SagaHost {
             false => Span::none(),
         };
         tracer.set_parent(&span, body.2.as_deref().copied());
-        (self.start)(id.to_owned(), &body.0).instrument(span).await
+        (self.start)(id.to_owned(), body.0.clone())
+            .instrument(span)
+            .await
     }
 
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {

@@ -50,6 +50,13 @@ pub(crate) fn check_id(id: &str) -> Result<(), CodecError> {
     check_size("the ID of a saga", id.len(), 1_024)
 }
 
+pub(super) fn sagas_not_started(name: &str) -> String {
+    format!(
+        "this node has not started the sagas {name:?}; start them on each node that hosts the \
+         entity, or correct their name"
+    )
+}
+
 pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<(), CodecError> {
     if (1..=limit).contains(&size) {
         return Ok(());

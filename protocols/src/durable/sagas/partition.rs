@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -24,10 +25,12 @@ use super::wire::{Action, Answer, Caller};
 use super::{key_of, max_value_size};
 use crate::durable::dispatcher::Route;
 use crate::durable::host::not_owned;
-use crate::durable::records::{Address, Destination, Position, Queued, ShardKey, decode, encode};
+use crate::durable::records::{
+    Address, Destination, EntityKeys, Position, Queued, ShardKey, decode, encode,
+};
 use crate::durable::schedule::{MAX_MILLIS, millis};
 use crate::durable::shard::{Commit, Ownership};
-use crate::durable::wire::Refusal;
+use crate::durable::wire::{Refusal, StepId};
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
 
@@ -337,7 +340,7 @@ impl Partition {
         let (mut replies, mut answer) = (take(&mut saga.settled), Answer::Done);
         if saga.place == Place::Finished {
             replies.extend(self.watchers.remove(&saga.id).unwrap_or_default());
-            answer = Answer::Finished(saga.outcome().result);
+            answer = Answer::Finished(saga.result());
         }
         replies
             .into_iter()
@@ -366,7 +369,14 @@ impl Partition {
             return;
         };
         let span = saga.span(&self.sagas, step, handler);
-        let attempt = saga.attempt(&self.executor, run, (step, handler), span);
+        let id = StepId {
+            sender_type: Arc::clone(&self.sagas.host.name),
+            sender: key_of(self.keys.0).into(),
+            saga: saga.number,
+            started_at: saga.started_at,
+            index: step as u32,
+        };
+        let attempt = saga.attempt(&self.executor, (run, id), (step, handler), span);
         let (host, ownership) = (Arc::clone(&self.sagas.host), self.ownership);
         let (id, number) = (Arc::clone(&saga.id), saga.number);
         self.attempts.0 += 1;
@@ -498,6 +508,12 @@ impl Partition {
             let previous = Some(previous).filter(|_| !is_new);
             self.relocate(&mut commit, &saga.id, previous, place);
         }
+        let mark = || EntityKeys(key_of(self.keys.0)).unfinished_saga(saga.number);
+        if place == Place::Finished {
+            commit.delete(mark());
+        } else if is_new {
+            commit.put(mark(), Vec::new());
+        }
         match place {
             Place::Waiting(_) => {
                 let steps = encode(&saga.waiting_steps());
@@ -589,22 +605,25 @@ impl Partition {
 
     /// Stores the outcome of `saga`, and schedules the deletion of its records.
     fn retain(&self, commit: &mut Commit, saga: &Active) {
-        let (config, key) = (
-            &self.sagas.definitions[0].config,
+        let (host, config) = (&self.sagas.host, &self.sagas.definitions[0].config);
+        let (key, log) = (
             self.keys.outcome(&saga.id),
+            Bytes::from(self.keys.log(&saga.id)),
         );
-        let now = self.sagas.host.wall_time();
+        let after = |retention| host.wall_time().saturating_add(millis(retention));
+        let until = after(config.retention);
+        let history_until = after(config.history_retention).min(until);
+        let entries = 0..saga.log_len;
+        let (requests, history) = entries.partition(|it| saga.request_entries.contains(it));
         // The log goes first, so that it never belongs to an earlier saga than the outcome.
-        let log = Queued::ListExpiry(self.keys.log(&saga.id).into(), saga.log_len);
-        for (retention, expiry) in [
-            (config.history_retention.min(config.retention), log),
-            (config.retention, Queued::Expiry(key.clone().into())),
+        for (at, expiry) in [
+            (history_until, Queued::ListExpiry(log.clone(), history)),
+            (until, Queued::ListExpiry(log, requests)),
+            (until, Queued::Expiry(key.clone().into())),
         ] {
-            // Whole seconds, so that many expire in one read.
-            let due = now.saturating_add(millis(retention)).clamp(1, MAX_MILLIS);
-            commit.enqueue(self.position(due.next_multiple_of(1_000)), encode(&expiry));
+            commit.enqueue(host.expiry_position(self.ownership, at), encode(&expiry));
         }
-        commit.put(key, encode(&saga.outcome()));
+        commit.put(key, encode(&saga.outcome(history_until)));
     }
 }
 

@@ -107,7 +107,7 @@ impl Partition {
                 log,
             }) => {
                 for (action, reply) in waiting {
-                    reply.send(Ok(self.serve_finished(&id, &outcome, &log, action)));
+                    reply.send(Ok(self.serve_finished(&outcome, &log, action)));
                 }
                 return Ok(());
             }
@@ -161,6 +161,19 @@ impl Partition {
         input.map_err(|error| Denial::Input(error).into())
     }
 
+    /// Checks that `input` repeats the `stored` one of a saga.
+    fn check_input(&self, stored: &[u8], input: &[u8]) -> Result<(), Denial> {
+        match self.sagas.definitions[0].is_same_input(stored, input) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Denial::DuplicateId),
+            Err(error) => match self.sagas.definitions[0].decode_input("", input) {
+                // It is the stored one that this release cannot read.
+                Ok(_) => Err(Denial::DuplicateId),
+                Err(_) => Err(Denial::Input(error)),
+            },
+        }
+    }
+
     /// Serves the requests for a saga that does not exist, unless one of them starts it.
     fn start(&mut self, id: &Arc<str>, waiting: Vec<(Action, Caller)>) -> Result<(), Refusal> {
         let mut saga = None::<Box<Active>>;
@@ -183,7 +196,7 @@ impl Partition {
             match self.decode_input(id, &record) {
                 Ok(_) if !self.has_room(1) => reply.send(Ok(self.overloaded())),
                 Ok(input) => {
-                    let saga = saga.insert(self.create(id, input, record));
+                    let saga = saga.insert(self.create(id, input));
                     saga.cause = reply.cause;
                     on_started(saga, &action, reply);
                 }
@@ -193,7 +206,7 @@ impl Partition {
         saga.map_or(Ok(()), |saga| self.drive(saga))
     }
 
-    fn create(&self, id: &Arc<str>, input: SagaInput, record: Bytes) -> Box<Active> {
+    fn create(&self, id: &Arc<str>, input: SagaInput) -> Box<Active> {
         let (definition, number) = (&self.sagas.definitions[0], self.executor.start_run());
         let times = (self.sagas.host.wall_time(), Duration::ZERO);
         let mut saga = Active::new(
@@ -205,7 +218,7 @@ impl Partition {
         );
         saga.start = Some(Start {
             fingerprint: definition.fingerprint,
-            input: record,
+            input: saga.input.record.clone(),
             number,
             deadline: definition.config.deadline,
         });
@@ -274,12 +287,9 @@ impl Partition {
         let outcome = saga.machine.outcome();
         let answer = match action {
             Action::Start(ref input) | Action::Run(ref input) => {
-                match self.decode_input(&saga.id, input) {
-                    Ok(it) if it.digest == saga.input.digest => {
-                        return on_started(saga, &action, reply);
-                    }
-                    Ok(_) => Denial::DuplicateId.into(),
-                    Err(answer) => answer,
+                match self.check_input(&saga.input.record, input) {
+                    Ok(()) => return on_started(saga, &action, reply),
+                    Err(denial) => denial.into(),
                 }
             }
             Action::Settled => return saga.settled.push(reply),
@@ -310,11 +320,10 @@ impl Partition {
             Action::Result => return self.watch(&saga.id, reply),
             Action::Status => state(SagaState::Active(saga.status())),
             Action::Settled => Answer::Done,
-            Action::Start(input) | Action::Run(input) => match self.decode_input(&saga.id, input) {
-                Ok(input) if input.digest == saga.input.digest => Answer::Done,
-                Ok(_) => Denial::DuplicateId.into(),
-                Err(answer) => answer,
-            },
+            Action::Start(input) | Action::Run(input) => {
+                let checked = self.check_input(&saga.input.record, input);
+                checked.map_or_else(Answer::Denied, |()| Answer::Done)
+            }
             _ => self.overloaded(),
         };
         reply.send(Ok(answer));
@@ -351,21 +360,14 @@ impl Partition {
         self.sweep_at = next.map(|next| next.max(now + SWEEP_INTERVAL));
     }
 
-    fn serve_finished(&self, id: &str, outcome: &Outcome, log: &[Entry], action: Action) -> Answer {
+    fn serve_finished(&self, outcome: &Outcome, log: &[Entry], action: Action) -> Answer {
         match action {
             Action::Start(input) | Action::Run(input) => {
-                // A change of the input's type changes its hash.
-                let stored = || {
-                    self.decode_input(id, &log.first()?.start.as_ref()?.input)
-                        .ok()
-                };
-                let is_same = |digest| {
-                    digest == outcome.digest || stored().is_some_and(|it| it.digest == digest)
-                };
-                match self.decode_input(id, &input) {
-                    Ok(input) if is_same(input.digest) => Answer::Finished(outcome.result.clone()),
-                    Ok(_) => Denial::DuplicateId.into(),
-                    Err(answer) => answer,
+                // The start is missing only while the records of the saga expire.
+                let start = log.first().and_then(|entry| entry.start.as_ref());
+                match start.map_or(Ok(()), |it| self.check_input(&it.input, &input)) {
+                    Ok(()) => Answer::Finished(outcome.result.clone()),
+                    Err(denial) => denial.into(),
                 }
             }
             Action::Status => state(SagaState::Finished(match outcome.result {
@@ -377,7 +379,10 @@ impl Partition {
                 let definition = definitions.find(|it| it.signal_step(&name).is_some());
                 let definition = definition.unwrap_or(&self.sagas.definitions[0]);
                 let state = match outcome.signals.iter().find(|(other, _)| *other == name) {
-                    Some((_, Some(digest))) => SignalState::Received(*digest),
+                    Some((_, Some(step))) => {
+                        let stored = log.iter().find_map(|entry| entry.signal(*step));
+                        stored.map_or(SignalState::Closed, SignalState::Received)
+                    }
                     Some((_, None)) => SignalState::TimedOut,
                     None => SignalState::Closed,
                 };
@@ -438,8 +443,10 @@ impl Partition {
                     Answer::Records(records)
                 }
                 _ => {
-                    let log = keys.load(host, ownership, &id).await?.log;
-                    let start = log.first().and_then(|entry| entry.start.as_ref());
+                    let StoredSaga { outcome, log } = keys.load(host, ownership, &id).await?;
+                    let is_whole = outcome.is_none_or(|it| host.wall_time() < it.history_until);
+                    let first = log.first().filter(|_| is_whole);
+                    let start = first.and_then(|entry| entry.start.as_ref());
                     let definition = start.and_then(|it| sagas.definition(it.fingerprint));
                     definition.map_or(Answer::Nothing, |it| {
                         Answer::History(history(&it.graph, &log))
@@ -490,29 +497,33 @@ fn control(saga: &mut Active, input: Input<Bytes>, caller: &Caller) -> Answer {
 }
 
 fn serve_signal(saga: &mut Active, name: &str, value: Bytes, caller: &Caller) -> Answer {
-    match check_signal(&saga.definition, name, &value, |step| saga.signal(step)) {
+    match check_signal(&saga.definition, name, &value, |step| {
+        saga.machine.signal(step)
+    }) {
         Ok(step) => control(saga, Input::Signal(step, value), caller),
         Err(denial) => denial.into(),
     }
 }
 
 /// Returns the step of the signal `name`, if `value` is acceptable or has been accepted before.
-fn check_signal(
+fn check_signal<'a>(
     definition: &AnyDefinition,
     name: &str,
     value: &[u8],
-    state: impl FnOnce(usize) -> SignalState<u64>,
+    state: impl FnOnce(usize) -> SignalState<&'a Bytes>,
 ) -> Result<usize, Denial> {
     let unknown = || Denial::UnknownSignal(name.to_owned(), definition.graph.name().to_owned());
     let step = definition.signal_step(name).ok_or_else(unknown)?;
-    let digest = definition
-        .digest_signal(step, value)
-        .map_err(Denial::Input)?;
-    match state(step) {
-        SignalState::Open => Ok(step),
-        SignalState::Received(earlier) if earlier == digest => Ok(step),
-        SignalState::Received(_) => Err(Denial::SignalConflict),
-        SignalState::TimedOut => Err(Denial::SignalTimedOut),
-        SignalState::Closed => Err(Denial::Finished),
+    let state = state(step);
+    let earlier = match state {
+        SignalState::Received(earlier) => Some(&earlier[..]),
+        _ => None,
+    };
+    let is_repeat = definition.check_signal(step, earlier, value);
+    match (state, is_repeat.map_err(Denial::Input)?) {
+        (SignalState::Open, _) | (SignalState::Received(_), true) => Ok(step),
+        (SignalState::Received(_), false) => Err(Denial::SignalConflict),
+        (SignalState::TimedOut, _) => Err(Denial::SignalTimedOut),
+        (SignalState::Closed, _) => Err(Denial::Finished),
     }
 }

@@ -9,7 +9,8 @@
 //! | `SAGA`, ID, `LOG`, number from 0 | [`Entry`] |
 //! | `RECORDS`, keyspace, index | the record of a step |
 //!
-//! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga.
+//! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga. An unfinished saga also
+//! has a mark, for which entities [keep](crate::durable::inbox) the outcomes of its steps.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -86,14 +87,33 @@ pub(super) enum Place {
     Finished,
 }
 
-/// What is kept of a finished saga after its log has expired.
+/// The result of a finished saga.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Outcome {
-    /// The hash of the input.
-    pub(super) digest: u64,
     pub(super) result: SagaResult,
-    /// The hash of each signal that has arrived, or `None` if it has timed out.
-    pub(super) signals: Vec<(String, Option<u64>)>,
+    /// The name of each step that has ended with a signal or its timeout, and its index if it was
+    /// the signal.
+    pub(super) signals: Vec<(String, Option<usize>)>,
+    /// When the entries expire that [`Entry::has_request`] does not select, in milliseconds since
+    /// the Unix epoch.
+    pub(super) history_until: u64,
+}
+
+impl Entry {
+    /// Returns whether the entry has the input or a signal. It is then kept as long as the outcome,
+    /// to compare a repeat with. A hash would change when the next release changes the type.
+    pub(super) fn has_request(&self) -> bool {
+        let is_signal = |record| matches!(record, &SagaLogRecord::Signaled(..));
+        self.start.is_some() || self.records.iter().any(is_signal)
+    }
+
+    /// Returns the value of the signal of `step`, if it has arrived with this entry.
+    pub(super) fn signal(&self, step: usize) -> Option<&Bytes> {
+        self.records.iter().find_map(|record| match record {
+            SagaLogRecord::Signaled(other, value) if *other == step => Some(value),
+            _ => None,
+        })
+    }
 }
 
 /// The records of one saga. If there are none, it does not exist.

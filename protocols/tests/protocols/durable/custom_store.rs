@@ -15,7 +15,7 @@ use greenroom::testkit;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::{Sum, SumCalls as _, start_runtime};
+use super::{Sum, SumCalls as _, start_runtime, start_sharded_runtime};
 
 /// An entity store in memory.
 #[derive(Debug, Default)]
@@ -38,6 +38,17 @@ struct Shard {
 }
 
 impl CustomStore {
+    /// Returns the records of all shards. Each key starts with the name of its entity type.
+    pub(crate) fn records(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let mut records = BTreeMap::new();
+        for (name, entity_type) in &*self.types.lock() {
+            for (key, value) in entity_type.shards.values().flat_map(|it| &it.records) {
+                records.insert([name.as_bytes(), key].concat(), value.clone());
+            }
+        }
+        records
+    }
+
     /// Returns a store whose calls all fail.
     pub(crate) fn down() -> Self {
         Self {
@@ -191,6 +202,39 @@ fn projection_does_not_skip_a_missing_record() {
             assert!(error.contains(reason), "{error}");
         });
     }
+}
+
+#[test]
+fn empty_shards_stay_empty_if_another_one_has_an_earlier_format() {
+    testkit::run(1, async |system| {
+        let store = Arc::new(CustomStore::default());
+        store
+            .claim("sums", 8, &[(5, Owner::default())])
+            .await
+            .unwrap();
+        let write = ShardWrite {
+            shard: 5,
+            sequence: 1,
+            changes: BTreeMap::from([(vec![0], Some(vec![2, 0, 0, 1]))]),
+            ..ShardWrite::default()
+        };
+        store.write("sums", &[Arc::new(write)]).await.unwrap();
+        let before = store.records();
+
+        let runtime = start_sharded_runtime(&system, store.clone(), 8).await;
+        let sums = runtime
+            .start(DurableConfig::default(), |_| Sum)
+            .await
+            .unwrap();
+        for key in ["ann", "bob", "cy"] {
+            let error = sums.get(key).add(1).await.unwrap_err().to_string();
+            assert!(
+                error.contains("format that this release cannot read"),
+                "{error}"
+            );
+        }
+        assert_eq!(store.records(), before);
+    });
 }
 
 #[test]

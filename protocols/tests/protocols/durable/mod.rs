@@ -1,6 +1,7 @@
 //! The stores of durable entities, and entities across releases.
 
 pub(crate) mod custom_store;
+mod growth;
 mod partitions;
 
 use std::sync::Arc;

@@ -111,7 +111,7 @@ impl<T: Payload> DurableEntity for Keeper<T> {
         if let Some(value) = &ctx.state().0 {
             *self.seen.lock() = Some(value.clone());
         }
-        Output::new(&(), None)
+        Output::new(Self::REPLY_VERSION, &(), None)
     }
 }
 

@@ -1,0 +1,363 @@
+//! Each change that the codec guide lists, against each kind of stored request.
+
+use std::time::Duration;
+
+use futures::future::join;
+use greenroom::codec::{self, CodecError, Stored};
+use greenroom::durable::{CommandError, Schedule};
+use greenroom::prelude::*;
+use greenroom::saga::{SagaDefinition, SagaError, SagaSignal, Sagas, StepContext};
+use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::ledger::{HOUR, assert_error, ms, shards};
+
+const CONTINUE: SagaSignal<()> = SagaSignal::new("continue");
+
+/// The first release. Each variant is one row of the table.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+enum Old {
+    OptionField { cents: u8 },
+    DefaultField { cents: u8 },
+    FieldOrder { cents: u8, tip: u8 },
+    VariantOrder,
+    Optional(u8),
+    Integer(u16),
+    Rename { cents: u8 },
+    Alias { cents: u8 },
+    VariantAlias,
+    Float(f32),
+    CustomDefault { cents: u8 },
+    Other,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+enum New {
+    Inserted,
+    VariantOrder,
+    OptionField {
+        cents: u8,
+        note: Option<String>,
+    },
+    DefaultField {
+        cents: u8,
+        #[serde(default)]
+        tip: u8,
+    },
+    FieldOrder {
+        tip: u8,
+        cents: u8,
+    },
+    Optional(Option<u8>),
+    Integer(i64),
+    Rename {
+        #[serde(rename = "cents")]
+        amount: u8,
+    },
+    Alias {
+        #[serde(alias = "cents")]
+        amount: u8,
+    },
+    #[serde(alias = "VariantAlias")]
+    Renamed,
+    Float(f64),
+    CustomDefault {
+        cents: u8,
+        #[serde(default = "usual_tip")]
+        tip: u8,
+    },
+    Other,
+}
+
+const fn usual_tip() -> u8 {
+    2
+}
+
+/// The number of rows at the start of the table that also survive a rollback.
+const REVERSIBLE: usize = 7;
+
+/// Returns the same values in both releases.
+fn table() -> Vec<(Old, New)> {
+    let (cents, amount) = (5, 5);
+    vec![
+        (
+            Old::OptionField { cents },
+            New::OptionField { cents, note: None },
+        ),
+        (
+            Old::DefaultField { cents },
+            New::DefaultField { cents, tip: 0 },
+        ),
+        (
+            Old::FieldOrder { cents, tip: 1 },
+            New::FieldOrder { tip: 1, cents },
+        ),
+        (Old::VariantOrder, New::VariantOrder),
+        (Old::Optional(5), New::Optional(Some(5))),
+        (Old::Integer(5), New::Integer(5)),
+        (Old::Rename { cents }, New::Rename { amount }),
+        (Old::Alias { cents }, New::Alias { amount }),
+        (Old::VariantAlias, New::Renamed),
+        (Old::Float(0.1), New::Float(0.1)),
+        (
+            Old::CustomDefault { cents },
+            New::CustomDefault { cents, tip: 2 },
+        ),
+    ]
+}
+
+/// Returns the same text for values that differ only in the digits that an `f32` lacks.
+fn text(value: &impl std::fmt::Debug) -> String {
+    format!("{value:.6?}")
+}
+
+/// Defines a release whose values have the type `$value`. `$upgrade` reads one of version 1, and
+/// the handlers have the further arguments `$extra`.
+macro_rules! release {
+    ($module:ident, $value:ty, $other:expr, $version:literal, $upgrade:expr, $($extra:ident)?) => {
+        mod $module {
+            use super::*;
+
+            type Value = $value;
+
+            const SIGNAL: SagaSignal<Value> = SagaSignal::new("value").decode_with(read);
+
+            fn read(stored: Stored<'_>) -> Result<Value, CodecError> {
+                match stored.version() {
+                    $version => stored.decode(),
+                    _ => Ok($upgrade(stored.decode()?)),
+                }
+            }
+
+            struct Book;
+
+            #[entity(name = "books", state = Vec<Value>, event = Value)]
+            impl Book {
+                const COMMAND_VERSION: u32 = $version;
+                const EVENT_VERSION: u32 = $version;
+                const REPLY_VERSION: u32 = $version;
+
+                fn apply(values: &mut Vec<Value>, value: &Value) {
+                    values.push(value.clone());
+                }
+
+                fn migrate_event(event: Stored<'_>) -> Result<Value, CodecError> {
+                    read(event)
+                }
+
+                fn migrate_command(command: Stored<'_>) -> Result<BookCommand, CodecError> {
+                    #[derive(Serialize, Deserialize)]
+                    enum First {
+                        Note { value: Old },
+                    }
+                    let First::Note { value } = command.decode()?;
+                    Ok(BookCommand::Note { $($extra: None,)? value: $upgrade(value) })
+                }
+
+                fn migrate_reply(
+                    _: &BookCommand,
+                    reply: Stored<'_>,
+                ) -> Result<Option<Vec<u8>>, CodecError> {
+                    codec::encode($version, &read(reply)?).map(Some)
+                }
+
+                #[message]
+                fn note(
+                    &self,
+                    $($extra: Option<u8>,)?
+                    value: Value,
+                    ctx: &mut EntityContext<Self>,
+                ) -> Value {
+                    $(assert_eq!($extra, None);)?
+                    ctx.persist(value.clone());
+                    value
+                }
+
+                #[message]
+                fn defer(&self, values: Vec<Value>, ctx: &mut EntityContext<Self>) {
+                    $(let $extra = None;)?
+                    for (row, value) in values.into_iter().enumerate() {
+                        ctx.start_saga("sagas", &format!("start {row}"), &value);
+                        ctx.send::<Self>("messages").note($($extra,)? value.clone());
+                        let timer = ctx.set_timer(&row.to_string(), Schedule::after(HOUR));
+                        timer.note($($extra,)? value);
+                    }
+                }
+
+                #[message]
+                fn values(&self, ctx: &mut EntityContext<Self>) -> Vec<Value> {
+                    ctx.state().clone()
+                }
+            }
+
+            pub(super) async fn setup(cluster: Cluster) -> Result<(), Failure> {
+                cluster.durable(|_| Book).await?;
+                let compare = async |step: StepContext<Value>| {
+                    assert_eq!(text(&step.signal(SIGNAL)?), text(&Some(step.input())));
+                    Ok(step.input().clone())
+                };
+                let saga = SagaDefinition::builder("saga")
+                    .version($version, read)
+                    .wait_for(SIGNAL, [], 10 * HOUR)
+                    .wait_for(CONTINUE, ["value"], 10 * HOUR)
+                    .retriable("compare", ["continue"], compare);
+                cluster.sagas("sagas", saga.build()?).await?;
+                Ok(())
+            }
+
+            async fn handles(sim: &Sim) -> (DurableEntities<Book>, Sagas<Value, Value>) {
+                let runtime = sim.cluster(0).await.entity_runtime().await.expect("it has started");
+                let sagas = Sagas::client(&runtime, "sagas").version($version);
+                (runtime.entities(), sagas.decode_results_with(read))
+            }
+
+            /// Stores each kind of request for each of `values`, and crashes the node while the
+            /// messages and the starts are undelivered.
+            #[allow(dead_code, reason = "no release follows the last one")]
+            pub(super) async fn store(sim: &Sim, values: &[Value]) -> ActorResult {
+                $(let $extra = None;)?
+                let (books, sagas) = handles(sim).await;
+                for (row, value) in values.iter().enumerate() {
+                    let note = books.get("calls").note($($extra,)? value.clone());
+                    note.request_id(row.to_string()).await?;
+                    for id in [format!("finished {row}"), format!("waiting {row}")] {
+                        sagas.start(&id, value.clone()).await?;
+                        sagas.signal(&id, SIGNAL, value.clone()).await?;
+                    }
+                    sagas.signal(format!("finished {row}"), CONTINUE, ()).await?;
+                }
+                sim.settle().await;
+                let slow = ClusterFault::SlowDisk(0, ms(50));
+                sim.inject(slow.clone());
+                books.get("timers").defer(values.to_vec()).await?;
+                sim.inject(ClusterFault::Crash(0));
+                sim.heal(&slow);
+                Ok(())
+            }
+
+            /// Checks that the requests that another release has stored have these `values`.
+            pub(super) async fn check(sim: &Sim, values: &[Value]) -> ActorResult {
+                $(let $extra = None;)?
+                let (books, sagas) = handles(sim).await;
+                for (row, value) in values.iter().enumerate() {
+                    let (calls, id) = (books.get("calls"), row.to_string());
+                    let note = |value| calls.note($($extra,)? value).request_id(&id);
+                    assert_eq!(text(&note(value.clone()).await?), text(value));
+                    assert_eq!(note($other).await, Err(CommandError::Conflict), "{value:?}");
+                    for kind in ["finished", "waiting", "start"] {
+                        let (id, case) = (format!("{kind} {row}"), format!("{kind}: {value:?}"));
+                        let other = sagas.start(&id, $other).await;
+                        assert!(matches!(other, Err(SagaError::DuplicateId)), "{case}");
+                        sagas.start(&id, value.clone()).await.expect(&case);
+                        sagas.signal(&id, SIGNAL, value.clone()).await.expect(&case);
+                        let other = sagas.signal(&id, SIGNAL, $other).await;
+                        assert!(matches!(other, Err(SagaError::SignalConflict)), "{case}");
+                        sagas.signal(&id, CONTINUE, ()).await?;
+                        assert_eq!(text(&sagas.result(&id).await??), text(value), "{case}");
+                    }
+                }
+                for kind in ["calls", "messages", "timers"] {
+                    assert_eq!(text(&books.get(kind).values().await?), text(&values), "{kind}");
+                }
+                Ok(())
+            }
+
+            /// Repeats the calls, and checks that each fails because the stored one is unreadable.
+            #[allow(dead_code, reason = "only the first release needs it")]
+            pub(super) async fn check_unreadable(sim: &Sim, values: &[Value]) {
+                $(let $extra = None;)?
+                let (books, _) = handles(sim).await;
+                for (row, value) in values.iter().enumerate() {
+                    let note = books.get("calls").note($($extra,)? value.clone());
+                    let reply = note.request_id(row.to_string()).await;
+                    assert_error(reply, "the earlier request with this ID");
+                }
+            }
+        }
+    };
+}
+
+/// A change that the codec cannot detect: euros become cents.
+fn to_cents(old: Old) -> u32 {
+    match old {
+        Old::Integer(euros) => 100 * u32::from(euros),
+        _ => 0,
+    }
+}
+
+fn unchanged(old: Old) -> New {
+    panic!("{old:?} was migrated although its version is the same")
+}
+
+release!(first, Old, Old::Other, 1, std::convert::identity::<Old>,);
+release!(compatible, New, New::Other, 1, unchanged, extra);
+release!(migrating, u32, 5, 2, to_cents,);
+
+type Sim = SimulatedCluster<()>;
+
+fn simulation(setup: impl AsyncFn(Cluster) -> Result<(), Failure> + 'static) -> Simulation<()> {
+    let simulation = Simulation::new(1, setup);
+    simulation.configure(shards(2)).repeat_every(0)
+}
+
+/// Restarts the crashed node with another release.
+async fn deploy(sim: &Sim, setup: impl AsyncFn(Cluster) -> Result<(), Failure> + 'static) {
+    let heal = async {
+        sleep(Duration::from_secs(1)).await;
+        sim.heal(&ClusterFault::Crash(0));
+    };
+    join(sim.rolling_restart(setup), heal).await;
+}
+
+/// Waits until the timers have fired, and the histories of the finished sagas have expired.
+async fn wait(sim: &Sim) {
+    sim.settle().await;
+    sim.fast_forward(2 * HOUR).await;
+    sim.settle().await;
+}
+
+#[test]
+fn requests_are_the_same_after_each_compatible_change() {
+    let (old, new): (Vec<_>, Vec<_>) = table().into_iter().unzip();
+    simulation(first::setup).run(0..1, async |sim| {
+        first::store(sim, &old).await.unwrap();
+        deploy(sim, compatible::setup).await;
+        wait(sim).await;
+        compatible::check(sim, &new).await.unwrap();
+    });
+}
+
+#[test]
+fn requests_are_the_same_after_the_rollback_of_each_reversible_change() {
+    let (old, new): (Vec<_>, Vec<_>) = table().into_iter().take(REVERSIBLE).unzip();
+    simulation(compatible::setup).run(0..1, async |sim| {
+        compatible::store(sim, &new).await.unwrap();
+        deploy(sim, first::setup).await;
+        wait(sim).await;
+        first::check(sim, &old).await.unwrap();
+    });
+}
+
+#[test]
+fn requests_that_a_rollback_cannot_read_wait_for_the_next_upgrade() {
+    let (old, new): (Vec<_>, Vec<_>) = table().into_iter().skip(REVERSIBLE).unzip();
+    simulation(compatible::setup).run(0..1, async |sim| {
+        compatible::store(sim, &new).await.unwrap();
+        deploy(sim, first::setup).await;
+        first::check_unreadable(sim, &old).await;
+        sim.rolling_restart(compatible::setup).await;
+        wait(sim).await;
+        compatible::check(sim, &new).await.unwrap();
+    });
+}
+
+#[test]
+fn requests_of_an_earlier_version_pass_through_their_migrations() {
+    simulation(first::setup).run(0..1, async |sim| {
+        first::store(sim, &[Old::Integer(5)]).await.unwrap();
+        deploy(sim, migrating::setup).await;
+        wait(sim).await;
+        migrating::check(sim, &[500]).await.unwrap();
+    });
+}

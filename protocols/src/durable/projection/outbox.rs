@@ -1,0 +1,223 @@
+//! [`Outbox`], and the rounds of a projection that sends messages to entities.
+//!
+//! # Design
+//!
+//! The messages are stored in one commit with the cursor, so each item causes them exactly once,
+//! and again after a rebuild. Their sender is a reserved key in the same shard.
+//!
+//! A shard begins no round while messages of the previous one are undelivered. That limits the
+//! backlog, and a caller that waits for the projection or pauses it knows that they have arrived.
+
+use std::fmt;
+use std::sync::Arc;
+
+use greenroom::ActorResult;
+use greenroom::codec::CodecError;
+use greenroom::panic::catch_panic;
+use parking_lot::Mutex;
+
+use super::control::KEY_PREFIX;
+use super::cursor::{Running, store};
+use super::definition::Definition;
+use super::runner::Part;
+use crate::durable::context::{Changes, Outgoing};
+use crate::durable::dispatcher::{Dispatcher, Route};
+use crate::durable::entity::DurableEntity;
+use crate::durable::feed::{Content, Item};
+use crate::durable::host::{Host, State};
+use crate::durable::records::{Position, Queued, StoredCursor};
+use crate::durable::shard::{Commit, Ownership, Shard};
+use crate::durable::wire::Refusal;
+
+/// The bytes of a commit that are left for the cursor.
+const CURSOR_SIZE: usize = 256;
+
+/// Decodes an item and runs its handler.
+pub(super) type SendHandler =
+    dyn Fn(&Item, &Outbox) -> Result<ActorResult, CodecError> + Send + Sync;
+
+/// The messages that one item of a [projection into entities](super::Projection::to_entities)
+/// causes.
+pub struct Outbox(Mutex<Changes>);
+
+impl Outbox {
+    /// Adds a [message](crate::durable#messages) for the entity `key` of type `T`. Call the method
+    /// of the recipient's handler on the result: `outbox.send::<Total>(&item).add(5)`.
+    pub fn send<T: DurableEntity>(
+        &self,
+        key: &(impl ToOwned<Owned = T::Key> + ?Sized),
+    ) -> Outgoing<'_, T> {
+        Outgoing::message(&self.0, &key.to_owned())
+    }
+}
+
+impl fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outbox").finish_non_exhaustive()
+    }
+}
+
+pub(in crate::durable) fn is_projection(sender: &str) -> bool {
+    sender.starts_with(KEY_PREFIX)
+}
+
+impl Host {
+    /// Wakes the projections if the sender of `route` has no further messages.
+    pub(in crate::durable) fn on_projection_delivered(&self, state: &State, route: &Route) {
+        if !state.dispatcher.has_sender(&route.sender) {
+            self.wakers(route.shard).projections.notify_waiters();
+        }
+    }
+
+    /// Passes the items of `part` to `handler`, and commits their messages with the cursor.
+    pub(super) fn send_part(
+        &self,
+        definition: &Definition,
+        handler: &SendHandler,
+        part: &mut Part,
+    ) -> Result<(), Refusal> {
+        let shard = part.ownership.shard as usize;
+        let sender = Arc::clone(&self.state.lock().projections[&definition.name].senders[shard]);
+        let (mut commit, mut count, mut result) = (Commit::default(), 0, Ok(()));
+        let limit = self.max_commit_size().saturating_sub(CURSOR_SIZE);
+        for item in &part.items {
+            let messages = self.messages_of(handler, item, &sender, part);
+            let messages = messages.and_then(|it| match it.size > limit {
+                true => Err(Refusal::failed(format_args!(
+                    "the messages take {} bytes, but the store's limit is {limit}",
+                    it.size
+                ))),
+                false => Ok(it),
+            });
+            match messages {
+                Ok(messages) if commit.size + messages.size > limit => break,
+                Ok(messages) => commit.append(messages),
+                Err(error) => {
+                    result = Err(self.item_failed(item, error.text()));
+                    break;
+                }
+            }
+            count += 1;
+        }
+        if !commit.messages.is_empty() {
+            let cursor = StoredCursor {
+                generation: part.generation,
+                offset: part.offset + count as u64,
+                ..StoredCursor::default()
+            };
+            commit.append(store(&definition.name, &cursor));
+            if !self.commit_messages(&definition.name, part, commit, cursor)? {
+                return Ok(());
+            }
+        }
+        part.handled = count;
+        if result.is_ok() {
+            part.items.truncate(count);
+        }
+        result
+    }
+
+    /// Returns `false`, and commits nothing, if the projection was paused or rebuilt meanwhile.
+    fn commit_messages(
+        &self,
+        name: &str,
+        part: &Part,
+        commit: Commit,
+        stored: StoredCursor,
+    ) -> Result<bool, Refusal> {
+        let mut state = self.state.lock();
+        if !state.may_continue(name, part)? {
+            return Ok(false);
+        }
+        self.commit_locked(&mut state, part.ownership, commit, false)?;
+        // At once, so that a pause cannot store the earlier offset again.
+        if let Some(cursor) = state.shard(part.ownership)?.cursors.get_mut(name) {
+            (cursor.stored, cursor.is_delivering) = (stored, true);
+        }
+        Ok(true)
+    }
+
+    fn messages_of(
+        &self,
+        handler: &SendHandler,
+        item: &Item,
+        sender: &Arc<str>,
+        part: &Part,
+    ) -> Result<Commit, Refusal> {
+        let (outbox, mut commit) = (Outbox(Mutex::default()), Commit::default());
+        if item.content == Content::Absent {
+            return Ok(commit);
+        }
+        let handled = catch_panic(|| handler(item, &outbox)).map_err(Refusal::failed)??;
+        let changes = outbox.0.into_inner();
+        changes
+            .error
+            .map_or(handled, Err)
+            .map_err(Refusal::failed)?;
+        for (to, body) in changes.messages {
+            let id = self.next_id(part.ownership);
+            let entry = Queued::Message {
+                sender: Arc::clone(sender),
+                to,
+                since: self.wall_time(),
+                body: Arc::new(body),
+            };
+            commit.enqueue_message(part.ownership.shard, Position { due: 0, id }, entry);
+        }
+        Ok(commit)
+    }
+}
+
+impl State {
+    /// Notes in which shards of `partition` the messages of the projection `name` have arrived.
+    pub(super) fn update_deliveries(&mut self, name: &str, partition: usize) {
+        let (shards, running) = (self.shards.values_mut(), self.projections.get(name));
+        for shard in shards.filter(|it| it.partition == partition) {
+            shard.update_delivery(name, running, &self.dispatcher);
+        }
+    }
+
+    /// Fails while the projection `name` has undelivered messages in a shard.
+    pub(super) fn check_delivered(
+        &mut self,
+        ownership: Ownership,
+        name: &str,
+    ) -> Result<(), Refusal> {
+        let (shard, running) = (
+            self.shards.get_mut(&ownership.shard),
+            self.projections.get(name),
+        );
+        match shard.is_some_and(|it| it.update_delivery(name, running, &self.dispatcher)) {
+            true => Err(Refusal::Unavailable(format!(
+                "the projection {name:?} has undelivered messages; see `greenroom parked list`"
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Shard {
+    /// Returns whether the projection `name` still has undelivered messages.
+    fn update_delivery(
+        &mut self,
+        name: &str,
+        running: Option<&Running>,
+        dispatcher: &Dispatcher,
+    ) -> bool {
+        let Some(cursor) = self.cursors.get_mut(name).filter(|it| it.is_delivering) else {
+            return false;
+        };
+        let Some(running) = running else {
+            return false;
+        };
+        let sender = running.senders.get(self.ownership.shard as usize);
+        let mut unwritten = self.batches.iter().flat_map(|batch| &batch.messages);
+        cursor.is_delivering = sender.is_some_and(|sender| {
+            dispatcher.has_sender(sender) || unwritten.any(|(route, _)| route.sender == *sender)
+        });
+        if !cursor.is_delivering {
+            cursor.answer_waiters();
+        }
+        cursor.is_delivering
+    }
+}

@@ -1,0 +1,91 @@
+//! What remains in the store of entities that have been deleted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::durable::{DurableConfig, FeedItem, Projection};
+use greenroom::prelude::*;
+use greenroom::saga::{SagaConfig, SagaDefinition, Sagas, StepContext};
+use greenroom::testkit;
+use tokio::time::sleep;
+
+use super::custom_store::CustomStore;
+use super::{Sum, SumCalls as _, start_sharded_runtime};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const CARTS_PER_ROUND: usize = 20;
+
+struct Cart;
+
+#[entity(name = "carts", state = (), event = u64)]
+impl Cart {
+    fn apply((): &mut (), _: &u64) {}
+
+    #[message]
+    fn put(&self, amount: u64, ctx: &mut EntityContext<Self>) {
+        ctx.persist(amount);
+        ctx.send::<Sum>("all").add(amount);
+    }
+
+    #[message]
+    fn close(&self, ctx: &mut EntityContext<Self>) {
+        ctx.delete();
+    }
+}
+
+#[test]
+fn only_the_number_of_its_last_event_remains_of_a_deleted_entity() {
+    testkit::run(1, async |system| {
+        let store = Arc::new(CustomStore::default());
+        let runtime = start_sharded_runtime(&system, store.clone(), 2).await;
+        let config = DurableConfig {
+            event_retention: Some(MINUTE),
+            request_retention: MINUTE,
+            snapshot_interval: 10,
+            ..DurableConfig::default()
+        };
+        let sums = runtime.start(config.clone(), |_| Sum).await.unwrap();
+        let carts = runtime.start(config, |_| Cart).await.unwrap();
+        let projection = Projection::to_entities("items", |_: FeedItem<Cart>, outbox| {
+            outbox.send::<Sum>("items").add(1);
+            Ok(())
+        });
+        runtime.project(projection).unwrap();
+        let config = SagaConfig {
+            retention: MINUTE,
+            ..SagaConfig::default()
+        };
+        let key = |step: &StepContext<()>| step.id().to_owned();
+        let order = SagaDefinition::builder("order")
+            .config(config)
+            .compensatable_on("put", [], &carts, key, |it, _| it.put(1), |it, _| it.put(0))
+            .sleep("wait", ["put"], MINUTE * 3 / 2)
+            .retriable_on("close", ["wait"], &carts, key, |it, _| it.close());
+        let orders = Sagas::open(&runtime, "orders", order.build().unwrap())
+            .await
+            .unwrap();
+
+        let mut rounds = Vec::new();
+        for round in 0..2 {
+            for number in 0..CARTS_PER_ROUND {
+                let key = format!("cart-{round}-{number:02}");
+                carts.get(&key).put(1).request_id("first").await.unwrap();
+                carts.get(&key).put(1).await.unwrap();
+                orders.start(&key, ()).await.unwrap();
+            }
+            sleep(4 * MINUTE).await;
+            rounds.push(store.records());
+        }
+        assert_eq!(sums.get("all").add(0).await, Ok(6 * CARTS_PER_ROUND as u64));
+        assert_eq!(
+            sums.get("items").add(0).await,
+            Ok(8 * CARTS_PER_ROUND as u64)
+        );
+
+        let is_new = |key: &Vec<u8>| !rounds[0].contains_key(key);
+        let added = rounds[1].iter().filter(|(key, _)| is_new(key));
+        let sizes: Vec<_> = added.map(|(key, value)| key.len() + value.len()).collect();
+        let size = "carts".len() + "cart-1-00".len() + 5;
+        assert_eq!(sizes, [size; CARTS_PER_ROUND]);
+    });
+}
