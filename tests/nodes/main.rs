@@ -252,10 +252,15 @@ fn resident_memory_kb(pid: u32) -> u64 {
     kilobytes.expect("the status file contains VmRSS")
 }
 
-/// Runs for `GREENROOM_SOAK_SECONDS` seconds. Default: 2.
+/// Runs for at least `GREENROOM_SOAK_SECONDS` seconds. Default: 2.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_stays_bounded_with_a_slow_receiver() {
+    // The mailbox (1,024), the actor's batch (256) and the flow-control window (about 100) are
+    // first full together when the actor has taken its second batch.
+    const UNTIL_FULL: u32 = 1_800;
+    // If they were kept, these would take 10 MB.
+    const MEASURED: u32 = 1_000;
     let seconds = std::env::var("GREENROOM_SOAK_SECONDS");
     let seconds: u64 = seconds.map_or(2, |value| value.parse().expect("whole seconds"));
     let ca = TestCa::new().expect("the CA is created");
@@ -270,13 +275,12 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
         Duration::from_secs(seconds),
     );
     let (mut baseline, mut sent) = (None, 0);
-    while start.elapsed() < duration {
+    while start.elapsed() < duration || sent < UNTIL_FULL + MEASURED {
         slow.read(text.clone())
             .await
             .expect("the send does not time out");
         sent += 1;
-        // By now the mailbox and the flow-control window are full.
-        if baseline.is_none() && sent >= 1_200 && start.elapsed() >= warmup {
+        if baseline.is_none() && sent >= UNTIL_FULL && start.elapsed() >= warmup {
             baseline = Some(memory());
         }
     }
@@ -288,7 +292,7 @@ async fn memory_stays_bounded_with_a_slow_receiver() {
         );
     }
     eprintln!(
-        "{sent} messages in {seconds} s; kB before and after: {baseline:?}, {:?}",
+        "{sent} messages; kB before and after: {baseline:?}, {:?}",
         memory()
     );
 }
