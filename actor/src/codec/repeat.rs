@@ -22,9 +22,9 @@ pub fn is_repeat<T: Serialize>(
         return Ok(true);
     }
     // A field that has become an `f64` gets digits that the stored `f32` has lost.
-    let mode = match count_f32(stored) == count_f32(new) {
-        true => Mode::Canonical,
-        false => Mode::CanonicalF32,
+    let mode = match count_f32(stored) > count_f32(new) {
+        true => Mode::CanonicalF32,
+        false => Mode::Canonical,
     };
     let canonical = |record| {
         let mut bytes = Vec::new();

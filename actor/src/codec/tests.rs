@@ -237,3 +237,19 @@ fn a_unit_variant_accepts_the_unset_fields_of_a_newer_release() {
     assert_rejected::<Bare>(&Event::Opened { by: 1 }, "at `Opened.by`");
     assert_rejected::<Bare>(&json!({"Opened": 0}), "expected a unit variant");
 }
+
+#[test]
+fn an_added_f32_field_does_not_round_the_others_in_a_comparison() {
+    #[derive(Serialize, Deserialize)]
+    struct Payment {
+        amount: f64,
+        #[serde(default)]
+        fee: f32,
+    }
+    let stored = encode(1, &json!({"amount": 1e6})).unwrap();
+    for (amount, expected) in [(1e6, true), (1e6 + 0.03, false)] {
+        let new = encode(1, &Payment { amount, fee: 0.0 }).unwrap();
+        let decode = |record: &[u8]| Stored::parse(record)?.decode::<Payment>();
+        assert_eq!(is_repeat(&stored, &new, &decode), Ok(expected));
+    }
+}
