@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use greenroom::codec::{self, CodecError, Stored};
-use greenroom::durable::{CommandError, Schedule};
+use greenroom::durable::{CommandError, EntityRef, Schedule};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaDefinition, SagaError, SagaSignal, Sagas, StepContext};
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
@@ -192,14 +192,21 @@ macro_rules! release {
             }
 
             pub(super) async fn setup(cluster: Cluster) -> Result<(), Failure> {
-                cluster.durable(|_| Book).await?;
+                $(let $extra = None;)?
+                let books = cluster.durable(|_| Book).await?;
                 let compare = async |step: StepContext<Value>| {
                     assert_eq!(text(&step.signal(SIGNAL)?), text(&Some(step.input())));
+                    assert_eq!(text(&step.output_of::<Value>("note")?), text(&Some(step.input())));
                     Ok(step.input().clone())
+                };
+                let key = |_: &StepContext<Value>| "steps".to_owned();
+                let note = move |book: &EntityRef<Book>, step: &StepContext<Value>| {
+                    book.note($($extra,)? step.input().clone())
                 };
                 let saga = SagaDefinition::builder("saga")
                     .version($version, read)
-                    .wait_for(SIGNAL, [], 10 * HOUR)
+                    .compensatable_on("note", [], &books, key, note, |book, _| book.values())
+                    .wait_for(SIGNAL, ["note"], 10 * HOUR)
                     .wait_for(CONTINUE, ["value"], 10 * HOUR)
                     .retriable("compare", ["continue"], compare);
                 cluster.sagas("sagas", saga.build()?).await?;

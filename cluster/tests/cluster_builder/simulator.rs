@@ -178,7 +178,7 @@ fn commands_and_steps(report: &str) -> Vec<(f64, &str)> {
     assert!(!before.contains("last events of"), "{report}");
     let lines = section.lines().map_while(|line| line.strip_prefix("  "));
     let lines = lines.map(|line| line.trim().split_once("s n").expect("a time and a node"));
-    Vec::from_iter(lines.map(|(time, text)| (time.parse().unwrap(), &text[2..])))
+    Vec::from_iter(lines.map(|(time, text)| (time.parse().expect("seconds"), &text[2..])))
 }
 
 #[test]

@@ -75,12 +75,19 @@ pub struct Call<R> {
 }
 
 /// Converts a reply to the current version, given its command.
-type MigrateReply = fn(&[u8], Bytes) -> Result<Bytes, CodecError>;
+pub(crate) type MigrateReply = fn(&[u8], Bytes) -> Result<Bytes, CodecError>;
+
+/// The call of a saga's step.
+pub(crate) struct StepCall {
+    /// `None` if the call has been polled.
+    unsent: Option<Unsent>,
+    step: StepId,
+}
 
 struct Unsent {
     entity_type: &'static str,
     target: Target,
-    payload: Result<Vec<u8>, CodecError>,
+    payload: Result<Bytes, CodecError>,
     migrate_reply: MigrateReply,
     request_id: Option<String>,
     timeout: Duration,
@@ -181,16 +188,17 @@ impl<E: DurableEntity> EntityRef<E> {
             entity,
         }
     }
-}
 
-impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
-    type Call<R> = Call<R>;
+    /// Returns a call that can only [resolve](StepAction::Resolve) a step.
+    pub(crate) fn without_command(&self) -> Call<()> {
+        self.call_with_payload(Ok(Vec::new()))
+    }
 
-    fn call_command<R>(self, command: E::Command) -> Call<R> {
+    fn call_with_payload<R>(&self, payload: Result<Vec<u8>, CodecError>) -> Call<R> {
         let unsent = Unsent {
             entity_type: E::NAME,
             target: self.target.clone(),
-            payload: codec::encode_unverified(E::COMMAND_VERSION, &command),
+            payload: payload.map(Bytes::from),
             migrate_reply: migrate_reply::<E>,
             request_id: None,
             timeout: DEFAULT_TIMEOUT,
@@ -203,7 +211,18 @@ impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
     }
 }
 
-fn migrate_reply<E: DurableEntity>(command: &[u8], reply: Bytes) -> Result<Bytes, CodecError> {
+impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
+    type Call<R> = Call<R>;
+
+    fn call_command<R>(self, command: E::Command) -> Call<R> {
+        self.call_with_payload(codec::encode_unverified(E::COMMAND_VERSION, &command))
+    }
+}
+
+pub(crate) fn migrate_reply<E: DurableEntity>(
+    command: &[u8],
+    reply: Bytes,
+) -> Result<Bytes, CodecError> {
     let stored = Stored::parse(&reply)?;
     if stored.version() == E::REPLY_VERSION {
         return Ok(reply);
@@ -237,13 +256,37 @@ impl<R> Call<R> {
         self
     }
 
-    /// Sends the command for `step`, and returns the outcome that the step then has.
-    pub(crate) fn send_step(
-        self,
-        step: StepId,
-        action: StepAction,
-    ) -> BoxFuture<'static, Result<StepOutcome, CommandError>> {
-        Unsent::send_step(self.unsent, step, action)
+    pub(crate) fn for_step(self, step: StepId) -> StepCall {
+        let unsent = self.unsent;
+        StepCall { unsent, step }
+    }
+}
+
+impl StepCall {
+    /// Returns the encoded command, or nothing if it is invalid.
+    pub(crate) fn command(&self) -> Bytes {
+        let payload = self.unsent.as_ref().and_then(|it| it.payload.as_ref().ok());
+        payload.cloned().unwrap_or_default()
+    }
+
+    /// Asks for `action`, and returns the outcome that the step then has.
+    pub(crate) async fn send(self, action: StepAction) -> Result<StepOutcome, CommandError> {
+        let polled = || CodecError::new("the call of a step must not be awaited");
+        let unsent = self
+            .unsent
+            .ok_or_else(polled)
+            .map_err(CommandError::Invalid)?;
+        // There is no such entity, so no attempt has had an effect.
+        if let Err(error) = &unsent.target.key {
+            return Ok(StepOutcome::Refused(error.to_string()));
+        }
+        let (migrate_reply, identity) = (unsent.migrate_reply, Identity::Step(self.step, action));
+        let (payload, outcome) = unsent.send_as(Some(identity)).await?;
+        let outcome = match decode(&outcome) {
+            Ok(StepOutcome::Done(reply)) => migrate_reply(&payload, reply).map(StepOutcome::Done),
+            outcome => outcome,
+        };
+        outcome.map_err(CommandError::Response)
     }
 }
 
@@ -259,33 +302,9 @@ impl Unsent {
         migrate_reply(&payload, reply).map_err(CommandError::Response)
     }
 
-    fn send_step(
-        unsent: Option<Self>,
-        step: StepId,
-        action: StepAction,
-    ) -> BoxFuture<'static, Result<StepOutcome, CommandError>> {
-        Box::pin(async move {
-            let polled = || CodecError::new("the call of a step must not be awaited");
-            let unsent = unsent.ok_or_else(polled).map_err(CommandError::Invalid)?;
-            // There is no such entity, so no attempt has had an effect.
-            if let Err(error) = &unsent.target.key {
-                return Ok(StepOutcome::Refused(error.to_string()));
-            }
-            let migrate_reply = unsent.migrate_reply;
-            let (payload, outcome) = unsent.send_as(Some(Identity::Step(step, action))).await?;
-            let outcome = match decode(&outcome) {
-                Ok(StepOutcome::Done(reply)) => {
-                    migrate_reply(&payload, reply).map(StepOutcome::Done)
-                }
-                outcome => outcome,
-            };
-            outcome.map_err(CommandError::Response)
-        })
-    }
-
     /// Returns the payload and the response. Without an `identity`, the call has a generated one.
     async fn send_as(self, identity: Option<Identity>) -> Result<(Bytes, Bytes), CommandError> {
-        let payload = Bytes::from(self.payload.map_err(CommandError::Invalid)?);
+        let payload = self.payload.map_err(CommandError::Invalid)?;
         let mut call = None;
         let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
             let call = call.get_or_insert_with(|| runtime.0.session.open(attempt.remaining));

@@ -40,6 +40,7 @@ mod wire;
 mod writer;
 
 pub use client::{Call, CommandError, DurableEntities, EntityRef};
+pub(crate) use client::{MigrateReply, StepCall, migrate_reply};
 pub use config::DurableConfig;
 pub use context::{EntityContext, Outgoing};
 pub use entity::{CommandTarget, DurableEntity, NoEvents};
@@ -56,7 +57,7 @@ pub use projection::ProjectionTransaction;
 pub use projection::{
     Change, FeedItem, Outbox, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
 };
-pub(crate) use records::StepOutcome;
+pub(crate) use records::{StepOutcome, StepReply};
 pub use runtime::EntityRuntime;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
 pub use subscription::{Subscription, Update};

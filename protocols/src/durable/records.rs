@@ -190,6 +190,13 @@ pub(super) struct Body(
     pub(super) Option<Box<TraceParent>>,
 );
 
+impl Body {
+    /// Returns whether this stands for a discarded message, which has no command.
+    pub(super) const fn is_discarded(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Timer {
     pub(super) name: String,
@@ -239,6 +246,24 @@ pub(crate) enum StepOutcome {
     Refused(String),
     /// The step was compensated, or given up before it had arrived.
     Cancelled,
+}
+
+/// The result of a step on an entity, as its saga stores it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StepReply {
+    /// Needed to migrate the reply in a later release.
+    pub(crate) command: Bytes,
+    pub(crate) reply: Bytes,
+}
+
+impl StepReply {
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(self).into()
+    }
+
+    pub(crate) fn decode(value: &[u8]) -> Result<Self, CodecError> {
+        decode(value)
+    }
 }
 
 impl Inbox {

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use greenroom::codec::{self, CodecError};
 use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::{SagaConfig, SagaPlan, StepGraph};
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::definition::{Definition, StepFn, StepHandlers};
 use super::input::{AnyInput, SagaInput};
+use super::step_context::StepOutput;
 
 type DecodeFn = dyn Fn(&str, &[u8]) -> Result<SagaInput, CodecError> + Send + Sync;
 
@@ -40,6 +42,15 @@ impl AnyDefinition {
     pub(crate) fn is_same_input(&self, stored: &[u8], input: &[u8]) -> Result<bool, CodecError> {
         run_user_code(|| (self.is_repeat)(stored, input))
             .map_err(|it| it.in_record("the input of a saga"))
+    }
+
+    /// Returns the result or the signal of `step` that is stored as `record`.
+    pub(crate) fn output(&self, step: usize, record: Bytes) -> StepOutput {
+        let migrate_reply = self.steps[step].migrate_reply;
+        StepOutput {
+            record,
+            migrate_reply,
+        }
     }
 
     /// Returns the index of the step that waits for the signal `name`.
@@ -72,7 +83,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
         let (version, migrate) = (self.parts.version, self.parts.migrate);
         let (mut steps, mut fingerprint) = (Vec::new(), self.graph.fingerprint());
         for (index, handlers) in (0_u32..).zip(self.parts.steps) {
-            if handlers.is_on_entity {
+            if handlers.migrate_reply.is_some() {
                 fingerprint = crc32c::crc32c_append(fingerprint, &index.to_be_bytes());
             }
             steps.push(StepHandlers {
@@ -81,7 +92,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
                 compensate: erase(handlers.compensate),
                 signal: handlers.signal,
                 wait: handlers.wait,
-                is_on_entity: handlers.is_on_entity,
+                migrate_reply: handlers.migrate_reply,
             });
         }
         AnyDefinition {

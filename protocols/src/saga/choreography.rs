@@ -112,7 +112,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         if let Some((step, ..)) = definition.graph.describe().find(|it| it.1.is_wait()) {
             return Err(SagaError::CannotWait(step.to_owned()));
         }
-        if let Some(step) = definition.steps.iter().position(|it| it.is_on_entity) {
+        if let Some(step) = definition
+            .steps
+            .iter()
+            .position(|it| it.migrate_reply.is_some())
+        {
             let step = definition.graph.name_of(step);
             return Err(SagaError::Spawn(SpawnError::Failed(Failure::message(
                 format!(

@@ -603,7 +603,9 @@ fn spawn_step(
 ) -> ActorResult {
     let (names, progress) = (definition.graph.steps().enumerate(), &entry.header.progress);
     let output_of = |(step, name): (usize, &str)| match progress.get(step) {
-        Some(StepStatus::Completed(output)) => Some((name.to_owned(), output.clone())),
+        Some(StepStatus::Completed(record)) => {
+            Some((name.to_owned(), definition.output(step, record.clone())))
+        }
         _ => None,
     };
     let outputs = Arc::new(names.filter_map(output_of).collect());

@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 
 use super::input::MigrateFn;
 use super::step_context::{StepContext, StepError};
+use crate::durable::MigrateReply;
 
 pub(crate) type StepFn<I, R> =
     Box<dyn Fn(StepContext<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
@@ -41,7 +42,8 @@ pub(crate) struct StepHandlers<I: ?Sized> {
     pub(crate) compensate: StepFn<I, ()>,
     pub(crate) signal: Option<SignalFn>,
     pub(super) wait: Duration,
-    pub(super) is_on_entity: bool,
+    /// Set if the step is on an entity. Its result is then an encoded `StepReply`.
+    pub(super) migrate_reply: Option<MigrateReply>,
 }
 
 /// The name of a signal, and the type `T` of its value. Declare it as a constant, for the step that
@@ -135,7 +137,15 @@ impl<I> StepHandlers<I> {
             compensate: unsupported_step_fn(),
             signal,
             wait,
-            is_on_entity: false,
+            migrate_reply: None,
+        }
+    }
+
+    pub(super) fn on_entity(execute: StepFn<I, Bytes>, migrate_reply: MigrateReply) -> Self {
+        Self {
+            execute,
+            migrate_reply: Some(migrate_reply),
+            ..Self::waiting(Duration::ZERO, None)
         }
     }
 }
@@ -419,16 +429,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             compensate: subsaga_step_fn(&subsaga, &input, handlers.compensate),
             signal: handlers.signal,
             wait: handlers.wait,
-            is_on_entity: handlers.is_on_entity,
+            migrate_reply: handlers.migrate_reply,
         }));
         self.with_result()
-    }
-
-    /// Notes that the step which was added last runs on an entity.
-    pub(super) fn on_entity(mut self) -> Self {
-        let last = self.parts.steps.last_mut();
-        last.expect("a step has been added").is_on_entity = true;
-        self
     }
 
     fn with_result<R>(self) -> SagaDefinitionBuilder<I, R> {
@@ -449,7 +452,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         steps.flatten().collect()
     }
 
-    fn add_step<'a, R>(
+    pub(super) fn add_step<'a, R>(
         mut self,
         name: &str,
         kind: StepKind,

@@ -8,21 +8,23 @@
 
 use std::sync::Arc;
 
-use futures::TryFutureExt;
-use futures::future::BoxFuture;
-use greenroom::codec::Stored;
+use bytes::Bytes;
+use futures::FutureExt;
+use greenroom_protocols_core::saga::StepKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::definition::SagaDefinitionBuilder;
+use super::definition::{SagaDefinitionBuilder, StepFn, StepHandlers};
 use super::step_context::{StepContext, StepError};
-use crate::durable::{Call, DurableEntities, DurableEntity, EntityRef, StepAction, StepOutcome};
-
-type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
+use crate::durable::{
+    Call, DurableEntities, DurableEntity, EntityRef, StepAction, StepCall, StepOutcome, StepReply,
+    migrate_reply,
+};
 
 type EntityFn<I, E> = Arc<dyn Fn(&StepContext<I>) -> EntityRef<E> + Send + Sync>;
 
-type CallFn<I, R> = Arc<dyn Fn(&StepContext<I>) -> Result<Call<R>, StepError> + Send + Sync>;
+/// Returns the call of a step. If the user's closure has failed, it has no command.
+type CallFn<I> = Arc<dyn Fn(&StepContext<I>) -> (StepCall, Option<StepError>) + Send + Sync>;
 
 /// Lets the command of a [step on an entity](super#steps-on-entities) be a plain call.
 impl<R> From<Call<R>> for Result<Call<R>, StepError> {
@@ -37,8 +39,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     ///
     /// `key` selects the entity, and must return the same key for each attempt. `execute` and
     /// `compensate` return a [`Call`] to the entity that they get, or a `Result` of one. An `Err`
-    /// from the handler of `execute` refuses the step, and one from that of `compensate` is
-    /// retried. The result of the step is the reply to `execute`.
+    /// reply to `execute` refuses the step, and one to `compensate` is retried. The result of the
+    /// step is the reply to `execute`.
     pub fn compensatable_on<'a, E, R, U, C, D>(
         self,
         name: &str,
@@ -57,13 +59,11 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     {
         let entity = entity_fn(entities, key);
         let execute = handler(call_fn(&entity, execute), StepAction::Execute);
-        let compensate = call_fn(&entity, compensate);
-        let compensate = move |step| {
-            let outcome = send(&compensate, &step, StepAction::Compensate);
-            async move { outcome?.await.map(drop) }
+        let handlers = StepHandlers {
+            compensate: compensation(call_fn(&entity, compensate)),
+            ..StepHandlers::on_entity(execute, migrate_reply::<E>)
         };
-        self.compensatable(name, dependencies, execute, compensate)
-            .on_entity()
+        self.add_step(name, StepKind::Compensatable, dependencies, handlers)
     }
 
     /// Adds a [pivot](Self::pivot) that calls one of `entities`. If its outcome is unknown, the
@@ -82,9 +82,12 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         C: Into<Result<Call<R>, StepError>>,
     {
         let call = call_fn(&entity_fn(entities, key), execute);
-        let resolve = handler(Arc::clone(&call), StepAction::Resolve);
-        let execute = handler(call, StepAction::Execute);
-        self.pivot(name, dependencies, execute, resolve).on_entity()
+        let execute = handler(Arc::clone(&call), StepAction::Execute);
+        let handlers = StepHandlers {
+            resolve: handler(call, StepAction::Resolve),
+            ..StepHandlers::on_entity(execute, migrate_reply::<E>)
+        };
+        self.add_step(name, StepKind::Pivot, dependencies, handlers)
     }
 
     /// Adds a [retriable](Self::retriable) step that calls one of `entities`. It is repeated for as
@@ -105,7 +108,8 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     {
         let call = call_fn(&entity_fn(entities, key), execute);
         let execute = handler(call, StepAction::ExecuteRetriable);
-        self.retriable(name, dependencies, execute).on_entity()
+        let handlers = StepHandlers::on_entity(execute, migrate_reply::<E>);
+        self.add_step(name, StepKind::Retriable, dependencies, handlers)
     }
 }
 
@@ -117,44 +121,77 @@ fn entity_fn<I, E: DurableEntity>(
     Arc::new(move |step| entities.get(&key(step)))
 }
 
-fn call_fn<I: 'static, E: 'static, R, C: Into<Result<Call<R>, StepError>>>(
+fn call_fn<I: 'static, E: DurableEntity, R, C: Into<Result<Call<R>, StepError>>>(
     entity: &EntityFn<I, E>,
     call: impl Fn(&EntityRef<E>, &StepContext<I>) -> C + Send + Sync + 'static,
-) -> CallFn<I, R> {
+) -> CallFn<I> {
     let entity = Arc::clone(entity);
-    Arc::new(move |step| call(&entity(step), step).into())
-}
-
-fn send<I, R>(
-    call: &CallFn<I, R>,
-    step: &StepContext<I>,
-    action: StepAction,
-) -> Result<StepFuture<StepOutcome>, StepError> {
-    let id = step.step.clone();
-    let id = id.expect("a choreography refuses steps on entities");
-    // An earlier attempt may have taken effect, so only the entity can refuse the step.
-    let call = call(step).map_err(|error| match error {
-        StepError::Refused(reason) => StepError::Unknown(reason),
-        error => error,
-    })?;
-    Ok(Box::pin(call.send_step(id, action).err_into()))
+    Arc::new(move |step| {
+        let id = step.step.clone();
+        let id = id.expect("a choreography refuses steps on entities");
+        let entity = entity(step);
+        match call(&entity, step).into() {
+            Ok(call) => (call.for_step(id), None),
+            Err(error) => (entity.without_command().for_step(id), Some(error)),
+        }
+    })
 }
 
 /// Returns the handler that asks for `action`, and turns the outcome into the step's result.
-fn handler<I, R: Serialize + DeserializeOwned + Send + 'static>(
-    call: CallFn<I, R>,
+fn handler<I: Send + Sync + 'static>(call: CallFn<I>, action: StepAction) -> StepFn<I, Bytes> {
+    Box::new(move |step| {
+        let call = Arc::clone(&call);
+        // The closures run inside the future, so that a panic is caught by the task that runs it.
+        async move {
+            let (call, error) = call(&step);
+            execute(call, action, error).await
+        }
+        .boxed()
+    })
+}
+
+async fn execute(
+    call: StepCall,
     action: StepAction,
-) -> impl Fn(StepContext<I>) -> StepFuture<R> {
-    move |step| {
-        let outcome = send(&call, &step, action);
-        Box::pin(async move {
-            match outcome?.await? {
-                StepOutcome::Done(reply) => Ok(Stored::parse(&reply)?.decode()?),
-                StepOutcome::Refused(reason) => Err(StepError::Refused(reason)),
-                StepOutcome::Cancelled => Err(StepError::refused(
-                    "the step was given up before it reached its entity",
-                )),
-            }
-        })
+    error: Option<StepError>,
+) -> Result<Bytes, StepError> {
+    let (action, reason) = match (action, error) {
+        // An earlier attempt may have taken effect, so only the entity can confirm a refusal.
+        (StepAction::Execute | StepAction::Resolve, Some(StepError::Refused(reason))) => {
+            (StepAction::Resolve, Some(reason))
+        }
+        (StepAction::Resolve, _) | (_, None) => (action, None),
+        (_, Some(error)) => return Err(error),
+    };
+    let command = call.command();
+    match call.send(action).await? {
+        StepOutcome::Done(reply) => Ok(StepReply { command, reply }.encode()),
+        StepOutcome::Refused(reason) => Err(StepError::Refused(reason)),
+        StepOutcome::Cancelled => Err(StepError::refused(
+            (reason.as_deref()).unwrap_or("the step was given up before it reached its entity"),
+        )),
+    }
+}
+
+fn compensation<I: Send + Sync + 'static>(call: CallFn<I>) -> StepFn<I, ()> {
+    Box::new(move |step| {
+        let call = Arc::clone(&call);
+        async move {
+            let (call, error) = call(&step);
+            compensate(call, error).await
+        }
+        .boxed()
+    })
+}
+
+async fn compensate(call: StepCall, error: Option<StepError>) -> Result<(), StepError> {
+    // A step that has not taken effect needs no command to undo it.
+    let action = match error {
+        Some(_) => StepAction::Resolve,
+        None => StepAction::Compensate,
+    };
+    match (call.send(action).await?, error) {
+        (StepOutcome::Done(_), Some(error)) => Err(error),
+        _ => Ok(()),
     }
 }

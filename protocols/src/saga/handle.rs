@@ -211,8 +211,9 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Sets the migration hook for results. `decode` receives each one with the
-    /// [version](super::SagaDefinitionBuilder::version) of the definition that stored it. Default:
-    /// a result of any version is decoded as `O`.
+    /// [version](super::SagaDefinitionBuilder::version) of the definition that stored it. If the
+    /// last step is on an entity, it has the version of that entity's replies instead. Default: a
+    /// result of any version is decoded as `O`.
     #[must_use]
     pub const fn decode_results_with(
         mut self,

@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use super::definition::SagaSignal;
 use super::input::AnyInput;
-use crate::durable::StepId;
+use crate::durable::{MigrateReply, StepId, StepReply};
 
 /// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
 /// results of completed steps.
@@ -36,7 +36,39 @@ pub struct StepContext<I: ?Sized> {
 }
 
 /// The encoded results and signals of a saga, by the name of their step.
-pub(crate) type Outputs = Arc<BTreeMap<String, Bytes>>;
+pub(crate) type Outputs = Arc<BTreeMap<String, StepOutput>>;
+
+/// The result of a step, or its signal.
+#[derive(Clone)]
+pub(crate) struct StepOutput {
+    /// Empty if the result could not be stored.
+    pub(super) record: Bytes,
+    /// Set if `record` is a [`StepReply`].
+    pub(super) migrate_reply: Option<MigrateReply>,
+}
+
+impl StepOutput {
+    /// Returns the record of the value in the version that it was stored with, or an empty one.
+    pub(crate) fn stored(&self) -> Bytes {
+        match self.migrate_reply {
+            Some(_) => StepReply::decode(&self.record).map_or_else(|_| Bytes::new(), |it| it.reply),
+            None => self.record.clone(),
+        }
+    }
+
+    /// Returns the record of the value. A reply has the current version of its entity type.
+    fn migrated(&self) -> Result<Bytes, CodecError> {
+        match self.migrate_reply {
+            _ if self.record.is_empty() => Err(CodecError::new(
+                "the step completed, but its result could not be stored",
+            )),
+            Some(migrate) => {
+                StepReply::decode(&self.record).and_then(|it| migrate(&it.command, it.reply))
+            }
+            None => Ok(self.record.clone()),
+        }
+    }
+}
 
 /// The records to store atomically with a step's outcome, each with its keyspace and index.
 pub(crate) type StepWrites = Arc<Mutex<Vec<(u8, u64, Vec<u8>)>>>;
@@ -208,7 +240,9 @@ impl<I> StepContext<I> {
     /// Returns the result of `step`, or `None` if there is no such step or it has not completed.
     ///
     /// A result of any [version](super::SagaDefinitionBuilder::version) is decoded as `R`. If the
-    /// meaning of the result has changed, use [`output_of_with`](Self::output_of_with).
+    /// meaning of the result has changed, use [`output_of_with`](Self::output_of_with). The reply
+    /// of an entity needs none: it passes through
+    /// [`migrate_reply`](crate::durable::DurableEntity::migrate_reply).
     ///
     /// # Errors
     ///
@@ -234,7 +268,8 @@ impl<I> StepContext<I> {
     }
 
     /// Like [`output_of`](Self::output_of), with a migration hook. `decode` receives the result and
-    /// the [version](super::SagaDefinitionBuilder::version) of the definition that stored it.
+    /// the [version](super::SagaDefinitionBuilder::version) of the definition that stored it. The
+    /// reply of an entity has the current version of its replies instead.
     ///
     /// # Errors
     ///
@@ -245,15 +280,8 @@ impl<I> StepContext<I> {
         decode: impl FnOnce(Stored<'_>) -> Result<R, CodecError>,
     ) -> Result<Option<R>, CodecError> {
         let step = format!("{}{step}", self.prefix);
-        let output = self
-            .outputs
-            .get(&step)
-            .map(|record| match record.is_empty() {
-                true => Err(CodecError::new(
-                    "the step completed, but its result could not be stored",
-                )),
-                false => decode(Stored::parse(record)?),
-            });
+        let output = self.outputs.get(&step);
+        let output = output.map(|output| decode(Stored::parse(&output.migrated()?)?));
         output.transpose().map_err(|error| {
             tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
             error.in_record(format_args!("result of step {step:?}"))

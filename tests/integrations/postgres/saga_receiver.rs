@@ -47,7 +47,8 @@ async fn functions_of_the_saga_guide_follow_its_rules_in_any_order() {
                 call(client, "undo_debit", &key).await;
                 outcome = outcome.filter(|it| *it == "refused").or(Some("cancelled"));
             } else {
-                let expected = outcome.get_or_insert(["refused", "done"][usize::from(balance > 0)]);
+                let first = if balance > 0 { "done" } else { "refused" };
+                let expected = outcome.get_or_insert(first);
                 assert_eq!(call(client, "debit", &key).await, *expected, "{key}");
             }
             add(client, &key, if position == 0 { 100 } else { 0 }).await;

@@ -186,7 +186,8 @@ impl Active {
                 SagaLogRecord::StepCompleted(step, value)
                 | SagaLogRecord::Signaled(step, value) => {
                     let name = graph.name_of(*step).to_owned();
-                    Arc::make_mut(&mut self.outputs).insert(name, value.clone());
+                    let output = self.definition.output(*step, value.clone());
+                    Arc::make_mut(&mut self.outputs).insert(name, output);
                 }
                 SagaLogRecord::AbortRequested(cause) => {
                     self.aborted = Some(aborted(graph, *cause, entry.error.as_ref()));
@@ -467,7 +468,7 @@ impl Active {
         let unit = || codec::encode(1, &()).unwrap_or_default().into();
         match self.machine.outcome() {
             // Without a value, the last step only waits, or an operator has skipped it.
-            Some(SagaOutcome::Completed) => Ok(value.cloned().unwrap_or_else(unit)),
+            Some(SagaOutcome::Completed) => Ok(value.map_or_else(unit, |it| it.stored())),
             _ => Err(self.aborted.clone().unwrap_or(Aborted::Cancelled)),
         }
     }
