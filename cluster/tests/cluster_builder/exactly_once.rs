@@ -10,7 +10,7 @@ use greenroom::durable::{
 };
 use greenroom::prelude::*;
 use greenroom::saga::{
-    Aborted, SagaDefinition, SagaDefinitionBuilder, SagaSignal, Sagas, StepContext,
+    Aborted, SagaDefinition, SagaDefinitionBuilder, SagaSignal, Sagas, StepContext, StepError,
 };
 use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
 use serde::{Deserialize, Serialize};
@@ -246,6 +246,40 @@ fn transfer_completes_or_is_refused_by_either_account() {
 }
 
 #[test]
+fn step_without_a_command_is_decided_by_its_entity() {
+    fn picky_transfer(accounts: &Accounts) -> Builder {
+        let command = |sign: i64, limit| {
+            move |account: &EntityRef<Account>, step: &Step| match *step.input() {
+                cents if cents > limit => Err(StepError::refused("over the limit")),
+                7 if sign < 0 => Err(StepError::unknown("no rate")),
+                cents => Ok(account.add(sign * cents)),
+            }
+        };
+        let (ann, bob) = (|_: &Step| "ann".to_owned(), |_: &Step| "bob".to_owned());
+        let undo = |account: &EntityRef<Account>, step: &Step| match step.output_of("debit")? {
+            Some(Reply::Ok(_)) => Ok(account.add(*step.input())),
+            _ => Err(StepError::unknown("the debit has no result")),
+        };
+        SagaDefinition::builder("transfer")
+            .compensatable_on("debit", [], accounts, ann, command(-1, 20), undo)
+            .pivot_on("credit", ["debit"], accounts, bob, command(1, 10))
+    }
+    simulation(1, picky_transfer).run(0..1, async |sim| {
+        let app = sim.node(0).await;
+        app.add("ann", 100).await;
+        for (cents, step) in [(30, "debit"), (20, "credit")] {
+            let (step, reason) = (step.to_owned(), "over the limit".to_owned());
+            let result = app.sagas.run(cents.to_string(), cents).await.unwrap();
+            assert_eq!(result, Err(Aborted::Refused { step, reason }));
+        }
+        app.sagas.start("7", 7).await.unwrap();
+        let result = app.sagas.result("7").await.unwrap();
+        assert!(matches!(result, Err(Aborted::Exhausted { .. })));
+        assert_eq!(app.balances().await, [100, 0]);
+    });
+}
+
+#[test]
 fn step_that_is_cancelled_while_its_entity_is_busy_is_compensated_only_if_it_took_effect() {
     for balance in [0, 100] {
         simulation(1, approved_transfer).run(0..1, async |sim| {
@@ -448,6 +482,26 @@ fn late_message_has_no_effect_after_its_record_is_removed() {
 }
 
 #[test]
+fn late_attempt_of_a_discarded_message_has_no_effect() {
+    projection(1).run(0..1, async |sim| {
+        let (accounts, _, cluster) = &*sim.node(0).await;
+        let (ann, bob) = (accounts.get("ann"), accounts.get("bob"));
+        bob.toggle_freeze().await.unwrap();
+        let fault = ClusterFault::LateAttempts(0, 30 * SECOND);
+        sim.inject(fault.clone());
+        ann.pay("bob".to_owned(), 10).await.unwrap();
+        sleep(10 * SECOND).await;
+        sim.heal(&fault);
+        let runtime = cluster.entity_runtime().await.unwrap();
+        let parked = runtime.parked(10).await.unwrap();
+        assert_eq!(runtime.discard_parked(&parked[0].id).await, Ok(true));
+        bob.toggle_freeze().await.unwrap();
+        sim.settle().await;
+        assert_eq!(bob.balance().await, Ok(0));
+    });
+}
+
+#[test]
 fn handler_of_a_call_is_cancelled_at_its_timeout() {
     simulation(1, transfer).run(0..1, async |sim| {
         let (app, limit) = (sim.node(0).await, DurableConfig::default().call_timeout);
@@ -559,14 +613,14 @@ fn wait_and_pause_of_a_projection_include_its_messages() {
 
         all.set((1, true)).await.unwrap();
         accounts.get("ann").add(2).await.unwrap().unwrap();
-        assert_error(
-            projection.wait_for("ann", SECOND).await,
-            "has not caught up",
-        );
-        assert_error(
-            projection.control(ProjectionAction::Pause).await,
-            "undelivered messages",
-        );
+        let reason = "a message to totals/all is parked: the handler returned an error: broken";
+        assert_error(projection.wait_for("ann", SECOND).await, reason);
+        let error = async || projection.status().await.unwrap().unwrap().error;
+        assert!(error().await.is_some_and(|it| it.contains(reason)));
+        // After a rebuild, the message would count twice.
+        for action in [ProjectionAction::Pause, ProjectionAction::Rebuild] {
+            assert_error(projection.control(action).await, "undelivered messages");
+        }
 
         all.set((1, false)).await.unwrap();
         let runtime = cluster.entity_runtime().await.unwrap();
@@ -576,5 +630,29 @@ fn wait_and_pause_of_a_projection_include_its_messages() {
         assert_eq!(runtime.retry_parked(&parked.id).await, Ok(true));
         projection.control(ProjectionAction::Pause).await.unwrap();
         assert_eq!(all.total().await, Ok(3));
+        assert_eq!(error().await, None);
+    });
+}
+
+#[test]
+fn pause_of_a_projection_includes_the_messages_of_an_earlier_release() {
+    projection(1).run(0..1, async |sim| {
+        let (accounts, totals, _) = &*sim.node(0).await;
+        totals.get("all").set((0, true)).await.unwrap();
+        accounts.get("ann").add(1).await.unwrap().unwrap();
+        sleep(SECOND).await;
+        sim.rolling_restart(async |cluster: Cluster| {
+            let accounts = cluster.durable(|_| Account).await?;
+            Ok::<_, Failure>((accounts, cluster.durable(|_| Total).await?, cluster))
+        })
+        .await;
+        let (accounts, _, cluster) = &*sim.node(0).await;
+        let projection = accounts.projection("total");
+        let pause = async || projection.control(ProjectionAction::Pause).await;
+        assert_error(pause().await, "undelivered messages");
+        let runtime = cluster.entity_runtime().await.unwrap();
+        let parked = runtime.parked(10).await.unwrap();
+        assert_eq!(runtime.discard_parked(&parked[0].id).await, Ok(true));
+        assert_eq!(pause().await, Ok(()));
     });
 }

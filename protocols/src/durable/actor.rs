@@ -15,6 +15,7 @@ use greenroom::{Actor, ActorResult, Context, StopReason};
 use tokio::time::Instant;
 
 use super::activation::{Activation, Origin, run_user_code};
+use super::dispatcher::Continuation;
 use super::entity::Output;
 use super::followers::fit_message;
 use super::host::Host;
@@ -26,8 +27,8 @@ use super::records::{
 use super::schedule::millis;
 use super::shard::{Commit, Ownership};
 use super::wire::{
-    Cleanup, Command, Delivery, Follow, Identity, Message, Receipt, Refusal, Request, Resolution,
-    Response, StepAction, StepId, Updates,
+    Cleanup, Command, Control, Delivery, Follow, Identity, Message, Receipt, Refusal, Request,
+    Resolution, Response, StepAction, StepId, Updates,
 };
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
@@ -86,9 +87,7 @@ impl Actor for EntityActor {
                     self.respond(reply, result);
                 }
                 Request::Project(request, reply) => match self.enter().await {
-                    Ok(()) => self
-                        .host
-                        .control(self.ownership, self.feed_end, &request, reply),
+                    Ok(()) => self.on_control(&request, reply),
                     Err(refusal) => reply.send(Err(refusal)),
                 },
                 Request::CleanUp(cleanup, reply) => {
@@ -493,8 +492,7 @@ impl EntityActor {
             self.host.log_repeated_message(&self.key, &message.body.0);
             return Ok(());
         }
-        let consume = |this: &Self, commit: &mut Commit, output: &Output| {
-            accept(output)?;
+        let consume = |this: &Self, commit: &mut Commit| {
             let key = EntityKeys(&this.key).inbox(sender.entity_type, sender.key);
             if is_new {
                 this.host
@@ -503,8 +501,15 @@ impl EntityActor {
             commit.put(key, encode(&record));
             Ok(())
         };
-        let origin = Origin::Message(&message.body, limit);
-        self.execute(&message.body.0, origin, consume).await?;
+        if message.body.is_discarded() {
+            self.commit_records(consume)?;
+        } else {
+            let origin = Origin::Message(&message.body, limit);
+            let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                accept(output).and_then(|()| consume(this, commit))
+            };
+            self.execute(&message.body.0, origin, finish).await?;
+        }
         *inbox = Some(record);
         Ok(())
     }
@@ -522,6 +527,11 @@ impl EntityActor {
             // The timer has fired already, or was cancelled or replaced.
             None => Ok(()),
         }
+    }
+
+    fn on_control(&self, request: &(String, Control), reply: Response<()>) {
+        let entity = (&*self.key, self.feed_end);
+        self.host.control(self.ownership, entity, request, reply);
     }
 
     /// Runs in the actor, so that no message or step changes the record meanwhile.
@@ -598,17 +608,19 @@ impl EntityActor {
         };
         let mut commit = Commit::default();
         commit.delete(key);
+        let mut continuation = Continuation::Retry;
         if action == Resolution::Discard {
-            commit.delete(ShardKey::Queue(position).encode());
+            let discarded = (self.host).discard(self.ownership, position, &parked, &mut commit);
+            continuation = discarded.await?;
             // A timer that is parked is the one with its name, because replacing it unparks it.
             if let Some(name) = &parked.timer {
                 commit.delete(EntityKeys(&self.key).timer(name));
                 self.activation = None;
             }
         }
-        self.last_write = self
-            .host
-            .unpark(self.ownership, commit, (position, parked), action)?;
+        self.last_write =
+            self.host
+                .unpark(self.ownership, commit, (position, parked), continuation)?;
         Ok(true)
     }
 }

@@ -249,6 +249,7 @@ impl Host {
                     error: error.clone(),
                 };
                 commit.put(ShardKey::Parked(message.position).encode(), encode(&parked));
+                self.on_projection_parked(state, route, error);
                 (route.shard, Some(message.position))
             }
         };

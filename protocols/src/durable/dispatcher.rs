@@ -160,6 +160,15 @@ pub(super) enum Effect {
     },
 }
 
+/// What becomes of the first message of a channel that is no longer parked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Continuation {
+    Retry,
+    /// It is sent with an empty body.
+    Empty,
+    Remove,
+}
+
 pub(super) struct Dispatcher {
     config: DurableConfig,
     partitions: Partitions,
@@ -279,10 +288,18 @@ impl Dispatcher {
         }
     }
 
-    /// Continues a parked channel, with or without its first message.
-    pub(super) fn unpark(&mut self, route: Route, keeps_first: bool) {
-        if !keeps_first {
-            self.remove_first(&route);
+    /// Continues a parked channel.
+    pub(super) fn unpark(&mut self, route: Route, continuation: Continuation) {
+        match continuation {
+            Continuation::Retry => {}
+            Continuation::Empty => {
+                let channel = self.channels.get_mut(&route);
+                if let Some(first) = channel.and_then(|it| it.queue.front_mut()) {
+                    self.cached_size -= cached_size(first);
+                    (first.body, first.size) = (Some(Arc::default()), 0);
+                }
+            }
+            Continuation::Remove => drop(self.remove_first(&route)),
         }
         if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
             (channel.is_parked, channel.failures) = (false, 0);
@@ -328,6 +345,11 @@ impl Dispatcher {
         self.backlogs
             .iter()
             .any(|it| it.senders.contains_key(sender))
+    }
+
+    /// Returns whether a message of `sender` is parked. It takes linear time.
+    pub(super) fn has_parked(&self, sender: &str) -> bool {
+        (self.channels.iter()).any(|(route, it)| it.is_parked && *route.sender == *sender)
     }
 
     /// Returns whether the last batch to the partition of `to` found its recipient unavailable.

@@ -1,15 +1,18 @@
 //! [`ParkedMessage`], and how an operator lists, retries and discards them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::client::{CommandError, DEFAULT_TIMEOUT, Target};
-use super::dispatcher::Route;
+use super::dispatcher::{Continuation, Route};
 use super::host::Host;
 use super::reader::MAX_SCANS;
-use super::records::{Position, ShardKey, StoredParked, decode, successor};
+use super::records::{
+    Destination, Position, Queued, ShardKey, StoredParked, decode, encode, successor,
+};
 use super::runtime::EntityRuntime;
 use super::shard::{Commit, Ownership};
 use super::store::Scan;
@@ -199,13 +202,52 @@ fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage
 }
 
 impl Host {
+    /// Adds what discards a parked message to `commit`.
+    ///
+    /// An earlier attempt may still be on its way. So an entity is sent an empty message in its
+    /// place, after which it takes that attempt for a repeat.
+    pub(super) async fn discard(
+        &self,
+        ownership: Ownership,
+        position: Position,
+        parked: &StoredParked,
+        commit: &mut Commit,
+    ) -> Result<Continuation, Refusal> {
+        let (key, sharding) = (ShardKey::Queue(position).encode(), &self.runtime.0.sharding);
+        let is_hosted = match &parked.to.0 {
+            Destination::Entities(name) => sharding.has_owner(name, &parked.to.1),
+            Destination::Sagas(_) | Destination::Cleanup => false,
+        };
+        let entry = self.get(ownership, key.clone()).await?;
+        let mut entry = entry.as_deref().map(decode::<Queued>).transpose()?;
+        match &mut entry {
+            // A timer's entity knows that it is cancelled.
+            Some(Queued::Message { body, .. })
+                if is_hosted && !position.is_timer() && !body.is_discarded() =>
+            {
+                *body = Arc::default();
+            }
+            _ => entry = None,
+        }
+        Ok(match entry {
+            Some(entry) => {
+                commit.put(key, encode(&entry));
+                Continuation::Empty
+            }
+            None => {
+                commit.delete(key);
+                Continuation::Remove
+            }
+        })
+    }
+
     /// Stores `commit`, and lets the channel of a parked message continue.
     pub(super) fn unpark(
         &self,
         ownership: Ownership,
         commit: Commit,
         (position, parked): (Position, StoredParked),
-        action: Resolution,
+        continuation: Continuation,
     ) -> Result<u64, Refusal> {
         let mut state = self.state.lock();
         let sequence = self.push(&mut state, ownership, commit)?;
@@ -216,10 +258,8 @@ impl Host {
             to: parked.to,
             timer: position.is_timer().then_some(position),
         };
-        state
-            .dispatcher
-            .unpark(route.clone(), action == Resolution::Retry);
-        self.on_projection_delivered(&state, &route);
+        state.dispatcher.unpark(route.clone(), continuation);
+        self.on_projection_unparked(&mut state, &route);
         self.wake.delivery.notify_one();
         Ok(sequence)
     }

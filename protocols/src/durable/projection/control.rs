@@ -60,7 +60,7 @@ pub struct ProjectionStatus {
     pub shards: u32,
     /// The number of shards in which the projection is paused.
     pub paused_shards: u32,
-    /// The number of shards in which its last attempt failed.
+    /// The number of shards in which its last attempt failed, or one of its messages is parked.
     pub failing_shards: u32,
     /// Why one of those attempts failed.
     pub error: Option<String>,
@@ -78,7 +78,7 @@ pub enum ProjectionAction {
     Resume,
     /// Starts again from the first event. Pause the projection and clear its read model first. If
     /// the retention has deleted events, it is refused without
-    /// [`start_at_oldest`](super::Projection::start_at_oldest).
+    /// [`start_at_oldest`](super::Projection::start_at_oldest). It waits for undelivered messages.
     Rebuild,
     /// Forgets the progress, so that the retention no longer waits for it. No node may run it. In
     /// exactly-once mode, delete its rows in `greenroom_projection_offsets` before reusing the

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::definition::{Definition, Mode};
+use super::outbox::undelivered;
 use crate::durable::host::{Host, State};
 use crate::durable::records::{ShardKey, StoredCursor, encode};
 use crate::durable::shard::{Commit, Ownership, Shard};
@@ -142,17 +143,21 @@ impl Host {
         }
     }
 
-    /// Handles a request about the projection `name` in one shard. The events of the entity that
-    /// has received it are before `feed_end`.
+    /// Handles a request about the projection `name` in one shard. The events of the entity `key`,
+    /// which has received it, are before `feed_end`. Unless a caller waits, `key` is the sender of
+    /// the projection's messages.
     pub(in crate::durable) fn control(
         &self,
         ownership: Ownership,
-        feed_end: u64,
+        (key, feed_end): (&str, u64),
         &(ref name, control): &(String, Control),
         reply: Response<()>,
     ) {
         let (mut state, mut reply) = (self.state.lock(), Some(reply));
+        // An earlier release may have sent them, so this does not ask the running projection.
+        let has_messages = state.dispatcher.has_sender(key);
         let result = match control {
+            Control::CheckRebuild if has_messages => Err(undelivered(name)),
             Control::Wait => self.wait(&mut state, ownership, (name, feed_end), &mut reply),
             Control::CheckRebuild => self.check_rebuild(&mut state, ownership, name),
             Control::CheckRemove => self.check_remove(&state, name),
@@ -161,6 +166,9 @@ impl Host {
         };
         drop(state);
         match (reply, result) {
+            (Some(reply), Ok(())) if control == Control::Pause && has_messages => {
+                reply.send(Err(undelivered(name)));
+            }
             (Some(reply), Ok(())) if control != Control::Wait => {
                 self.after_write(ownership, u64::MAX, |written| reply.send(written));
             }

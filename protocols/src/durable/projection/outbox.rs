@@ -69,6 +69,38 @@ impl Host {
         }
     }
 
+    /// Marks the sender of `route` as failing, if it is a projection.
+    pub(in crate::durable) fn on_projection_parked(
+        &self,
+        state: &mut State,
+        route: &Route,
+        error: &str,
+    ) {
+        let to = &route.to;
+        let error = format!("a message to {to} is parked: {error}; see `greenroom parked list`");
+        self.set_delivery_error(state, route, Some(error));
+    }
+
+    pub(in crate::durable) fn on_projection_unparked(&self, state: &mut State, route: &Route) {
+        if is_projection(&route.sender) && !state.dispatcher.has_parked(&route.sender) {
+            self.set_delivery_error(state, route, None);
+            self.on_projection_delivered(state, route);
+        }
+    }
+
+    fn set_delivery_error(&self, state: &mut State, route: &Route, error: Option<String>) {
+        let numbered = route.sender.strip_prefix(KEY_PREFIX);
+        if let Some((name, _)) = numbered.and_then(|it| it.rsplit_once('.'))
+            && let Some(shard) = state.shards.get_mut(&route.shard)
+            && let Some(cursor) = shard.cursors.get_mut(name)
+        {
+            cursor.stored.error = error;
+            cursor.answer_waiters();
+            let (ownership, commit) = (shard.ownership, store(name, &cursor.stored));
+            drop(self.push(state, ownership, commit));
+        }
+    }
+
     /// Passes the items of `part` to `handler`, and commits their messages with the cursor.
     pub(super) fn send_part(
         &self,
@@ -188,12 +220,16 @@ impl State {
             self.projections.get(name),
         );
         match shard.is_some_and(|it| it.update_delivery(name, running, &self.dispatcher)) {
-            true => Err(Refusal::Unavailable(format!(
-                "the projection {name:?} has undelivered messages; see `greenroom parked list`"
-            ))),
+            true => Err(undelivered(name)),
             false => Ok(()),
         }
     }
+}
+
+pub(super) fn undelivered(name: &str) -> Refusal {
+    Refusal::Unavailable(format!(
+        "the projection {name:?} has undelivered messages; see `greenroom parked list`"
+    ))
 }
 
 impl Shard {
