@@ -1,10 +1,13 @@
 //! Compares a stored value with one that a later or an earlier release has encoded.
 
+use std::collections::BTreeSet;
+use std::iter;
+
 use minicbor::Decoder;
 use minicbor::data::Type;
 use serde::Serialize;
 
-use super::{CodecError, Mode, serialize};
+use super::{CodecError, canonical};
 
 /// Returns whether the record `new` has the same value as `stored`, once `decode` has converted
 /// both to the type of this release.
@@ -21,37 +24,38 @@ pub fn is_repeat<T: Serialize>(
     if stored == new {
         return Ok(true);
     }
-    // A field that has become an `f64` gets digits that the stored `f32` has lost.
-    let mode = match count_f32(stored) > count_f32(new) {
-        true => Mode::CanonicalF32,
-        false => Mode::Canonical,
-    };
-    let canonical = |record| {
-        let mut bytes = Vec::new();
-        serialize(&decode(record)?, mode, &mut bytes).map(|()| bytes)
-    };
-    let new = canonical(new)?;
-    let stored = canonical(stored).map_err(|it| it.in_record("the earlier request with this ID"));
-    Ok(stored? == new)
+    let converted = |record| canonical(&decode(record)?);
+    let later = converted(new)?;
+    let earlier = converted(stored).map_err(|it| it.in_record("the earlier request with this ID"));
+    Ok(is_same(stored, &earlier?, &later))
 }
 
-fn count_f32(record: &[u8]) -> usize {
-    let (mut cbor, mut count) = (Decoder::new(record), 0);
-    while let Ok(kind) = cbor.datatype() {
-        count += usize::from(kind == Type::F32);
-        let is_read = match kind {
-            Type::Array | Type::ArrayIndef => cbor.array().is_ok(),
-            Type::Map | Type::MapIndef => cbor.map().is_ok(),
-            Type::Tag => cbor.tag().is_ok(),
-            Type::Break => {
-                cbor.set_position(cbor.position() + 1);
-                true
-            }
-            _ => cbor.skip().is_ok(),
-        };
-        if !is_read {
-            break;
+/// Compares the canonical form `earlier` of the record `stored` with `later`.
+fn is_same(stored: &[u8], earlier: &[u8], later: &[u8]) -> bool {
+    let narrow = items(stored).filter_map(|it| Decoder::new(it).f32().ok());
+    let narrow: BTreeSet<_> = narrow.map(|it| f64::from(it).to_bits()).collect();
+    // A field that has become an `f64` gets digits that the stored `f32` has lost.
+    let is_widened = |earlier: &[u8], later: &[u8]| {
+        let [earlier, later] = [earlier, later].map(|it| Decoder::new(it).f64().ok());
+        let rounded = later.map(|it| f64::from(it as f32).to_bits());
+        rounded.is_some_and(|it| Some(it) == earlier.map(f64::to_bits) && narrow.contains(&it))
+    };
+    let mut pairs = items(earlier).zip(items(later));
+    earlier.len() == later.len() && pairs.all(|(a, b)| a == b || is_widened(a, b))
+}
+
+/// Splits `cbor` into its scalars and the heads of its containers.
+fn items(cbor: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut decoder = Decoder::new(cbor);
+    iter::from_fn(move || {
+        let start = decoder.position();
+        match decoder.datatype().ok()? {
+            Type::Array | Type::ArrayIndef => decoder.array().map(drop).ok()?,
+            Type::Map | Type::MapIndef => decoder.map().map(drop).ok()?,
+            Type::Tag => decoder.tag().map(drop).ok()?,
+            Type::Break => decoder.set_position(start + 1),
+            _ => decoder.skip().ok()?,
         }
-    }
-    count
+        Some(&cbor[start..decoder.position()])
+    })
 }

@@ -20,8 +20,6 @@ pub(super) enum Mode {
     Plain,
     /// Sorts maps and hash sets, so that the output does not depend on their iteration order.
     Canonical,
-    /// Like `Canonical`, and rounds each `f64` to an `f32`.
-    CanonicalF32,
     /// For re-encoding a decoded value to check that it lost no field: writes `undefined` in place
     /// of [`OPAQUE`] values, such as actor references, and marks sets with a CBOR tag.
     Inspect,
@@ -158,10 +156,7 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
     }
 
     fn serialize_f64(self, value: f64) -> Result {
-        match self.mode {
-            Mode::CanonicalF32 => self.cbor.f32(value as f32)?,
-            _ => self.cbor.f64(value)?,
-        };
+        self.cbor.f64(value)?;
         Ok(())
     }
 
@@ -324,7 +319,7 @@ impl Compound<'_, '_> {
     }
 
     fn finish(mut self) -> Result {
-        let is_canonical = matches!(self.serializer.mode, Mode::Canonical | Mode::CanonicalF32);
+        let is_canonical = matches!(self.serializer.mode, Mode::Canonical);
         if is_canonical && self.kind != Kind::Sequence {
             self.sort()?;
         }

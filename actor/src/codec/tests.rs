@@ -239,17 +239,28 @@ fn a_unit_variant_accepts_the_unset_fields_of_a_newer_release() {
 }
 
 #[test]
-fn an_added_f32_field_does_not_round_the_others_in_a_comparison() {
+fn only_a_field_that_was_an_f32_is_rounded_in_a_comparison() {
     #[derive(Serialize, Deserialize)]
-    struct Payment {
+    struct Old {
         amount: f64,
+        rate: f32,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct New {
+        amount: f64,
+        rate: f64,
         #[serde(default)]
         fee: f32,
     }
-    let stored = encode(1, &json!({"amount": 1e6})).unwrap();
-    for (amount, expected) in [(1e6, true), (1e6 + 0.03, false)] {
-        let new = encode(1, &Payment { amount, fee: 0.0 }).unwrap();
-        let decode = |record: &[u8]| Stored::parse(record)?.decode::<Payment>();
+    let (amount, rate, fee) = (1e6, 0.1, 0.0);
+    let stored = encode(1, &Old { amount, rate }).unwrap();
+    for (amount, rate, expected) in [
+        (1e6, 0.1, true),
+        (1e6 + 0.03, 0.1, false),
+        (1e6, 0.2, false),
+    ] {
+        let new = encode(1, &New { amount, rate, fee }).unwrap();
+        let decode = |record: &[u8]| Stored::parse(record)?.decode::<New>();
         assert_eq!(is_repeat(&stored, &new, &decode), Ok(expected));
     }
 }
