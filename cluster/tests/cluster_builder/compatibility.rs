@@ -210,6 +210,9 @@ macro_rules! release {
                     .wait_for(CONTINUE, ["value"], 10 * HOUR)
                     .retriable("compare", ["continue"], compare);
                 cluster.sagas("sagas", saga.build()?).await?;
+                let reply = SagaDefinition::builder("reply").version($version, read);
+                let reply = reply.retriable_on("note", [], &books, key, note);
+                cluster.sagas("replies", reply.build()?).await?;
                 Ok(())
             }
 
@@ -217,6 +220,13 @@ macro_rules! release {
                 let runtime = sim.cluster(0).await.entity_runtime().await.expect("it has started");
                 let sagas = Sagas::client(&runtime, "sagas").version($version);
                 (runtime.entities(), sagas.decode_results_with(read))
+            }
+
+            /// Runs or repeats a saga whose result is the reply of an entity, without a hook.
+            async fn reply(sim: &Sim, row: usize, value: &Value) -> Result<Value, Failure> {
+                let runtime = sim.cluster(0).await.entity_runtime().await?;
+                let sagas = Sagas::client(&runtime, "replies").version($version);
+                Ok(sagas.run(row.to_string(), value.clone()).await??)
             }
 
             /// Stores each kind of request for each of `values`, and crashes the node while the
@@ -228,6 +238,7 @@ macro_rules! release {
                 for (row, value) in values.iter().enumerate() {
                     let note = books.get("calls").note($($extra,)? value.clone());
                     note.request_id(row.to_string()).await?;
+                    reply(sim, row, value).await?;
                     for id in [format!("finished {row}"), format!("waiting {row}")] {
                         sagas.start(&id, value.clone()).await?;
                         sagas.signal(&id, SIGNAL, value.clone()).await?;
@@ -251,6 +262,7 @@ macro_rules! release {
                     let (calls, id) = (books.get("calls"), row.to_string());
                     let note = |value| calls.note($($extra,)? value).request_id(&id);
                     assert_eq!(text(&note(value.clone()).await?), text(value));
+                    assert_eq!(text(&reply(sim, row, value).await?), text(value));
                     assert_eq!(note($other).await, Err(CommandError::Conflict), "{value:?}");
                     for kind in ["finished", "waiting", "start"] {
                         let (id, case) = (format!("{kind} {row}"), format!("{kind}: {value:?}"));

@@ -280,6 +280,31 @@ fn step_without_a_command_is_decided_by_its_entity() {
 }
 
 #[test]
+fn compensation_that_calls_another_entity_fails() {
+    fn refund_elsewhere(accounts: &Accounts) -> Builder {
+        let (ann, bob) = (|_: &Step| "ann".to_owned(), accounts.get("bob"));
+        let refund = move |_: &EntityRef<Account>, step: &Step| bob.add(*step.input());
+        SagaDefinition::builder("transfer")
+            .compensatable_on("debit", [], accounts, ann, credit, refund)
+            .pivot_on("credit", ["debit"], accounts, ann, |it, _| it.add(-100))
+    }
+    simulation(1, refund_elsewhere).run(0..1, async |sim| {
+        let app = sim.node(0).await;
+        app.sagas.start("1", 10).await.unwrap();
+        sleep(5 * SECOND).await;
+        let status = format!("{:?}", app.sagas.status("1").await);
+        assert!(status.contains("has called another entity"), "{status}");
+        let repaired = |it| {
+            setup(it, |accounts| {
+                let ann = |_: &Step| "ann".to_owned();
+                debit(accounts).pivot_on("credit", ["debit"], accounts, ann, credit)
+            })
+        };
+        sim.rolling_restart(repaired).await;
+    });
+}
+
+#[test]
 fn step_that_is_cancelled_while_its_entity_is_busy_is_compensated_only_if_it_took_effect() {
     for balance in [0, 100] {
         simulation(1, approved_transfer).run(0..1, async |sim| {

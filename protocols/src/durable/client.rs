@@ -263,6 +263,12 @@ impl<R> Call<R> {
 }
 
 impl StepCall {
+    /// Returns the type of the entity, and its key if that is valid.
+    pub(crate) fn target(&self) -> Option<(&'static str, Option<&str>)> {
+        let unsent = self.unsent.as_ref()?;
+        Some((unsent.entity_type, unsent.target.key.as_deref().ok()))
+    }
+
     /// Returns the encoded command, or nothing if it is invalid.
     pub(crate) fn command(&self) -> Bytes {
         let payload = self.unsent.as_ref().and_then(|it| it.payload.as_ref().ok());

@@ -7,6 +7,7 @@ use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
 use tracing::Span;
 
+use super::client::{MigrateReply, migrate_reply};
 use super::context::{EntityContext, Scope};
 use super::entity::{DurableEntity, NoEvents, Output};
 
@@ -21,6 +22,7 @@ pub(super) struct EntityType {
     pub(super) is_repeat: fn(&[u8], &[u8]) -> Result<bool, CodecError>,
     /// Returns the name of the handler of a command, or `None` if that cannot be decoded.
     pub(super) handler_name: fn(&[u8]) -> Option<&'static str>,
+    pub(super) migrate_reply: MigrateReply,
 }
 
 type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
@@ -65,6 +67,7 @@ pub(super) fn erase<E: DurableEntity>(
     EntityType {
         factory,
         is_repeat,
+        migrate_reply: migrate_reply::<E>,
         handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
     }
 }

@@ -251,18 +251,23 @@ pub(crate) enum StepOutcome {
 /// The result of a step on an entity, as its saga stores it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StepReply {
-    /// Needed to migrate the reply in a later release.
+    /// The type and the command are needed to migrate the reply in a later release.
+    pub(crate) entity_type: String,
     pub(crate) command: Bytes,
     pub(crate) reply: Bytes,
 }
 
 impl StepReply {
+    /// The first byte, which no record of the codec starts with.
+    const TAG: u8 = 0;
+
     pub(crate) fn encode(&self) -> Bytes {
-        encode(self).into()
+        encode(&(Self::TAG, self)).into()
     }
 
-    pub(crate) fn decode(value: &[u8]) -> Result<Self, CodecError> {
-        decode(value)
+    /// Returns `None` if `result` is that of another kind of step.
+    pub(crate) fn decode(result: &[u8]) -> Result<Option<Self>, CodecError> {
+        result.strip_prefix(&[Self::TAG]).map(decode).transpose()
     }
 }
 

@@ -379,6 +379,9 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     /// their dependencies require. A later step can depend on `name` to wait for all of them.
     /// They keep their [own settings](Self::step_config), but not the subsaga's `config`.
     ///
+    /// Its signals are named `name/signal` too. Its previous versions are ignored, so when its
+    /// steps change, give this definition a previous version instead.
+    ///
     /// ```
     /// use greenroom::saga::{SagaDefinition, StepError};
     ///

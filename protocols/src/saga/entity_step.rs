@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use greenroom::panic::catch_panic;
 use greenroom_protocols_core::saga::StepKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -130,11 +131,25 @@ fn call_fn<I: 'static, E: DurableEntity, R, C: Into<Result<Call<R>, StepError>>>
         let id = step.step.clone();
         let id = id.expect("a choreography refuses steps on entities");
         let entity = entity(step);
-        match call(&entity, step).into() {
-            Ok(call) => (call.for_step(id), None),
-            Err(error) => (entity.without_command().for_step(id), Some(error)),
-        }
+        let call = catch_panic(|| call(&entity, step).into());
+        let call = call.unwrap_or_else(|panic| Err(StepError::unknown(panic)));
+        let call = call.map(|call| call.for_step(id.clone()));
+        checked(call, entity.without_command().for_step(id))
     })
+}
+
+/// Returns `call` if it is to the step's entity, and otherwise the `empty` call to that entity.
+fn checked(call: Result<StepCall, StepError>, empty: StepCall) -> (StepCall, Option<StepError>) {
+    let error = match call {
+        Ok(call) if call.target() == empty.target() => return (call, None),
+        // Another entity does not know the step, and would skip its compensation.
+        Ok(_) => StepError::refused(
+            "the closure of the step has called another entity than the one that it gets; give \
+             that entity a step of its own, or send it a message from the handler",
+        ),
+        Err(error) => error,
+    };
+    (empty, Some(error))
 }
 
 /// Returns the handler that asks for `action`, and turns the outcome into the step's result.
@@ -163,9 +178,15 @@ async fn execute(
         (StepAction::Resolve, _) | (_, None) => (action, None),
         (_, Some(error)) => return Err(error),
     };
+    let entity_type = call.target().map(|it| it.0.to_owned()).unwrap_or_default();
     let command = call.command();
     match call.send(action).await? {
-        StepOutcome::Done(reply) => Ok(StepReply { command, reply }.encode()),
+        StepOutcome::Done(reply) => Ok(StepReply {
+            entity_type,
+            command,
+            reply,
+        }
+        .encode()),
         StepOutcome::Refused(reason) => Err(StepError::Refused(reason)),
         StepOutcome::Cancelled => Err(StepError::refused(
             (reason.as_deref()).unwrap_or("the step was given up before it reached its entity"),

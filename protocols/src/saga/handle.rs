@@ -151,10 +151,8 @@ where
         input: I,
     ) -> Result<Result<O, Aborted>, SagaError> {
         let input = self.encode("the input of a saga", &input)?;
-        decode_result(
-            self.shared.run(&id.into(), input).await?,
-            self.decode_result,
-        )
+        let result = self.shared.run(&id.into(), input).await?;
+        decode_result(&self.shared.client, result, self.decode_result)
     }
 }
 
@@ -171,7 +169,8 @@ impl<I, O: Serialize + DeserializeOwned> Sagas<I, O> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn result(&self, id: impl Into<String>) -> Result<Result<O, Aborted>, SagaError> {
-        decode_result(self.shared.result(&id.into()).await?, self.decode_result)
+        let result = self.shared.result(&id.into()).await?;
+        decode_result(&self.shared.client, result, self.decode_result)
     }
 }
 
@@ -183,6 +182,7 @@ const fn outcome_of(result: &SagaResult) -> SagaOutcome {
 }
 
 fn decode_result<O: Serialize + DeserializeOwned>(
+    client: &SagaClient,
     result: SagaResult,
     hook: Option<MigrateFn<O>>,
 ) -> Result<Result<O, Aborted>, SagaError> {
@@ -196,7 +196,7 @@ fn decode_result<O: Serialize + DeserializeOwned>(
             let absent = "there is none, for example because `force_finish` skipped the last step";
             decode(&record).map_err(|_| CodecError::new(absent))
         }
-        Ok(record) => decode(&record),
+        Ok(record) => client.value_of(record).and_then(|it| decode(&it)),
     };
     value.map(Ok).map_err(SagaError::Result)
 }
@@ -211,9 +211,9 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Sets the migration hook for results. `decode` receives each one with the
-    /// [version](super::SagaDefinitionBuilder::version) of the definition that stored it. If the
-    /// last step is on an entity, it has the version of that entity's replies instead. Default: a
-    /// result of any version is decoded as `O`.
+    /// [version](super::SagaDefinitionBuilder::version) of the definition that stored it. The reply
+    /// of an entity has the version of its replies instead, after their migration if this node has
+    /// started the entity type. Default: a result of any version is decoded as `O`.
     #[must_use]
     pub const fn decode_results_with(
         mut self,

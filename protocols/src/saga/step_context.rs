@@ -42,29 +42,19 @@ pub(crate) type Outputs = Arc<BTreeMap<String, StepOutput>>;
 #[derive(Clone)]
 pub(crate) struct StepOutput {
     /// Empty if the result could not be stored.
-    pub(super) record: Bytes,
+    pub(crate) record: Bytes,
     /// Set if `record` is a [`StepReply`].
     pub(super) migrate_reply: Option<MigrateReply>,
 }
 
 impl StepOutput {
-    /// Returns the record of the value in the version that it was stored with, or an empty one.
-    pub(crate) fn stored(&self) -> Bytes {
-        match self.migrate_reply {
-            Some(_) => StepReply::decode(&self.record).map_or_else(|_| Bytes::new(), |it| it.reply),
-            None => self.record.clone(),
-        }
-    }
-
     /// Returns the record of the value. A reply has the current version of its entity type.
     fn migrated(&self) -> Result<Bytes, CodecError> {
-        match self.migrate_reply {
-            _ if self.record.is_empty() => Err(CodecError::new(
+        match StepReply::decode(&self.record)?.zip(self.migrate_reply) {
+            Some((step, migrate)) => migrate(&step.command, step.reply),
+            None if self.record.is_empty() => Err(CodecError::new(
                 "the step completed, but its result could not be stored",
             )),
-            Some(migrate) => {
-                StepReply::decode(&self.record).and_then(|it| migrate(&it.command, it.reply))
-            }
             None => Ok(self.record.clone()),
         }
     }

@@ -468,7 +468,7 @@ impl Active {
         let unit = || codec::encode(1, &()).unwrap_or_default().into();
         match self.machine.outcome() {
             // Without a value, the last step only waits, or an operator has skipped it.
-            Some(SagaOutcome::Completed) => Ok(value.map_or_else(unit, |it| it.stored())),
+            Some(SagaOutcome::Completed) => Ok(value.map_or_else(unit, |it| it.record.clone())),
             _ => Err(self.aborted.clone().unwrap_or(Aborted::Cancelled)),
         }
     }

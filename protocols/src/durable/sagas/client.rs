@@ -3,12 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use greenroom::System;
+use greenroom::codec::CodecError;
 use greenroom_resilience::deadline::Deadline;
 
 use super::wire::{Action, Answer, Denial, SagaRequest};
 use super::{key_of, max_value_size, shard_of_saga};
+use crate::durable::StepReply;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::wire::{Refusal, Request};
 use crate::inspect::{SagasInfo, Sample};
@@ -25,6 +28,18 @@ pub(crate) struct SagaClient {
 }
 
 impl SagaClient {
+    /// Returns the record of the value in `result`. The reply of an entity is migrated if this node
+    /// has started its type.
+    pub(crate) fn value_of(&self, result: Bytes) -> Result<Bytes, CodecError> {
+        let Some(step) = StepReply::decode(&result)? else {
+            return Ok(result);
+        };
+        match self.runtime.host(&step.entity_type) {
+            Some(host) => (host.entity_type.migrate_reply)(&step.command, step.reply),
+            None => Ok(step.reply),
+        }
+    }
+
     pub(crate) fn new(runtime: &EntityRuntime, name: &str) -> Self {
         Self {
             runtime: runtime.clone(),

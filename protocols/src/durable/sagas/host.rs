@@ -101,6 +101,7 @@ impl SagaHost {
             let no_entities = EntityType {
                 factory: Box::new(|_| Err(CodecError::new("sagas have no entities"))),
                 is_repeat: |_, _| Ok(false),
+                migrate_reply: |_, reply| Ok(reply),
                 handler_name: |_| None,
             };
             let config = DurableConfig {
