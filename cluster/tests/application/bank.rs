@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use futures::future::{join, join_all};
-use greenroom::durable::Call;
+use futures::future::{join_all, join3};
+use greenroom::durable::{Call, CommandError};
 use greenroom::prelude::*;
 use greenroom::saga::{SagaConfig, SagaDefinition, SagaOutcome, Sagas, StepContext};
-use greenroom::testkit::{SimulatedCluster, Simulation};
+use greenroom::testkit::{ClusterFault, SimulatedCluster, Simulation};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -18,6 +18,11 @@ const ACCOUNTS: u32 = 4;
 const CLOSED: u32 = 3;
 
 const OPENING_BALANCE: i64 = 100;
+
+/// What each account gets after the transfers, so that a late attempt of a refused one would
+/// succeed.
+const SALARY: i64 = 1_000;
+
 const TRANSFERS: u32 = 24;
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -137,7 +142,11 @@ fn transfer(seed: u64, number: u32) -> Transfer {
 async fn submit(sim: &Sim, number: u32) -> bool {
     let (transfer, id) = (transfer(sim.seed(), number), number.to_string());
     if number.is_multiple_of(3) {
-        let pay = async |bank: &Bank| (bank.pay)(transfer).request_id(&id).await;
+        let pay = async |bank: &Bank| {
+            let paid = (bank.pay)(transfer).request_id(&id).await;
+            assert_ne!(paid, Err(CommandError::Conflict));
+            paid
+        };
         return sim.retry(pay).await.is_ok();
     }
     sim.retry(async |bank| bank.transfers.start(&id, transfer).await)
@@ -152,6 +161,13 @@ async fn submit(sim: &Sim, number: u32) -> bool {
     outcome.await == Some(SagaOutcome::Completed)
 }
 
+async fn deposit_into_all(sim: &Sim, cents: i64, id: &str) {
+    for key in 0..ACCOUNTS {
+        let deposit = async |it: &Bank| (it.deposit)(key, cents).request_id(id).await;
+        sim.retry(deposit).await;
+    }
+}
+
 async fn balances(sim: &Sim) -> Vec<i64> {
     join_all((0..ACCOUNTS).map(|key| sim.retry(async move |it| (it.deposit)(key, 0).await))).await
 }
@@ -161,26 +177,30 @@ fn bank_conserves_its_money() {
     let simulation = Simulation::new(3, first::setup).next_release(second::setup);
     let simulation = simulation.configure(|_, it| it.toml("sharding.shard_count = 6"));
     simulation.repeat_every(25).run(0..3, async |sim| {
-        for key in 0..ACCOUNTS {
-            let open =
-                async |it: &Bank| (it.deposit)(key, OPENING_BALANCE).request_id("open").await;
-            sim.retry(open).await;
-        }
-        let transfers = join_all((0..TRANSFERS).map(async |number| {
-            sleep(INTERVAL * number).await;
-            submit(sim, number).await
-        }));
+        deposit_into_all(sim, OPENING_BALANCE, "open").await;
+        // Random faults alone seldom delay an attempt that is then refused.
+        let late = ClusterFault::LateAttempts(sim.seed() as usize % 3, 12 * SECOND);
+        let late = sim.inject_for(late, INTERVAL * TRANSFERS / 2);
+        let transfers = async {
+            let transfers = (0..TRANSFERS).map(async |number| {
+                sleep(INTERVAL * number).await;
+                submit(sim, number).await
+            });
+            let results = join_all(transfers).await;
+            deposit_into_all(sim, SALARY, "salary").await;
+            results
+        };
         let faults = async {
             sim.inject_random_faults(INTERVAL * TRANSFERS * 3 / 4).await;
             sim.rolling_restart(second::setup).await;
         };
-        let ((), results) = join(faults, transfers).await;
+        let ((), (), results) = join3(late, faults, transfers).await;
         sim.settle().await;
 
         let repeats = join_all((0..TRANSFERS).map(|number| submit(sim, number))).await;
         assert_eq!(repeats, results, "a repeat has another result");
         sim.settle().await;
-        let mut expected = vec![OPENING_BALANCE; ACCOUNTS as usize];
+        let mut expected = vec![OPENING_BALANCE + SALARY; ACCOUNTS as usize];
         for (number, _) in (0..).zip(results).filter(|(_, is_done)| *is_done) {
             let Transfer { from, to, cents } = transfer(sim.seed(), number);
             expected[from as usize] -= cents;
