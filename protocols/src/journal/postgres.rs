@@ -197,7 +197,7 @@ impl PostgresStorage {
         transaction
             .execute_typed(REGISTER, &[(&journal, Type::INT8), (&shard, Type::INT8)])
             .await?;
-        Ok(transaction.finish("COMMIT").await?)
+        transaction.finish("COMMIT").await
     }
 
     /// Runs a query for records. A move deletes them only after its fence, so that is checked last.

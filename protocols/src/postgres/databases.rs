@@ -193,7 +193,7 @@ impl Database {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: it has no side effects.
+    /// Cancel safe. An attempt to connect continues, so that the next check can use its result.
     pub async fn check(&self) -> Result<(), PostgresError> {
         let transaction = self.entry.catalog.pool.begin().await?;
         let record = match self.placement.is_verified() {
@@ -206,17 +206,28 @@ impl Database {
             transaction.batch_execute("ROLLBACK"),
         )
         .await?;
-        transaction.release();
+        // This closes the connection, which can stay read-only after the database is writable.
         if read_only.try_get::<_, &str>(0)? == "on" {
             let reason = "the database is read-only; connect to the primary, or turn \
                           `default_transaction_read_only` off";
             return Err(PostgresError::Unavailable(reason.to_owned()));
         }
+        transaction.release()?;
         self.placement.verify(record.as_ref())?;
         match record.filter(|record| record.unfenced.is_empty()) {
             Some(record) => Err(PostgresError::Moved(record.unfenced.end)),
             None => Ok(()),
         }
+    }
+
+    /// Returns whether a commit of this role waits for a synchronous standby.
+    #[doc(hidden)]
+    pub async fn waits_for_standby(&self) -> Result<bool, PostgresError> {
+        let query = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
+        let transaction = self.entry.catalog.pool.begin().await?;
+        let row = transaction.query_typed_one(query, &[]).await?;
+        transaction.finish("ROLLBACK").await?;
+        Ok(row.try_get(0)?)
     }
 }
 
@@ -313,6 +324,7 @@ impl Catalog {
         let mut postgres = postgres.clone();
         postgres.placement = None;
         let mut pool = Pool::new(&postgres, 2, "10s");
+        pool.detach_attempts();
         // A statement must see what was committed while an earlier one waited for a lock.
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
         Self { postgres, pool }
@@ -371,7 +383,7 @@ impl Catalog {
                           as the other nodes";
             return Err(PostgresError::Mismatch(reason.to_owned()));
         }
-        Ok(transaction.finish("COMMIT").await?)
+        transaction.finish("COMMIT").await
     }
 
     async fn has_shard_epochs(&self) -> Result<bool, PostgresError> {

@@ -2,7 +2,10 @@
 //!
 #![doc = include_str!("../../docs/postgres.md")]
 
+mod connection;
+mod connector;
 mod databases;
+mod password;
 mod placement;
 mod pool;
 mod shard_move;
@@ -14,16 +17,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use greenroom::Failure;
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::durable::store::Rejection;
 use crate::journal::StorageError;
+use connector::CurrentHost;
 pub use databases::{Database, Databases};
+use password::PasswordSource;
 use placement::Placement;
-pub(crate) use pool::retry;
 pub use pool::{Pool, Transaction};
+pub(crate) use pool::{PooledConnection, retry};
 pub use shard_move::{MoveStep, move_shards};
 pub use shard_range::{InvalidShardRange, ShardRange};
 
@@ -39,6 +46,10 @@ const OWNERS_SCHEMA_SQL: &str = "
 pub struct Postgres {
     config: Config,
     tls: MakeRustlsConnect,
+    /// Overrides the password in `config`.
+    password: Option<PasswordSource>,
+    /// Shared by all clones.
+    current: Arc<CurrentHost>,
     /// The schema of the tables, as a quoted identifier.
     pub(crate) schema: Option<String>,
     pub(crate) max_connections: usize,
@@ -66,6 +77,13 @@ pub enum PostgresError {
     /// The server did not respond in time, or is a standby that may be behind.
     #[error("PostgreSQL is unavailable: {0}")]
     Unavailable(String),
+    /// A transaction has committed on the primary, but its wait for the synchronous standbys was
+    /// cancelled. Its outcome is unknown, because a failover can still undo it.
+    #[error(
+        "the wait for a synchronous standby was cancelled, so a failover could undo the commit; \
+         check the standbys in `pg_stat_replication`"
+    )]
+    Unreplicated,
     /// The given acknowledged writes are missing. This is a [fatal error](greenroom::System::fail).
     #[error(
         "PostgreSQL has lost {0}; it was restored from a backup, or failed over to an asynchronous \
@@ -124,9 +142,9 @@ impl PostgresError {
 
     /// Returns whether the error is transient, so that a retry on a new connection may succeed.
     fn is_transient(&self) -> bool {
-        // Connection failures, conflicts, shutdowns, too many connections, lock timeouts, a primary
-        // that has become read-only, and an idle transaction that the server has ended.
-        const TRANSIENT: [&str; 7] = ["08", "40", "57", "53300", "55P03", "25006", "25P03"];
+        // Connection failures, conflicts, a lack of space or connections, shutdowns, lock timeouts,
+        // a primary that has become read-only, and an idle transaction that the server has ended.
+        const TRANSIENT: [&str; 7] = ["08", "40", "53", "57", "55P03", "25006", "25P03"];
         match self {
             Self::Config { .. } | Self::DataLost(_) | Self::IncompatibleSchema { .. } => false,
             Self::Mismatch(_) | Self::Moved(_) => false,
@@ -136,7 +154,7 @@ impl PostgresError {
                     .iter()
                     .any(|prefix| state.code().starts_with(prefix))
             }),
-            Self::Unavailable(_) => true,
+            Self::Unavailable(_) | Self::Unreplicated => true,
         }
     }
 }
@@ -150,38 +168,69 @@ impl From<PostgresError> for StorageError {
 }
 
 impl Postgres {
-    /// Parses a `postgres://` URL or a `key=value` connection string, and reads the certificate
-    /// files that it names. Does not connect.
+    /// Parses a `postgres://` URL or a `key=value` connection string, and reads the files that it
+    /// names. Does not connect.
     ///
     /// # Errors
     ///
     /// [`PostgresError::Config`] if a parameter is unknown or invalid, or a file cannot be read.
     pub fn new(url: &str) -> Result<Self, PostgresError> {
-        let (mut config, options) = url::parse(url)?;
-        let (mode, tls) = options.connector()?;
+        let url::Parsed {
+            mut config,
+            tls,
+            password_file,
+        } = url::parse(url)?;
+        let (mode, tls) = tls.connector()?;
         config.ssl_mode(mode);
         // The defaults would wait for hours on a server that has disappeared.
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(Duration::from_secs(5));
         }
         if config.get_tcp_user_timeout().is_none() {
-            config.tcp_user_timeout(Duration::from_secs(30));
+            config.tcp_user_timeout(Duration::from_secs(3));
         }
         if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
-            config.keepalives_idle(Duration::from_secs(10));
+            config.keepalives_idle(Duration::from_secs(1));
         }
         if config.get_keepalives_interval().is_none() {
-            config.keepalives_interval(Duration::from_secs(5));
+            config.keepalives_interval(Duration::from_secs(1));
         }
         Ok(Self {
             config,
             tls,
+            password: password_file.map(password::from_file).transpose()?,
+            current: Arc::default(),
             schema: None,
             max_connections: 16,
             reconnect_timeout: Duration::from_secs(5 * 60),
             cluster_id: 0,
             placement: None,
         })
+    }
+
+    /// Calls `password` with the name of the host before each new connection, for short-lived
+    /// tokens such as those of AWS IAM. It overrides `password` and `password_file` in the URL.
+    ///
+    /// An error, or a password that the server refuses, counts as an [outage](self#outages). The
+    /// call is cancelled after twice the `connect_timeout`, which is 10 s by default.
+    ///
+    /// ```
+    /// # use greenroom::postgres::{Postgres, PostgresError};
+    /// # async fn fetch_token(_host: String) -> std::io::Result<String> { Ok(String::new()) }
+    /// let postgres = Postgres::new("postgres://shop@db/shop?sslmode=require")?
+    ///     .password_with(async |host| Ok(fetch_token(host).await?));
+    /// # Ok::<_, PostgresError>(())
+    /// ```
+    #[must_use]
+    pub fn password_with<F>(
+        mut self,
+        password: impl Fn(String) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<String, Failure>> + Send + 'static,
+    {
+        self.password = Some(Arc::new(move |host| password(host.to_owned()).boxed()));
+        self
     }
 
     /// Sets how many transactions a two-phase commit participant runs at once, from 1 to 10,000. It

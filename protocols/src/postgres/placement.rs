@@ -66,7 +66,7 @@ impl Record {
         }
         match exists("greenroom_database").await? {
             true => Self::select(client, SELECT_RECORD).await,
-            false => Ok(None),
+            false => check_schema_privilege(client).await.map(|()| None),
         }
     }
 
@@ -103,6 +103,22 @@ impl Record {
             false => format!("shards {}-{}", self.shards.start, self.shards.end - 1),
         }
     }
+}
+
+/// Fails if the role may not use the schema in the `search_path`, which then only seems empty.
+pub(super) async fn check_schema_privilege(client: &Client) -> Result<(), PostgresError> {
+    const QUERY: &str = r#"
+        SELECT quote_ident(nspname), quote_ident(current_user) FROM pg_catalog.pg_namespace
+        WHERE current_setting('search_path') IN (quote_ident(nspname), '"' || nspname || '"')
+            AND NOT has_schema_privilege(oid, 'USAGE')"#;
+    let Some(row) = client.query_typed_opt(QUERY, &[]).await? else {
+        return Ok(());
+    };
+    let (schema, role): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
+    Err(PostgresError::config(format!(
+        "the role {role} lacks the privilege to use the schema {schema}; run `GRANT USAGE ON \
+         SCHEMA {schema} TO {role}`"
+    )))
 }
 
 pub(super) fn empty() -> PostgresError {

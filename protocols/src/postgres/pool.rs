@@ -5,17 +5,27 @@ use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
-use deadpool_postgres::{Manager, Object, PoolError, Runtime};
+use deadpool::Runtime;
+use deadpool::managed::{Object, PoolError, Timeouts};
 use futures::FutureExt;
 use futures::future::try_join3;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{Client, Row};
 
-use super::placement::{Placement, Record};
+use super::connection::Connection;
+use super::connector::Connector;
+use super::placement::{Placement, Record, check_schema_privilege};
 use super::{Postgres, PostgresError};
 use crate::host::{Retry, WarningLimiter};
+
+/// How long a [detached](Pool::detach_attempts) attempt waits for its turn. It bounds how many
+/// can be waiting.
+const DETACHED_WAIT: Duration = Duration::from_secs(10);
+
+/// A connection that returns to its pool when it is dropped.
+pub(crate) type PooledConnection = Object<Connector>;
 
 /// The connections of one component. Components do not share a pool, so that transactions waiting
 /// for locks cannot starve the journal write that would release them.
@@ -24,7 +34,9 @@ use crate::host::{Retry, WarningLimiter};
 /// `SET LOCAL`.
 #[derive(Debug)]
 pub struct Pool {
-    connections: deadpool_postgres::Pool,
+    connections: deadpool::managed::Pool<Connector>,
+    /// Whether an attempt to connect continues if its caller is cancelled.
+    is_detached: bool,
     lock_timeout: String,
     /// `BEGIN`, followed by the settings that depend on those of the server.
     begin_sql: OnceCell<String>,
@@ -62,22 +74,11 @@ impl Pool {
 
     /// Creates a pool without connecting.
     pub(crate) fn new(postgres: &Postgres, size: usize, lock_timeout: &str) -> Self {
-        let config = &postgres.config;
-        // `connect_timeout` covers only TCP, for each host. This also bounds TLS and
-        // authentication.
-        let attempts = config.get_hosts().len() as u32 + 1;
-        let timeout = config
-            .get_connect_timeout()
-            .map(|per_host| per_host.saturating_mul(attempts));
-        let connections =
-            deadpool_postgres::Pool::builder(Manager::new(config.clone(), postgres.tls.clone()))
-                .max_size(size.max(1))
-                .runtime(Runtime::Tokio1)
-                .create_timeout(timeout)
-                .build()
-                .expect("the runtime is set");
+        let connections = deadpool::managed::Pool::builder(Connector(postgres.clone()));
+        let connections = connections.max_size(size.max(1)).runtime(Runtime::Tokio1);
         let mut pool = Self {
-            connections,
+            connections: connections.build().expect("the runtime is set"),
+            is_detached: false,
             lock_timeout: lock_timeout.to_owned(),
             begin_sql: OnceCell::new(),
             on_begin_sql: String::new(),
@@ -87,6 +88,12 @@ impl Pool {
             pool.on_begin(&format!("SET LOCAL search_path = {schema}"));
         }
         pool
+    }
+
+    /// Lets each attempt to connect finish, even if its caller is cancelled. A caller whose timeout
+    /// is shorter than an attempt could otherwise never get a connection.
+    pub(super) const fn detach_attempts(&mut self) {
+        self.is_detached = true;
     }
 
     /// Returns whether the database is one of several [`Databases`](super::Databases), so that
@@ -105,7 +112,8 @@ impl Pool {
 
     async fn begin_sql(&self) -> Result<&str, PostgresError> {
         let read = || async {
-            let mut sql = "BEGIN".to_owned();
+            // A higher level would hide the warning that a commit was not replicated.
+            let mut sql = "BEGIN; SET LOCAL client_min_messages = warning".to_owned();
             for (name, unsafe_value, fallback) in [
                 ("synchronous_commit", "off", "on"),
                 ("lock_timeout", "0", &self.lock_timeout),
@@ -140,14 +148,23 @@ impl Pool {
     }
 
     /// Takes a connection from the pool without starting a transaction.
-    pub(crate) async fn get(&self) -> Result<Object, PostgresError> {
+    pub(crate) async fn get(&self) -> Result<PooledConnection, PostgresError> {
         self.verify().await?;
         self.connect().await
     }
 
-    async fn connect(&self) -> Result<Object, PostgresError> {
-        self.connections.get().await.map_err(|error| match error {
-            PoolError::Backend(error) => error.into(),
+    async fn connect(&self) -> Result<PooledConnection, PostgresError> {
+        let connection = if self.is_detached {
+            let (pool, mut timeouts) = (self.connections.clone(), Timeouts::new());
+            timeouts.wait = Some(DETACHED_WAIT);
+            let attempt = tokio::spawn(async move { pool.timeout_get(&timeouts).await });
+            let stopped = |error| PostgresError::Unavailable(format!("cannot connect: {error}"));
+            attempt.await.map_err(stopped)?
+        } else {
+            self.connections.get().await
+        };
+        connection.map_err(|error| match error {
+            PoolError::Backend(error) => error,
             error => PostgresError::Unavailable(error.to_string()),
         })
     }
@@ -195,7 +212,7 @@ impl Pool {
     ) -> Result<Row, PostgresError> {
         let connect = || async { Ok((self.begin_sql().await?, self.get().await?)) };
         let (begin, connection) = retry(reconnect_timeout, connect).await?;
-        let mut transaction = Transaction(Some(connection));
+        let transaction = Transaction(Some(connection));
         // After an error, `COMMIT` rolls back.
         let ((), row, ()) = try_join3(
             transaction.batch_execute(&[begin, &self.on_begin_sql].concat()),
@@ -203,7 +220,7 @@ impl Pool {
             transaction.batch_execute("COMMIT"),
         )
         .await?;
-        transaction.0 = None;
+        transaction.release()?;
         Ok(row)
     }
 
@@ -257,6 +274,7 @@ impl Pool {
             )
             .await?;
         if is_missing.try_get(0)? {
+            check_schema_privilege(&transaction).await?;
             // Concurrent `CREATE TABLE IF NOT EXISTS` statements can conflict.
             let lock = "SELECT pg_advisory_xact_lock(hashtext('greenroom'))";
             // The advisory lock does not refresh the session's catalog cache, which now says that
@@ -265,7 +283,7 @@ impl Pool {
             let statements = format!("{lock}; {refresh}; {sql}");
             transaction.batch_execute(&statements).await?;
         }
-        Ok(transaction.finish("COMMIT").await?)
+        transaction.finish("COMMIT").await
     }
 
     /// Returns a new owner epoch (fencing token), higher than `floor` and than all earlier ones in
@@ -286,27 +304,35 @@ impl Pool {
 
 /// An open transaction. Dropping it closes the connection, which rolls it back.
 #[derive(Debug)]
-pub struct Transaction(Option<Object>);
+pub struct Transaction(Option<PooledConnection>);
 
 impl Transaction {
     /// Runs `COMMIT`, `ROLLBACK` or `PREPARE TRANSACTION`, and returns the connection to the pool.
     ///
     /// # Errors
     ///
-    /// Fails if the statement does. If the connection was lost, its outcome is unknown.
+    /// Fails if the statement does. Its outcome is unknown if the connection was lost, and after
+    /// [`PostgresError::Unreplicated`].
     ///
     /// # Cancel safety
     ///
     /// If cancelled, the outcome is unknown.
-    pub async fn finish(mut self, statement: &str) -> Result<(), Error> {
+    pub async fn finish(self, statement: &str) -> Result<(), PostgresError> {
         self.batch_execute(statement).await?;
+        self.release()
+    }
+
+    /// Returns the connection to the pool, after a statement has ended the transaction. Fails if
+    /// that has committed only locally.
+    pub(super) fn release(mut self) -> Result<(), PostgresError> {
+        self.connection().check_replicated()?;
         self.0 = None;
         Ok(())
     }
 
-    /// Returns the connection to the pool, after a statement has ended the transaction.
-    pub(super) fn release(mut self) {
-        self.0 = None;
+    fn connection(&self) -> &Connection {
+        let connection = self.0.as_ref();
+        connection.expect("only `release` and `drop` take the connection")
     }
 }
 
@@ -314,9 +340,7 @@ impl Deref for Transaction {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        self.0
-            .as_ref()
-            .expect("only `finish` and `drop` take the connection")
+        self.connection()
     }
 }
 

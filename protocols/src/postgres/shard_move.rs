@@ -231,7 +231,7 @@ async fn fence(source: &Side, shards: ShardRange, to: &Record) -> Result<(), Pos
     transaction
         .execute_typed(&update, &[(id, Type::TEXT)])
         .await?;
-    Ok(transaction.finish("COMMIT").await?)
+    transaction.finish("COMMIT").await
 }
 
 /// Logs have no owner, so this makes their statements fail. Rows are copied by column position.
@@ -414,7 +414,7 @@ async fn insert(
              database"
         )));
     }
-    Ok(transaction.finish("COMMIT").await?)
+    transaction.finish("COMMIT").await
 }
 
 /// Deletes the page that follows `after`. Returns its length and its last key, unless it is empty.

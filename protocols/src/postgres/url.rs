@@ -1,5 +1,7 @@
 //! Extracts the libpq parameters that tokio-postgres 0.7 does not accept.
 
+use std::path::PathBuf;
+
 use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
 
@@ -7,9 +9,16 @@ use super::PostgresError;
 use super::tls::TlsOptions;
 use crate::journal::StorageError;
 
+#[derive(Debug)]
+pub(super) struct Parsed {
+    pub(super) config: Config,
+    pub(super) tls: TlsOptions,
+    pub(super) password_file: Option<PathBuf>,
+}
+
 /// Parses a URL or a `key=value` connection string. Errors never quote `url`, which may contain a
 /// password.
-pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), PostgresError> {
+pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
     let trimmed = url.trim();
     let is_url = trimmed.starts_with("postgres://") || trimmed.starts_with("postgresql://");
     if !is_url && url.split('=').next().is_some_and(|key| key.contains(':')) {
@@ -23,7 +32,7 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), PostgresError> {
     } else {
         keyword_parameters(url)
     };
-    let (mut tls, mut rest) = (TlsOptions::default(), Vec::new());
+    let (mut tls, mut password_file, mut rest) = (TlsOptions::default(), None, Vec::new());
     for (text, value) in parameters {
         let key = text.split('=').next().unwrap_or_default().trim();
         match &*percent_decode_str(key).decode_utf8_lossy() {
@@ -31,6 +40,7 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), PostgresError> {
             "sslrootcert" => tls.root_certificate = Some(value),
             "sslcert" => tls.certificate = Some(value),
             "sslkey" => tls.key = Some(value),
+            "password_file" => password_file = Some(value.into()),
             "target_session_attrs" if value == "primary" => {
                 rest.push("target_session_attrs=read-write")
             }
@@ -52,7 +62,28 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), PostgresError> {
             config.host(address.to_string());
         }
     }
-    Ok((config, tls))
+    check_hosts(&config)?;
+    if password_file.is_some() && config.get_password().is_some() {
+        let reason = "the URL has both a password and `password_file`; remove one";
+        return Err(PostgresError::config(reason));
+    }
+    Ok(Parsed {
+        config,
+        tls,
+        password_file,
+    })
+}
+
+fn check_hosts(config: &Config) -> Result<(), PostgresError> {
+    let (hosts, addresses) = (config.get_hosts().len(), config.get_hostaddrs().len());
+    let reason = if addresses > 0 && addresses != hosts {
+        "give one `hostaddr` for each host"
+    } else if config.get_ports().len() > 1 && config.get_ports().len() != hosts {
+        "give one port for all hosts, or one for each"
+    } else {
+        return Ok(());
+    };
+    Err(PostgresError::config(reason))
 }
 
 /// Splits a URL before its query. As in libpq, the credentials may contain a `?`.
@@ -114,7 +145,7 @@ mod tests {
             "host=db sslmode = verify-full password='it\\'s sslmode=x' user=ann dbname=shop \
              sslrootcert='my ca.pem' target_session_attrs=primary",
         ] {
-            let (config, tls) = parse(url).unwrap();
+            let Parsed { config, tls, .. } = parse(url).unwrap();
             assert_eq!(config.get_password(), Some(&b"it's sslmode=x"[..]));
             assert_eq!(config.get_dbname(), Some("shop"));
             assert_eq!(tls.mode.as_deref(), Some("verify-full"));
@@ -133,7 +164,7 @@ mod tests {
             ("postgres://ann@db/shop?ssl%6Dode=require", "ann"),
             (" postgres://ann@db/shop?sslmode=require\n", "ann"),
         ] {
-            let (config, tls) = parse(url).unwrap();
+            let Parsed { config, tls, .. } = parse(url).unwrap();
             assert_eq!(config.get_user(), Some(user), "{url}");
             assert_eq!(
                 config.get_hosts(),

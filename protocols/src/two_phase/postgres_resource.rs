@@ -144,8 +144,9 @@ async fn open_phase_two(postgres: &Postgres) -> Result<Pool, Failure> {
     let pinned = postgres
         .clone()
         .with_setting("statement_timeout=0")
+        .with_setting("client_min_messages=warning")
         .with_setting(&format!("synchronous_commit={commit}"));
-    // A pooler either rejects or ignores the parameters.
+    // A pooler rejects or ignores the parameters, unless it is configured to forward them.
     let mut pool = Pool::open(&pinned, PHASE_TWO_CONNECTIONS, "10s")
         .await
         .unwrap_or(plain);
@@ -161,9 +162,14 @@ async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresEr
         return Ok(Some("statement_timeout=0"));
     }
     // `COMMIT PREPARED` always flushes locally, so this matters only with standbys.
-    let skips_standby = pool.setting("synchronous_commit").await? == "off"
-        && !pool.setting("synchronous_standby_names").await?.is_empty();
-    Ok(skips_standby.then_some("synchronous_commit=on"))
+    if pool.setting("synchronous_standby_names").await?.is_empty() {
+        return Ok(None);
+    }
+    if pool.setting("synchronous_commit").await? == "off" {
+        return Ok(Some("synchronous_commit=on"));
+    }
+    let hides_warnings = pool.setting("client_min_messages").await? == "error";
+    Ok(hides_warnings.then_some("client_min_messages=warning"))
 }
 
 /// Starts a new session of `participant` and returns its fencing token, or `None` if a process with
@@ -241,7 +247,9 @@ impl Session {
     }
 
     async fn recover(&self) -> Result<ParticipantLog, PostgresError> {
-        wait_for_running(&*self.phase_two.get().await?, &self.participant).await?;
+        let connection = self.phase_two.get().await?;
+        wait_for_running(&connection, &self.participant).await?;
+        drop(connection);
         // Not the default isolation level: after a crash, a prepared serializable transaction makes
         // serializable reads of its tables fail until it is resolved.
         let client = self.phase_two.begin().await?;
@@ -260,7 +268,10 @@ impl Session {
         {
             apply_outcome_row(&row, &mut log)?;
         }
-        client.finish("ROLLBACK").await?;
+        // What was read may be only local. A commit with a change waits until it is replicated.
+        let participant = (&self.participant as _, Type::TEXT);
+        client.execute_typed(TOUCH_OWNER, &[participant]).await?;
+        client.finish("COMMIT").await?;
         for row in prepared {
             let gid: String = row.try_get(0)?;
             if let Some(record) = decode_gid(&self.participant, &gid) {
@@ -341,17 +352,15 @@ impl Session {
         let has_written = has_written.await;
         match (has_written, gid) {
             (Ok(true), Some(gid)) => {
-                transaction
-                    .finish(&format!("PREPARE TRANSACTION '{gid}'"))
-                    .await?;
+                end(transaction, &format!("PREPARE TRANSACTION '{gid}'")).await?;
                 self.prepared.lock().insert(id.clone(), gid);
             }
-            (Ok(true), None) => transaction.finish("COMMIT").await?,
+            (Ok(true), None) => end(transaction, "COMMIT").await?,
             // Dropping the transaction closes its connection, so the next one can find a new
             // primary.
             (Err(failure), _) if is_read_only(&failure) => return Err(failure),
             (result, _) => {
-                transaction.finish("ROLLBACK").await?;
+                end(transaction, "ROLLBACK").await?;
                 return result.map(|_| Vote::ReadOnly);
             }
         }
@@ -371,11 +380,12 @@ impl Session {
         if let Some(gid) = &prepared {
             // Needs no fence: every owner applies the same decision.
             let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
-            self.phase_two
-                .get()
-                .await?
-                .batch_execute(&format!("{verb} PREPARED '{gid}'"))
-                .await?;
+            let (client, sql) = (
+                self.phase_two.get().await?,
+                format!("{verb} PREPARED '{gid}'"),
+            );
+            client.batch_execute(&sql).await?;
+            client.check_replicated()?;
             self.prepared.lock().remove(id);
         }
         // A committed transaction contains its own record.
@@ -407,6 +417,15 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Ends phase one. An error of the server keeps its type, because it decides the vote.
+async fn end(transaction: Transaction, statement: &str) -> ActorResult {
+    let ended = transaction.finish(statement).await;
+    ended.map_err(|error| match error {
+        PostgresError::Request(error) => error.into(),
+        error => error.into(),
+    })
 }
 
 fn is_read_only(failure: &Failure) -> bool {
@@ -542,6 +561,9 @@ const CLAIM_PARTICIPANT: &str = "
     ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1 WHERE it.epoch <= $2
     RETURNING sequence";
 
+const TOUCH_OWNER: &str = "
+    UPDATE greenroom_owners SET sequence = sequence WHERE name = 'participant ' || $1";
+
 /// The SQL statements that mark a transaction as running with a table lock, before it takes its
 /// MVCC snapshot, so that recovery can wait for it. A lock on the participant's ownership row would
 /// not do: a prepared transaction would hold it and block its own recovery.
@@ -563,7 +585,11 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
     // The sources of an operation's own error may come from another connection.
     let Some(error) = (**failure).downcast_ref::<tokio_postgres::Error>() else {
         let is_fenced = matches!((**failure).downcast_ref(), Some(DatabaseError::Fenced(_)));
-        return (!is_fenced).then(|| NoVoteReason::Declined(format!("{failure:#}")));
+        let is_unknown = matches!(
+            (**failure).downcast_ref(),
+            Some(PostgresError::Unreplicated)
+        );
+        return (!is_fenced && !is_unknown).then(|| NoVoteReason::Declined(format!("{failure:#}")));
     };
     let is_disconnected = error.is_closed()
         || error

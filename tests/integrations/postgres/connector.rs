@@ -4,17 +4,20 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::durable::store::{PostgresEntityStore, run_conformance_suite};
+use greenroom::durable::store::{
+    EntityStore, Owner, PostgresEntityStore, ShardWrite, run_conformance_suite,
+};
 use greenroom::journal::{Journal, JournalError, JournalStore, PostgresStorage, WriteBatch};
-use greenroom::postgres::Postgres;
+use greenroom::postgres::{Databases, Postgres};
 use greenroom::remote::TestCa;
+use greenroom::replicated_log::external::{LogStore, Position, PostgresLogStore};
 use greenroom::saga::{Choreography, SagaDefinition, SagaOutcome};
 use greenroom::two_phase::{
     Coordinator, Decision, Participant, ParticipantKey, ParticipantRecord, PostgresResource,
     ResourceManager, SqlOperation, TransactionError, TransactionId, TwoPhaseConfig,
 };
 use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols_core::two_phase::BranchOutcome;
+use greenroom_protocols_core::two_phase::{BranchOutcome, PrepareInfo, Presumption};
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -235,6 +238,150 @@ async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
     let scanned: i64 = admin.query_one(&scanned, &[]).await?.get(0);
     assert!(scanned < 200_000, "{scanned}");
     Ok(())
+}
+
+/// Cancels each commit that waits for the absent standby, until `work` has ended or has been
+/// cancelled three times. Returns its result if it has ended.
+async fn while_cancelling<T>(admin: &Client, work: impl Future<Output = T>) -> Option<T> {
+    let cancel = async {
+        let cancel = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity
+            WHERE wait_event = 'SyncRep'";
+        for _ in 0..3 {
+            while admin.query_one(cancel, &[]).await?.get::<_, i64>(0) == 0 {
+                sleep(Duration::from_millis(10)).await;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        ActorResult::Ok(())
+    };
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        cancelled = timeout(Duration::from_secs(60), cancel) => {
+            cancelled.expect("commits wait").expect("they are cancelled");
+            None
+        }
+    }
+}
+
+#[track_caller]
+fn assert_unreplicated<T>(result: Option<Result<T, impl std::fmt::Display>>) {
+    let error = result
+        .expect("it ends")
+        .err()
+        .expect("it fails")
+        .to_string();
+    assert!(
+        error.contains("synchronous standby was cancelled"),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() -> ActorResult {
+    let (server, admin) = start("-c client_min_messages=error").await?;
+    let pooler = server.pgbouncer();
+    let (url, owner) = (&pooler.connection_string, Owner { epoch: 1, token: 1 });
+    let postgres = Postgres::new(url)?;
+    let entities = PostgresEntityStore::open(&System::new("shop"), &postgres).await?;
+    let log = PostgresLogStore::open(&postgres, "log").await?;
+    let journal = open_store(url).await?.1.journal("orders");
+    put(&journal, 0, 0).await?;
+    let (claims, start) = ([(0, owner)], Position::default());
+    let writes = [Arc::new(ShardWrite {
+        owner,
+        sequence: 1,
+        ..ShardWrite::default()
+    })];
+
+    require_standby(&admin, "absent").await?;
+    // The second attempt finds the effect of the first.
+    for _ in 0..2 {
+        assert_unreplicated(while_cancelling(&admin, entities.claim("a", 1, &claims)).await);
+        assert_unreplicated(while_cancelling(&admin, entities.write("a", &writes)).await);
+    }
+    assert_unreplicated(while_cancelling(&admin, log.sync(start, Some("a".into()))).await);
+    assert_unreplicated(while_cancelling(&admin, log.sync(start, None)).await);
+    let mut written = Box::pin(put(&journal, 1, 1));
+    assert!(while_cancelling(&admin, &mut written).await.is_none());
+
+    require_standby(&admin, "").await?;
+    written.await?;
+    assert_eq!(entities.write("a", &writes).await?, [Ok(())]);
+    assert_eq!(log.sync(start, None).await?.last_index, 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn participant_reports_nothing_whose_wait_for_the_standby_is_cancelled() -> ActorResult {
+    let (server, admin) = start("-c client_min_messages=error").await?;
+    let north = Arc::new(PostgresResource::<Sql>::new(&Postgres::new(
+        &server.connection_string(),
+    )?));
+    let id = |number| TransactionId {
+        coordinator: "bank".into(),
+        epoch: 1,
+        number,
+    };
+    let info = PrepareInfo {
+        low_watermark: 0,
+        conflict_retries: 0,
+        presumption: Presumption::Abort,
+        other_participants: [].into(),
+    };
+    let prepared = ParticipantRecord::Prepared(id(1), info);
+    let committed =
+        |it| ParticipantRecord::Finished(id(it), BranchOutcome::Decided(Decision::Commit));
+    let insert = |id: i32| vec![Sql(format!("INSERT INTO items VALUES ({id})"))];
+    for step in 0..3 {
+        north.recover("north").await?;
+        require_standby(&admin, "absent").await?;
+        let this = Arc::clone(&north);
+        let work = async {
+            match step {
+                0 => this.prepare(prepared.clone(), insert(1)).await.map(drop),
+                1 => this.finish(committed(1), false).await,
+                _ => this.prepare(committed(2), insert(2)).await.map(drop),
+            }
+        };
+        assert_unreplicated(while_cancelling(&admin, work).await);
+        require_standby(&admin, "").await?;
+    }
+    wait_for_count(&admin, COUNT_ITEMS, 2).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn check_passes_once_the_database_is_writable_again() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let list = [(Postgres::new(&server.connection_string())?, "0-0".parse()?)];
+    Databases::open(&list, 1, None).await?;
+    let alter = "ALTER DATABASE postgres SET default_transaction_read_only";
+    admin.batch_execute(&format!("{alter} = on")).await?;
+    let databases = Databases::open(&list, 1, None).await?;
+    let error = databases.list()[0].check().await.unwrap_err();
+    assert!(error.to_string().contains("read-only"), "{error}");
+    admin.batch_execute(&format!("{alter} = off")).await?;
+    Ok(databases.list()[0].check().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn checks_that_time_out_sooner_than_a_connection_attempt_pass_eventually() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let postgres = Postgres::new(&server.connection_string())?.password_with(async |_| {
+        sleep(Duration::from_millis(500)).await;
+        Ok(String::new())
+    });
+    let databases = Databases::open(&[(postgres, "0-0".parse()?)], 1, None).await?;
+    let others = "FROM pg_stat_activity WHERE datname = 'postgres' AND pid <> pg_backend_pid()";
+    let terminate = format!("SELECT count(pg_terminate_backend(pid)) {others}");
+    wait_for_count(&admin, &terminate, 0).await?;
+    let check = async || timeout(Duration::from_millis(400), databases.list()[0].check()).await;
+    let poll = async { while !matches!(check().await, Ok(Ok(()))) {} };
+    Ok(timeout(Duration::from_secs(30), poll).await?)
 }
 
 /// Makes commits wait for the standby `name`, or for none if it is empty.

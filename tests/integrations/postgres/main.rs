@@ -1,6 +1,7 @@
 //! Tests of the protocols that store their state in PostgreSQL.
 
 mod connector;
+mod credentials;
 mod entity_store;
 mod journal;
 mod replicated_log;

@@ -35,33 +35,82 @@ impl Server {
 
     /// Like [`start`](Self::start), with `options` as the command line of the server.
     pub fn start_with_options(options: &str) -> Option<Self> {
-        let bin_dir = find_bin_dir()?;
-        let dir = tempfile::tempdir().expect("create a temporary directory");
-        let socket_dir = dir.path().display();
-        let options = format!("-k {socket_dir} -c listen_addresses= {options}");
-        let server = Self {
-            dir,
-            bin_dir,
-            options,
-        };
-        let path = server.dir.path();
-        if is_root() {
-            let chown_status = Command::new("chown").arg("postgres").arg(path).status();
-            assert!(
-                chown_status.expect("run chown").success(),
-                "running as root requires a user named postgres"
-            );
-        }
+        let server = Self::create(options)?;
         server.run("initdb", &["-U", "greenroom", "-A", "trust", "--no-sync"]);
         server.start_process();
         Some(server)
     }
 
+    /// Creates the directory of a server.
+    fn create(options: &str) -> Option<Self> {
+        let bin_dir = find_bin_dir()?;
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        if is_root() {
+            let chown_status = Command::new("chown")
+                .arg("postgres")
+                .arg(dir.path())
+                .status();
+            assert!(
+                chown_status.expect("run chown").success(),
+                "running as root requires a user named postgres"
+            );
+        }
+        Some(Self {
+            dir,
+            bin_dir,
+            options: options.to_owned(),
+        })
+    }
+
+    /// Starts a standby with the same options, and makes each commit of this server wait for it.
+    pub fn start_standby(&self) -> Self {
+        let standby = Self::create(&self.options).expect("PostgreSQL is installed");
+        standby.follow(self);
+        standby
+    }
+
+    /// Replaces the data of this stopped server, and starts it as the synchronous standby of
+    /// `primary`.
+    pub fn follow(&self, primary: &Self) {
+        drop(fs::remove_dir_all(self.dir.path().join("data")));
+        let source = format!("host={} user=greenroom", primary.dir.path().display());
+        let arguments = ["-R", "-c", "fast", "--no-sync", "-d", &source];
+        self.run("pg_basebackup", &arguments);
+        self.start_process();
+        primary.require_standby(true);
+    }
+
+    /// Sets whether commits wait for a standby, even if there is none.
+    pub fn require_standby(&self, is_required: bool) {
+        let names = if is_required { "*" } else { "" };
+        self.psql(&format!(
+            "ALTER SYSTEM SET synchronous_standby_names = '{names}'"
+        ));
+        self.psql("SELECT pg_reload_conf()");
+        // The checkpointer publishes this setting.
+        self.psql("CHECKPOINT");
+    }
+
+    /// Makes this standby a primary whose commits wait for no standby.
+    pub fn promote(&self) {
+        self.run("pg_ctl", &["-w", "promote"]);
+        self.require_standby(false);
+    }
+
+    /// Returns a connection string for whichever of `servers` is the primary.
+    pub fn primary_of(servers: &[&Self]) -> String {
+        let hosts = servers.iter().map(|it| it.dir.path().display().to_string());
+        let hosts = Vec::from_iter(hosts).join(",");
+        format!("host={hosts} user=greenroom dbname=postgres target_session_attrs=primary")
+    }
+
     /// Starts the server process on the existing data directory, for example after `kill`.
     pub fn start_process(&self) {
+        let socket_dir = self.dir.path().display();
+        let options = format!("-k {socket_dir} -c listen_addresses= {}", self.options);
         self.run(
             "pg_ctl",
-            &["-w", "-l", "/dev/null", "-o", &self.options, "start"],
+            &["-w", "-l", "/dev/null", "-o", &options, "start"],
         );
     }
 
@@ -144,6 +193,15 @@ impl Server {
         self.run_client("psql", &arguments, dump.file.path());
     }
 
+    /// Restarts the server so that `role` needs its password.
+    pub fn require_password(&self, role: &str) {
+        let path = self.dir.path().join("data/pg_hba.conf");
+        let rules = format!("local all {role} scram-sha-256\nlocal all all trust\n");
+        fs::write(path, rules).expect("the file is writable");
+        self.kill();
+        self.start_process();
+    }
+
     /// Restarts the server with TLS. Both arguments are PEM.
     pub fn enable_tls(&self, certificate: &str, key: &str) {
         let data = self.dir.path().join("data");
@@ -168,11 +226,16 @@ impl Server {
     /// Starts PgBouncer in transaction mode. It discards all session state after each transaction,
     /// so code that relies on session state fails every time.
     pub fn pgbouncer(&self) -> PgBouncer {
+        self.pgbouncer_with("")
+    }
+
+    /// Like [`pgbouncer`](Self::pgbouncer), with further lines of `settings`.
+    pub fn pgbouncer_with(&self, settings: &str) -> PgBouncer {
         let dir = self.dir.path().display();
         let config = format!(
             "[databases]\npostgres = host={dir} user=greenroom\n\
              [pgbouncer]\nunix_socket_dir = {dir}\nauth_type = any\npool_mode = transaction\n\
-             server_reset_query_always = 1\nserver_login_retry = 0.1\n"
+             server_reset_query_always = 1\nserver_login_retry = 0.1\n{settings}\n"
         );
         let path = self.dir.path().join("pgbouncer.ini");
         fs::write(&path, config).expect("the directory is writable");

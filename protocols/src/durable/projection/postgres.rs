@@ -2,10 +2,13 @@
 //!
 //! # Design
 //!
-//! A round first locks the offsets of its shards, and handles the items that follow them. So even
-//! two nodes that both believe that they own a shard handle each item once. With an offset, it
-//! stores a checksum of the last item. If the entities are restored from a backup, their feed
-//! continues with other items, and the offset would otherwise skip them.
+//! A round reads its items, locks the offsets of its shards, and handles the items if they follow
+//! those offsets. So even two nodes that both believe that they own a shard handle each item once.
+//! It never reads the entities during a transaction: behind a pooler, both need a connection from
+//! the same pool, and enough rounds would wait for each other forever.
+//!
+//! With an offset, it stores a checksum of the last item. If the entities are restored from a
+//! backup, their feed continues with other items, and the offset would otherwise skip them.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -77,6 +80,30 @@ struct Checkpoint {
     checksum: u64,
 }
 
+impl Checkpoint {
+    fn of(part: &Part, checkpoints: &[Self]) -> Self {
+        let shard = u64::from(part.ownership.shard);
+        let checkpoint = checkpoints.iter().find(|it| it.shard == shard);
+        checkpoint.copied().unwrap_or_default()
+    }
+
+    /// Returns the offset in the generation of `part`, which a rebuild may have begun since.
+    const fn offset_in(self, part: &Part) -> u64 {
+        match self.generation < part.generation {
+            true => 0,
+            false => self.offset,
+        }
+    }
+
+    fn is_start_of(self, part: &Part, definition: &Definition) -> bool {
+        let offset = match self.offset_in(part) {
+            0 if definition.starts_at_oldest => part.feed.start,
+            offset => offset,
+        };
+        self.generation <= part.generation && offset == part.offset
+    }
+}
+
 impl Database {
     pub(super) fn new(postgres: &Postgres, handler: Box<Handler<ProjectionTransaction>>) -> Self {
         let (postgres, pool) = (postgres.clone(), OnceCell::new());
@@ -109,17 +136,37 @@ impl Database {
         parts: &mut [Part],
     ) -> Result<bool, Failure> {
         let names = [&*host.name, &*definition.name];
-        let begin = self.begin(definition, host.partitions().count(), names, parts);
-        let (transaction, checkpoints) = within(definition, begin).await?;
+        let partitions = host.partitions().count();
+        let mut stored = Vec::new();
+        if parts.iter().any(|it| !it.is_verified) {
+            let begin = self.begin(definition, partitions, names, parts);
+            let transaction;
+            (transaction, stored) = within(definition, begin).await?;
+            // Committing the locks waits until the offsets are replicated.
+            within(definition, transaction.finish("COMMIT")).await?;
+        }
         let load = async |part: &mut Part| {
-            let shard = u64::from(part.ownership.shard);
-            let checkpoint = checkpoints.iter().find(|it| it.shard == shard);
-            part.error = match resume(host, part, checkpoint.copied().unwrap_or_default()).await {
+            let resumed = match part.is_verified {
+                true => Ok(()),
+                false => resume(host, part, Checkpoint::of(part, &stored)).await,
+            };
+            part.error = match resumed {
                 Ok(()) => host.load_part(definition, part).await.err(),
                 Err(refusal) => Some(refusal),
             };
         };
         join_all(parts.iter_mut().map(load).collect::<Vec<_>>()).await;
+        if parts.iter().all(|it| it.items.is_empty()) {
+            return Ok(true);
+        }
+        let begin = self.begin(definition, partitions, names, parts);
+        let (transaction, locked) = within(definition, begin).await?;
+        for part in parts.iter_mut() {
+            // The next round starts from the offset in the database.
+            if !Checkpoint::of(part, &locked).is_start_of(part, definition) {
+                (part.is_verified, part.items) = (false, Vec::new());
+            }
+        }
         let (transaction, mut reached) = (ProjectionTransaction(Arc::new(transaction)), Vec::new());
         let mut has_failed = false;
         for part in parts.iter_mut().filter(|part| part.error.is_none()) {
@@ -198,13 +245,9 @@ impl Database {
 /// Sets the offset of `part` to the one in the database, provided that it belongs to this feed.
 async fn resume(host: &Host, part: &mut Part, checkpoint: Checkpoint) -> Result<(), Refusal> {
     host.leased_epoch(part.ownership.shard)?;
-    let offset = if checkpoint.generation < part.generation {
-        0
-    } else {
-        checkpoint.offset
-    };
+    let offset = checkpoint.offset_in(part);
     let mut is_valid = checkpoint.generation <= part.generation && offset <= part.feed.end;
-    if is_valid && offset > part.feed.start && (!part.is_verified || offset != part.offset) {
+    if is_valid && offset > part.feed.start {
         let last = host.read_feed(part.ownership, offset - 1..offset).await?;
         is_valid = last
             .iter()
@@ -243,7 +286,7 @@ async fn commit(
     // This also fails if the handler has ignored an error, after which COMMIT would roll back
     // without one.
     transaction.query_typed(UPDATE_OFFSETS, &parameters).await?;
-    Ok(transaction.finish("COMMIT").await?)
+    transaction.finish("COMMIT").await
 }
 
 /// Fails if `call` takes longer than a handler may. Dropping it closes its connection.

@@ -3,17 +3,17 @@
 //! Each operation is one statement outside of an explicit transaction. A node that is paused in a
 //! transaction would otherwise hold the lock on the end of the log, and block all other nodes.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use deadpool_postgres::Object;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::postgres::{Pool, Postgres, PostgresError};
+use crate::postgres::{Pool, PooledConnection, Postgres, PostgresError};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_logs (log text PRIMARY KEY, last_index bigint NOT NULL);
@@ -32,16 +32,28 @@ const APPEND_SQL: &str = "
         ON CONFLICT (log) DO UPDATE SET last_index = it.last_index + 1 RETURNING last_index
     )
     INSERT INTO greenroom_log_entries SELECT $1, last_index, $2 FROM head
-    RETURNING index, CASE WHEN current_setting('synchronous_commit') = 'off'
-        THEN set_config('synchronous_commit', 'on', true) END";
+    RETURNING index, {durable}";
 
+/// An entry is visible before it is replicated if the wait of its append was cancelled. So a read
+/// that finds one after `$4` writes to the WAL, which makes it wait for the standbys itself.
 const READ_SQL: &str = "
-    SELECT pg_is_in_recovery() AS is_standby,
-        coalesce((SELECT last_index FROM greenroom_logs WHERE log = $1), 0),
+    SELECT pg_is_in_recovery() AS is_standby, last_index,
         coalesce((SELECT index FROM greenroom_log_snapshots WHERE log = $1), 0),
         coalesce((SELECT trimmed_index FROM greenroom_log_snapshots WHERE log = $1), 0),
         ARRAY(SELECT entry FROM greenroom_log_entries
-            WHERE log = $1 AND index >= $2 AND index < $2 + $3 ORDER BY index)";
+            WHERE log = $1 AND index >= $2 AND index < $2 + $3 ORDER BY index),
+        CASE WHEN last_index > $4 AND NOT pg_is_in_recovery()
+            AND current_setting('synchronous_standby_names') <> ''
+        THEN concat({durable}, pg_logical_emit_message(true, 'greenroom', ''::text)) END
+    FROM (
+        SELECT coalesce((SELECT last_index FROM greenroom_logs WHERE log = $1), 0) AS last_index
+    ) head";
+
+/// The expressions that make the commit of a statement wait, and warn if that is cancelled.
+const DURABLE: &str = "
+    set_config('client_min_messages', 'warning', true),
+    CASE WHEN current_setting('synchronous_commit') = 'off'
+        THEN set_config('synchronous_commit', 'on', true) END";
 
 const READ_SNAPSHOT_SQL: &str = "
     SELECT snapshot, pg_is_in_recovery() AS is_standby FROM greenroom_log_snapshots WHERE log = $1";
@@ -55,7 +67,7 @@ const WRITE_SNAPSHOT_SQL: &str = "
         DELETE FROM greenroom_log_entries
         WHERE log = $1 AND index <= (SELECT trimmed_index FROM saved)
     )
-    SELECT 1";
+    SELECT {durable}";
 
 /// How long an append or a read may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,6 +84,8 @@ pub struct PostgresLogStore {
     name: String,
     /// The quoted schema. The pool selects it only within transactions.
     schema: Option<String>,
+    /// The last entry that is known to have reached the synchronous standbys.
+    replicated_index: AtomicI64,
 }
 
 impl PostgresLogStore {
@@ -90,8 +104,12 @@ impl PostgresLogStore {
         let pool = Pool::open(postgres, 2, "10s").await?;
         pool.create_table("greenroom_log_snapshots", SCHEMA_SQL)
             .await?;
-        let (name, schema) = (name.to_owned(), postgres.schema.clone());
-        Ok(Self { pool, name, schema })
+        Ok(Self {
+            pool,
+            name: name.to_owned(),
+            schema: postgres.schema.clone(),
+            replicated_index: AtomicI64::new(0),
+        })
     }
 
     /// Runs `sql`, which returns one row. Its first parameter is the name of the log.
@@ -101,10 +119,10 @@ impl PostgresLogStore {
         parameters: &[(&(dyn ToSql + Sync), Type)],
         limit: Duration,
     ) -> Result<Row, StoreError> {
-        let sql = match &self.schema {
-            Some(schema) => sql.replace("greenroom_", &format!("{schema}.greenroom_")),
-            None => sql.to_owned(),
-        };
+        let mut sql = sql.replace("{durable}", DURABLE);
+        if let Some(schema) = &self.schema {
+            sql = sql.replace("greenroom_", &format!("{schema}.greenroom_"));
+        }
         let client = self.pool.get().await;
         let client = client.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let name: (&(dyn ToSql + Sync), _) = (&self.name, Type::TEXT);
@@ -114,7 +132,10 @@ impl PostgresLogStore {
                 let remedy = "add `target_session_attrs=primary` to the URL";
                 PostgresError::Unavailable(format!("the server is a standby; {remedy}"))
             }
-            Ok(Ok(row)) => return Ok(row),
+            Ok(Ok(row)) => match client.check_replicated() {
+                Ok(()) => return Ok(row),
+                Err(error) => error,
+            },
             // Class 40 is a rollback, which a stricter default isolation level causes.
             Ok(Err(error)) if error.code().is_some_and(|it| it.code().starts_with("40")) => {
                 return Err(StoreError::Unavailable(
@@ -125,19 +146,17 @@ impl PostgresLogStore {
             Err(_) => PostgresError::Unavailable(format!("no response within {limit:?}")),
         };
         // The connection may be busy, or lead to a server that is no longer the primary.
-        drop(Object::take(client));
+        drop(PooledConnection::take(client));
         Err(StoreError::Unknown(error.to_string()))
     }
 
     async fn read(&self, from: Position) -> Result<Page, StoreError> {
         let (first, len) = (from.index.max(1).cast_signed(), Page::LEN.cast_signed());
-        let row = self
-            .query(
-                READ_SQL,
-                &[(&first, Type::INT8), (&len, Type::INT8)],
-                TIMEOUT,
-            )
-            .await?;
+        let replicated = self.replicated_index.load(Ordering::Relaxed);
+        let numbers = [&first, &len, &replicated];
+        let parameters = numbers.map(|it| (it as &(dyn ToSql + Sync), Type::INT8));
+        let row = self.query(READ_SQL, &parameters, TIMEOUT).await?;
+        (self.replicated_index).fetch_max(column(&row, 1)?, Ordering::Relaxed);
         let index = |at| column(&row, at).map(i64::cast_unsigned);
         let entries = column::<Vec<Vec<u8>>>(&row, 4)?.into_iter();
         Ok(Page {
@@ -163,7 +182,9 @@ impl LogStore for PostgresLogStore {
             let row = self
                 .query(APPEND_SQL, &[(&entry, Type::BYTEA)], TIMEOUT)
                 .await?;
-            let appended_index = Some(column::<i64>(&row, 0)?.cast_unsigned());
+            let index = column::<i64>(&row, 0)?;
+            self.replicated_index.fetch_max(index, Ordering::Relaxed);
+            let appended_index = Some(index.cast_unsigned());
             match self.read(from).await {
                 Ok(page) => Ok(Page {
                     appended_index,

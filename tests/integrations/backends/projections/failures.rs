@@ -78,3 +78,22 @@ async fn failing_item_is_retried_and_holds_up_only_what_follows_in_its_shard() {
         shop.assert_exactly_once().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn items_count_as_handled_only_once_their_commit_is_replicated() {
+    let shop = Shop::start_on(server(), Store::Embedded).await;
+    shop.server.require_standby(true);
+    shop.add("key0", 1).await;
+    // After the first, each attempt finds the offset that it has stored.
+    for _ in 0..3 {
+        let cancel = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+            WHERE wait_event = 'SyncRep'";
+        let has_cancelled = async || !shop.query(cancel).await.is_empty();
+        eventually("a commit waits for the standby", has_cancelled).await;
+        shop.wait_for_error(1, "synchronous standby was cancelled")
+            .await;
+    }
+    shop.server.require_standby(false);
+    shop.assert_exactly_once().await;
+}

@@ -3,5 +3,6 @@
 mod failures;
 mod feed;
 mod fixture;
+mod pooler;
 mod read_model;
 mod restores;

@@ -1,0 +1,261 @@
+//! [`Connector`]: opens connections to whichever of the listed hosts is the primary.
+//!
+//! # Design
+//!
+//! The driver tries the hosts in their order, so a silent first host would delay every connection
+//! by its timeout. Instead, an attempt starts at the host that last worked, and the next host joins
+//! in if there is no answer soon, as in Happy Eyeballs (RFC 8305). All pools of one [`Postgres`]
+//! share that host. When it changes, their connections to the previous one are closed, because the
+//! requests on them might never get a response.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
+use futures::FutureExt;
+use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::config::{Host, TargetSessionAttrs};
+use tokio_postgres::{Config, Error};
+
+use super::connection::Connection;
+use super::{Postgres, PostgresError};
+
+/// How long a host has to itself. A healthy one answers within that time, so it stays in use.
+const HEAD_START: Duration = Duration::from_secs(1);
+
+const DEFAULT_PORT: u16 = 5432;
+
+/// The host that is tried first.
+#[derive(Default)]
+pub(super) struct CurrentHost {
+    position: Mutex<usize>,
+    changed: Notify,
+}
+
+impl CurrentHost {
+    fn get(&self) -> usize {
+        *self.position.lock()
+    }
+
+    /// Records the host `to`, unless another attempt has found a successor of `from` first.
+    fn change(&self, from: usize, to: usize) -> bool {
+        let mut position = self.position.lock();
+        let is_new = *position == from && from != to;
+        if is_new {
+            *position = to;
+            self.changed.notify_waiters();
+        }
+        is_new
+    }
+
+    /// Waits until it changes from `seen` to another host than `host`.
+    async fn left(self: Arc<Self>, host: usize, mut seen: usize) {
+        loop {
+            let (changed, current) = (self.changed.notified(), self.get());
+            if current != seen && current != host {
+                return;
+            }
+            seen = current;
+            changed.await;
+        }
+    }
+}
+
+pub(crate) struct Connector(pub(super) Postgres);
+
+impl Connector {
+    /// Returns whether only one of the hosts can be the right one.
+    fn follows_primary(&self) -> bool {
+        self.0.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite
+    }
+
+    async fn connect(&self) -> Result<Connection, PostgresError> {
+        let (count, first) = (self.0.config.get_hosts().len(), self.0.current.get());
+        let mut untried = (0..count).map(|offset| (first + offset) % count);
+        let (mut attempts, mut errors) = (FuturesUnordered::new(), BTreeMap::new());
+        let mut failed = Vec::new();
+        let attempt = async |host| (host, self.connect_to(host).await);
+        while errors.len() < count {
+            attempts.extend(untried.next().map(attempt));
+            tokio::select! {
+                biased;
+                Some((host, result)) = attempts.next() => match result {
+                    Ok(connection) => {
+                        // A primary that only has too many connections keeps those that it has.
+                        if self.follows_primary() && !errors.get(&first).is_some_and(is_full) {
+                            self.change_host(first, host);
+                        }
+                        return Ok(connection);
+                    }
+                    Err(error) => {
+                        errors.insert(host, error);
+                        failed.push(host);
+                    }
+                },
+                // Without that setting, a slow primary could lose to a standby.
+                () = sleep(HEAD_START), if self.follows_primary() => {
+                    // A standby can be promoted while another host stays silent.
+                    attempts.extend(failed.drain(..).map(attempt));
+                }
+            }
+        }
+        Err(self.combine(errors))
+    }
+
+    fn change_host(&self, from: usize, to: usize) {
+        if self.0.current.change(from, to) {
+            let (from, to) = (self.describe(from), self.describe(to));
+            tracing::info!(from, to, "using another PostgreSQL host");
+        }
+    }
+
+    async fn connect_to(&self, host: usize) -> Result<Connection, PostgresError> {
+        let mut config = with_one_host(&self.0.config, host);
+        // `connect_timeout` covers only TCP. This also bounds TLS and authentication.
+        let limit = config.get_connect_timeout().copied().unwrap_or_default();
+        let limit = limit.saturating_mul(2);
+        let abandoned = Arc::clone(&self.0.current).left(host, self.0.current.get());
+        let connect = async {
+            if let Some(source) = &self.0.password {
+                let password = source(&host_name(&self.0.config, host)).await;
+                config.password(password.map_err(|error| {
+                    PostgresError::Unavailable(format!("cannot get the password: {error:#}"))
+                })?);
+            }
+            let connected = config.connect(self.0.tls.clone()).await;
+            connected.map_err(|error| self.explain(error))
+        };
+        let late = |_| PostgresError::Unavailable(format!("no connection within {limit:?}"));
+        let (client, socket) = timeout(limit, connect).await.map_err(late)??;
+        Ok(Connection::spawn(client, socket, abandoned))
+    }
+
+    /// Makes a wrong password transient if it can change, because it may not have been updated yet.
+    fn explain(&self, error: Error) -> PostgresError {
+        let refusal = error.as_db_error();
+        match refusal.filter(|it| self.0.password.is_some() && it.code().code().starts_with("28")) {
+            Some(refusal) => PostgresError::Unavailable(refusal.message().to_owned()),
+            None => error.into(),
+        }
+    }
+
+    /// Returns one error for the attempts at all hosts. It is transient if any of theirs is.
+    fn combine(&self, mut errors: BTreeMap<usize, PostgresError>) -> PostgresError {
+        if errors.len() > 1 && errors.values().any(PostgresError::is_transient) {
+            let describe =
+                |(host, error): (&usize, _)| format!("{}: {error}", self.describe(*host));
+            let causes: Vec<_> = errors.iter().map(describe).collect();
+            return PostgresError::Unavailable(causes.join("; "));
+        }
+        let no_host = || PostgresError::config("the URL has no host");
+        errors.pop_first().map_or_else(no_host, |(_, error)| error)
+    }
+
+    fn describe(&self, host: usize) -> String {
+        let config = &self.0.config;
+        format!("{}:{}", host_name(config, host), port(config, host))
+    }
+}
+
+fn is_full(error: &PostgresError) -> bool {
+    let too_many = &tokio_postgres::error::SqlState::TOO_MANY_CONNECTIONS;
+    matches!(error, PostgresError::Request(error) if error.code() == Some(too_many))
+}
+
+fn host_name(config: &Config, host: usize) -> String {
+    match &config.get_hosts()[host] {
+        Host::Tcp(name) => name.clone(),
+        #[cfg(unix)]
+        Host::Unix(directory) => directory.display().to_string(),
+    }
+}
+
+fn port(config: &Config, host: usize) -> u16 {
+    let ports = config.get_ports();
+    *ports
+        .get(host)
+        .or_else(|| ports.first())
+        .unwrap_or(&DEFAULT_PORT)
+}
+
+/// Returns a copy of `all` with only the host at position `host`. A `Config` cannot drop hosts.
+fn with_one_host(all: &Config, host: usize) -> Config {
+    let mut one = Config::new();
+    one.host(host_name(all, host))
+        .port(port(all, host))
+        .ssl_mode(all.get_ssl_mode())
+        .ssl_negotiation(all.get_ssl_negotiation())
+        .channel_binding(all.get_channel_binding())
+        .target_session_attrs(all.get_target_session_attrs())
+        .load_balance_hosts(all.get_load_balance_hosts())
+        .keepalives(all.get_keepalives())
+        .keepalives_idle(all.get_keepalives_idle());
+    all.get_hostaddrs().get(host).map(|it| one.hostaddr(*it));
+    all.get_user().map(|it| one.user(it));
+    all.get_password().map(|it| one.password(it));
+    all.get_dbname().map(|it| one.dbname(it));
+    all.get_options().map(|it| one.options(it));
+    all.get_application_name()
+        .map(|it| one.application_name(it));
+    all.get_connect_timeout().map(|it| one.connect_timeout(*it));
+    all.get_tcp_user_timeout()
+        .map(|it| one.tcp_user_timeout(*it));
+    all.get_keepalives_interval()
+        .map(|it| one.keepalives_interval(it));
+    all.get_keepalives_retries()
+        .map(|it| one.keepalives_retries(it));
+    one
+}
+
+impl Manager for Connector {
+    type Type = Connection;
+    type Error = PostgresError;
+
+    fn create(&self) -> impl Future<Output = Result<Connection, PostgresError>> + Send {
+        // Without its type, which would enlarge and deepen the future of every request.
+        self.connect().boxed()
+    }
+
+    async fn recycle(
+        &self,
+        connection: &mut Connection,
+        _: &Metrics,
+    ) -> RecycleResult<Self::Error> {
+        match connection.is_reusable() {
+            true => Ok(()),
+            false => Err(RecycleError::message("the connection is closed")),
+        }
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_for_one_host_keeps_every_other_parameter() {
+        let rest = "user=ann password=secret dbname=shop options=-cjit=off application_name=app \
+            sslmode=require sslnegotiation=direct channel_binding=require connect_timeout=7 \
+            tcp_user_timeout=8 keepalives=0 keepalives_idle=9 keepalives_interval=10 \
+            keepalives_retries=11 target_session_attrs=read-write load_balance_hosts=random";
+        let parse = |hosts: &str| format!("{hosts} {rest}").parse::<Config>().unwrap();
+        for (all, second) in [
+            ("host=a,b port=1,2", "host=b port=2"),
+            ("host=a,/run port=1", "host=/run port=1"),
+            ("host=a,b hostaddr=::1,::2", "host=b hostaddr=::2 port=5432"),
+        ] {
+            assert_eq!(with_one_host(&parse(all), 1), parse(second));
+        }
+    }
+}
