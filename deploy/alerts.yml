@@ -133,6 +133,14 @@ groups:
           summary: "A node cannot use the PostgreSQL database for shards {{ $labels.name }}."
           description: Its entities and sagas are unavailable. Look for "PostgreSQL readiness check failed" in the logs.
 
+      - alert: GreenroomWritesStalled
+        expr: max by (job, name) (greenroom_entity_unwritten_age_seconds) > 10
+        labels:
+          severity: critical
+        annotations:
+          summary: "The store does not acknowledge the writes of {{ $labels.name }}."
+          description: Their commands fail. The /readyz route of the node has the cause.
+
       - alert: GreenroomMessagesParked
         expr: sum by (job, name) (greenroom_entity_parked) > 0
         labels:

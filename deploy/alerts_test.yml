@@ -8,6 +8,7 @@ tests:
       - { series: 'greenroom_node_impaired{job="shop"}', values: 0x30 }
       - { series: 'greenroom_clock_offset_seconds{job="shop"}', values: 0x30 }
       - { series: 'greenroom_postgres_up{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_entity_unwritten_age_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 7x30 }
@@ -49,6 +50,7 @@ tests:
       - { series: 'greenroom_sagas_stuck{job="shop"}', values: 1x30 }
       - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
       - { series: 'greenroom_postgres_up{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_entity_unwritten_age_seconds{job="shop"}', values: 60x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 0+1x30 }
@@ -77,6 +79,7 @@ tests:
           - { labels: '{alertname="GreenroomSagasStuck"}', value: 1 }
           - { labels: '{alertname="GreenroomTransactionInDoubt"}', value: 1 }
           - { labels: '{alertname="GreenroomDatabaseDown"}', value: 1 }
+          - { labels: '{alertname="GreenroomWritesStalled"}', value: 1 }
           - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
           - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
           - { labels: '{alertname="GreenroomCommandsRefused"}', value: 1 }

@@ -196,6 +196,26 @@ impl ClusterBuilder {
         self.apply(|config| config.set("postgres.url", &url, "`ClusterBuilder::postgres`"))
     }
 
+    /// Calls `password` with the name of the host before each new connection to any of the
+    /// databases. See [`Postgres::password_with`](greenroom_protocols::postgres::Postgres).
+    /// Default: the `password` or the `password_file` in the URL.
+    #[cfg(feature = "postgres")]
+    pub fn postgres_password_with<F>(
+        mut self,
+        password: impl Fn(String) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<String, greenroom::Failure>> + Send + 'static,
+    {
+        let password = std::sync::Arc::new(password);
+        let adjust = move |postgres: greenroom_protocols::postgres::Postgres| {
+            let password = std::sync::Arc::clone(&password);
+            postgres.password_with(move |host| password(host))
+        };
+        self.config.postgres.adjustment = Some(crate::config::Adjustment(Box::new(adjust)));
+        self
+    }
+
     /// Sets the timeouts and limits of all replicated logs.
     pub fn raft(mut self, config: RaftConfig) -> Self {
         self.config.raft = config;
@@ -342,6 +362,9 @@ fn node_builder(config: &Config, topology: &Topology, tls: Option<&TlsIdentity>)
     }
     if config.insecure {
         node = node.insecure();
+    }
+    if topology.is_lone {
+        node = node.without_listener();
     }
     node
 }

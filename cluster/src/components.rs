@@ -534,6 +534,7 @@ impl Cluster {
         let store = monitor::entity_store(self.0.config.monitor.as_ref(), store);
         let store = self.backend().check_health_of(store);
         let runtime = EntityRuntime::new(self.system(), &self.services().await?.sharding, store);
+        self.registry().health.writes.watch(&runtime);
         #[cfg(feature = "testkit")]
         monitor::durable_entities(self.0.config.monitor.clone(), &runtime);
         Ok(runtime)

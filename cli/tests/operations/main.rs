@@ -8,6 +8,9 @@ mod copies;
 mod disks;
 mod dump;
 mod etcd;
+// Pausing a server needs `/proc`.
+#[cfg(target_os = "linux")]
+mod failover;
 mod formats;
 mod gray_failures;
 mod history;

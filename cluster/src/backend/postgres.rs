@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::node::Registry;
+use crate::node::{EntityWrites, Registry};
 
 /// The start of the schema's name. A schema named just like the cluster could also be named like
 /// the role, and would then receive the application's own tables through the default `search_path`.
@@ -64,7 +64,9 @@ impl Database {
         let (databases, storage) = open.await.map_err(|error: PostgresError| {
             let is_refused = matches!(&error, PostgresError::Database { source, .. } if matches!(
                 **source,
-                PostgresError::IncompatibleSchema { .. } | PostgresError::Mismatch(_)
+                PostgresError::IncompatibleSchema { .. }
+                    | PostgresError::Mismatch(_)
+                    | PostgresError::Config { .. }
             ));
             if is_refused {
                 return ClusterError::config(key, error.to_string());
@@ -92,6 +94,8 @@ impl Database {
             let probe = Probe {
                 databases: self.databases.clone(),
                 position,
+                journals: (position == 0).then(|| self.journals.clone()),
+                writes: registry.health.writes.clone(),
                 timeout: registry.health.config.timeout,
                 unavailable_since: Arc::default(),
             };
@@ -113,6 +117,9 @@ impl Database {
 struct Probe {
     databases: Databases,
     position: usize,
+    /// Set if they are in this database.
+    journals: Option<JournalStore>,
+    writes: EntityWrites,
     timeout: Duration,
     /// The time of the first failed check since the last successful one.
     unavailable_since: Arc<Mutex<Option<Instant>>>,
@@ -122,11 +129,9 @@ impl Probe {
     /// Returns why the database is unavailable, and logs the start and the end of an outage. A node
     /// that receives no requests during the outage would otherwise not mention it.
     async fn problem(self) -> Option<String> {
-        let database = &self.databases.list()[self.position];
-        let (shards, problem) = match timeout(self.timeout, database.check()).await {
-            Ok(result) => (database.shards(), result.err().map(|it| it.to_string())),
-            Err(_) => (database.shards(), Some("it does not respond".to_owned())),
-        };
+        let shards = self.databases.list()[self.position].shards();
+        let problem = timeout(self.timeout, self.find_problem()).await;
+        let problem = problem.unwrap_or_else(|_| Some("it does not respond".to_owned()));
         let since = {
             let mut since = self.unavailable_since.lock();
             let now = problem.as_ref().map(|_| since.unwrap_or_else(Instant::now));
@@ -143,6 +148,26 @@ impl Probe {
         }
         problem.map(|it| format!("the PostgreSQL database for shards {shards}: {it}"))
     }
+
+    async fn find_problem(&self) -> Option<String> {
+        let database = &self.databases.list()[self.position];
+        if let Err(error) = database.check().await {
+            return Some(error.to_string());
+        }
+        let overdue = self.writes.overdue(self.position);
+        let overdue = overdue.or_else(|| self.overdue_journal_write())?;
+        Some(match database.waits_for_standby().await {
+            Ok(true) => format!("{overdue}; commits wait for a synchronous standby"),
+            _ => overdue,
+        })
+    }
+
+    fn overdue_journal_write(&self) -> Option<String> {
+        let age = self.journals.as_ref()?.current_write_age()?;
+        let seconds = age.as_secs();
+        (age > self.writes.max_age)
+            .then(|| format!("a write to the journals has not been acknowledged for {seconds} s"))
+    }
 }
 
 impl Statistics for Probe {
@@ -150,7 +175,7 @@ impl Statistics for Probe {
 
     async fn samples(&self) -> Option<Vec<Sample>> {
         let is_up = self.clone().problem().await.is_none();
-        let help = "Whether the PostgreSQL database responds, and is the expected one.";
+        let help = "Whether the PostgreSQL database is the expected one, and acknowledges writes.";
         Some(vec![Sample::new(
             "greenroom_postgres_up",
             help,

@@ -111,6 +111,7 @@ document! {
         failure_duration: HumanDuration => health.failure_duration = duration,
         recovery_duration: HumanDuration => health.recovery_duration = duration,
         max_disk_latency: HumanDuration => health.max_disk_latency = duration,
+        max_write_age: HumanDuration => health.max_write_age = duration,
     }
     raft: RaftSection {
         heartbeat_interval: HumanDuration => raft.heartbeat_interval = duration,

@@ -12,6 +12,7 @@ pub(crate) struct HealthConfig {
     pub(crate) failure_duration: Duration,
     pub(crate) recovery_duration: Duration,
     pub(crate) max_disk_latency: Duration,
+    pub(crate) max_write_age: Duration,
 }
 
 impl Default for HealthConfig {
@@ -23,6 +24,7 @@ impl Default for HealthConfig {
             failure_duration: Duration::from_millis(1_500),
             recovery_duration: Duration::from_secs(5),
             max_disk_latency: Duration::from_millis(200),
+            max_write_age: Duration::from_secs(3),
         }
     }
 }
@@ -35,6 +37,7 @@ impl HealthConfig {
             ("health.failure_duration", self.failure_duration),
             ("health.recovery_duration", self.recovery_duration),
             ("health.max_disk_latency", self.max_disk_latency),
+            ("health.max_write_age", self.max_write_age),
         ] {
             if !(Duration::from_millis(10)..=Duration::from_hours(24)).contains(&value) {
                 return Err(ClusterError::config(

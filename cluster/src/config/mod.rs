@@ -27,4 +27,6 @@ pub(crate) use expected_voters::ExpectedVoters;
 pub(crate) use health::HealthConfig;
 #[cfg(feature = "kubernetes")]
 pub(crate) use kubernetes::KubernetesConfig;
+#[cfg(feature = "postgres")]
+pub(crate) use postgres::Adjustment;
 pub(crate) use settings::{Config, TlsConfig};

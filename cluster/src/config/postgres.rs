@@ -24,6 +24,19 @@ const EXPECTED: &str = r#"expected an array such as [{ url = "URL", shards = "0-
 pub(crate) struct PostgresConfig {
     pub(super) url: Option<Postgres>,
     pub(super) databases: Option<Vec<(Postgres, ShardRange)>>,
+    #[cfg(feature = "postgres")]
+    pub(crate) adjustment: Option<Adjustment>,
+}
+
+/// Changes the settings of each database.
+#[cfg(feature = "postgres")]
+pub(crate) struct Adjustment(pub(crate) Box<dyn Fn(Postgres) -> Postgres + Send + Sync>);
+
+#[cfg(feature = "postgres")]
+impl fmt::Debug for Adjustment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Adjustment").finish_non_exhaustive()
+    }
 }
 
 impl PostgresConfig {
@@ -45,7 +58,12 @@ impl PostgresConfig {
     pub(crate) fn list(&self, shard_count: u32) -> Vec<(Postgres, ShardRange)> {
         let all = ShardRange::new(0, shard_count.saturating_sub(1));
         let only = || self.url.clone().zip(all).into_iter().collect();
-        self.databases.clone().unwrap_or_else(only)
+        let list = self.databases.clone().unwrap_or_else(only).into_iter();
+        let adjust = |(postgres, shards)| match &self.adjustment {
+            Some(adjustment) => (adjustment.0(postgres), shards),
+            None => (postgres, shards),
+        };
+        list.map(adjust).collect()
     }
 
     /// Returns the first shard of each database after the first one.

@@ -7,8 +7,11 @@
 //! problem that all nodes have moves nothing.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use greenroom_protocols::Health;
+use greenroom_protocols::durable::EntityRuntime;
 use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,6 +25,25 @@ pub(crate) struct NodeHealth {
     state: Mutex<State>,
     /// Notified when the status may have changed.
     pub(crate) changed: Notify,
+    pub(crate) writes: EntityWrites,
+}
+
+/// The writes of the node's entities and sagas. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct EntityWrites {
+    runtime: Arc<OnceLock<EntityRuntime>>,
+    pub(crate) max_age: Duration,
+}
+
+impl EntityWrites {
+    pub(crate) fn watch(&self, runtime: &EntityRuntime) {
+        self.runtime.get_or_init(|| runtime.clone());
+    }
+
+    /// Describes a write to `partition` of the store that is older than `health.max_write_age`.
+    pub(crate) fn overdue(&self, partition: usize) -> Option<String> {
+        self.runtime.get()?.overdue_write(partition, self.max_age)
+    }
 }
 
 #[derive(Default)]
@@ -75,6 +97,10 @@ impl NodeHealth {
             checks: Mutex::default(),
             state: Mutex::default(),
             changed: Notify::new(),
+            writes: EntityWrites {
+                runtime: Arc::default(),
+                max_age: config.max_write_age,
+            },
         }
     }
 

@@ -11,6 +11,8 @@ mod registry;
 mod tasks;
 mod topology;
 
+#[cfg(feature = "postgres")]
+pub(crate) use health::EntityWrites;
 pub(crate) use local::LocalNode;
 pub(crate) use log_id::LogId;
 pub(crate) use registry::{Check, Registry};

@@ -22,6 +22,8 @@ const MAX_ADDRESS_LEN: usize = 253 + 6;
 pub(crate) struct Topology {
     pub(crate) name: NodeName,
     pub(crate) listen: String,
+    /// Whether nothing in the configuration suggests other nodes, so that this one opens no port.
+    pub(crate) is_lone: bool,
     /// The address at which peers reach this node, or `None` for the one that it binds.
     pub(crate) advertise: Option<String>,
     /// The voters and their addresses. Empty if this node is the only voter, or if they are
@@ -71,6 +73,8 @@ impl Topology {
             }
             (listed, advertise) => listed.cloned().or(advertise),
         };
+        let has_address = listen.is_some() || advertise.is_some();
+        let is_lone = !has_address && voters.is_empty() && !config.etcd.is_enabled();
         let listen = match listen.or_else(|| advertise.clone()) {
             Some(listen) => listen,
             None if voters.values().all(Address::is_loopback) => {
@@ -93,6 +97,7 @@ impl Topology {
         Ok(Self {
             name,
             listen: listen.text,
+            is_lone,
             advertise: advertise.map(|address| address.text),
             voters: voters.collect(),
         })

@@ -28,8 +28,9 @@ impl Cluster {
     /// node that joins as a voter must have been promoted in each of them; a learner does not wait
     /// for that, but must reach the stores of entities and sagas through a voter. If the node has
     /// entities, it needs a shard lease, and a running node that it reaches must take their shards.
-    /// If it uses PostgreSQL, at least one of its databases must respond and accept writes. A node
-    /// that is [impaired](crate#health-and-inspection) is not ready while another one is healthy.
+    /// No write of theirs may have waited longer than `health.max_write_age`, 3 s by default. With
+    /// PostgreSQL, at least one of the databases must meet that limit, respond and be writable. A
+    /// node that is [impaired](crate#health-and-inspection) is not ready while another is healthy.
     ///
     /// # Errors
     ///
@@ -82,6 +83,10 @@ impl Cluster {
         }
         let runtime = self.started_entity_runtime();
         problems.extend(runtime.iter().flat_map(|it| it.unusable_types()));
+        // Each database has its own check, because the node is ready while any of them works.
+        if !self.0.config.uses_postgres() {
+            problems.extend(self.registry().health.writes.overdue(0));
+        }
         problems.extend(status.is_drained.then(|| "the node is drained".to_owned()));
         problems
     }

@@ -9,7 +9,9 @@ use greenroom_protocols::journal::MemoryStorage;
 use greenroom_protocols::sharding::ShardingConfig;
 use tempfile::TempDir;
 
-use crate::shop::{assert_contains, eventually, refusal, start, stop, wait_until_ready};
+use crate::shop::{
+    add, assert_contains, counters, eventually, refusal, start, stop, wait_until_ready,
+};
 
 fn builder() -> ClusterBuilder {
     Cluster::builder().storage(MemoryStorage::default(), MemoryStorage::default())
@@ -31,7 +33,7 @@ async fn later_sources_override_earlier_ones() {
     ];
     let node = start(builder().cluster_name("from-code").file(&file).env(env)).await;
     assert_contains(&format!("{node:?}"), &["\"shop\"", "\"from-env\""]);
-    crate::shop::counters(&node).await;
+    counters(&node).await;
     assert_eq!(node.inspect().await.shards["counters"].len(), 16);
     stop(&node).await;
 }
@@ -362,7 +364,7 @@ async fn nodes_connect_over_tcp_with_certificates_from_files() {
     let wrong_name = refusal(builder().node_name("n2").env(env.clone())).await;
     assert_contains(&wrong_name, &["`tls.certificate`", "list n2 as a DNS name"]);
 
-    let voter = start(builder().node_name("n1").env(env)).await;
+    let voter = start(builder().node_name("n1").listen("127.0.0.1:0").env(env)).await;
     let learner = builder().voters([("n1", voter.node().address().to_string())]);
     let learner = start(
         learner
@@ -410,5 +412,16 @@ async fn errors_found_at_the_start_name_the_source_that_set_the_key_last() {
         (builder().cluster_name(""), "`ClusterBuilder::cluster_name`"),
     ] {
         assert_contains(&refusal(builder).await, &[&format!("(in {origin})")]);
+    }
+}
+
+#[tokio::test]
+async fn lone_node_opens_a_port_only_if_it_has_an_address() {
+    for (toml, has_port) in [("", false), ("node.listen = '127.0.0.1:0'", true)] {
+        let cluster = start(builder().toml(toml)).await;
+        assert_eq!(add(&counters(&cluster).await, "a", 1).await, 1);
+        let connected = std::net::TcpStream::connect(cluster.node().address());
+        assert_eq!(connected.is_ok(), has_port, "{toml}");
+        stop(&cluster).await;
     }
 }

@@ -47,7 +47,7 @@ async fn nodes_with_only_a_spiffe_id_form_a_cluster() {
     }
 
     let toml = "tls.spiffe_id = 'spiffe://example.org/shop/{node}'";
-    let voter = start(builder("n1").toml(toml)).await;
+    let voter = start(builder("n1").listen("127.0.0.1:0").toml(toml)).await;
     let learner = builder("n2").voters([("n1", voter.node().address().to_string())]);
     let learner = start(learner.toml(toml)).await;
     wait_until_ready(from_ref(&learner)).await;

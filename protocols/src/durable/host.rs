@@ -78,6 +78,8 @@ pub(super) struct Partition {
     pub(super) unwritten_size: usize,
     /// Why the last write failed.
     pub(super) outage: Option<String>,
+    /// The host's uptime at the first of the claims that the store has not answered yet.
+    pub(super) claiming_since: Option<Duration>,
     pub(super) reads: VecDeque<Read>,
     /// The due time that the timer task waits for, if any. An earlier timer must wake it.
     pub(super) timers_wake_at: Option<u64>,
@@ -343,8 +345,11 @@ impl Host {
             )));
         }
         let sequence = self.push(state, ownership, commit)?;
-        state.counters.commits += 1;
-        Ok((sequence, state.shard(ownership)?.feed.end))
+        let shard = state.shard(ownership)?;
+        if let Some(batch) = shard.batches.back_mut() {
+            batch.commits += 1;
+        }
+        Ok((sequence, shard.feed.end))
     }
 
     /// Adds `commit` to the next write, and returns its sequence number.
@@ -372,7 +377,7 @@ impl Host {
             self.remember_call(shard, call, 0, true);
         }
         let was_clean = shard.batches.is_empty();
-        let growth = shard.push(commit, self.runtime.0.store.max_write_size());
+        let growth = shard.push(commit, self.runtime.0.store.max_write_size(), self.uptime());
         let (sequence, partition) = (shard.last_sequence(), shard.partition);
         state.partitions[partition].unwritten_size += growth;
         if was_clean {

@@ -35,6 +35,7 @@ impl Host {
             let moved = pin!(self.runtime.0.sharding.routes_changed());
             let claims = self.follow_routes(partition);
             if claims.is_empty() {
+                self.state.lock().partitions[partition].claiming_since = None;
                 select(
                     moved,
                     pin!(self.wake.partitions[partition].opener.notified()),
@@ -57,7 +58,7 @@ impl Host {
             } else if !std::mem::replace(&mut is_readable, true) {
                 // The routes may have changed during the check.
                 retry.reset();
-            } else if self.open(&claims, retry.retries()).await {
+            } else if self.open(partition, &claims, retry.retries()).await {
                 retry.reset();
             } else {
                 select(moved, pin!(retry.wait())).await;
@@ -141,12 +142,17 @@ impl Host {
     }
 
     /// Returns whether all shards in `claims` are open now.
-    async fn open(&self, claims: &[(u32, Owner)], failures: u32) -> bool {
+    async fn open(&self, partition: usize, claims: &[(u32, Owner)], failures: u32) -> bool {
         let runtime = &self.runtime.0;
         let claim = runtime
             .store
             .claim(&self.name, runtime.sharding.shard_count(), claims);
+        let now = self.uptime();
+        (self.state.lock().partitions[partition].claiming_since).get_or_insert(now);
         let results = claim.await;
+        if results.is_ok() {
+            self.state.lock().partitions[partition].claiming_since = None;
+        }
         let results = &results.map_err(|error| self.describe_error("open", error));
         let open = async |(index, &(shard, owner)): (usize, &(u32, Owner))| {
             let ownership = Ownership {

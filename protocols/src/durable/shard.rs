@@ -120,6 +120,10 @@ impl Commit {
 pub(super) struct Batch {
     pub(super) write: Arc<ShardWrite>,
     pub(super) size: usize,
+    /// The host's uptime at the first commit.
+    pub(super) created_at: Duration,
+    /// The number of commits of commands, messages and timers.
+    pub(super) commits: u64,
     /// Whether the store may have seen the write, so that it must not change.
     is_sealed: bool,
     /// The entries for the feed, which become one record when the write is sealed.
@@ -200,7 +204,7 @@ impl Shard {
 
     /// Adds `commit` to the last write, or to a new one if that is sealed or would exceed
     /// `max_size`. Returns by how much the writes have grown.
-    pub(super) fn push(&mut self, commit: Commit, max_size: usize) -> usize {
+    pub(super) fn push(&mut self, commit: Commit, max_size: usize, now: Duration) -> usize {
         let mut growth = commit.size;
         let fits = |it: &Batch| !it.is_sealed && it.size + commit.size <= max_size;
         if !self.batches.back().is_some_and(fits) {
@@ -213,6 +217,8 @@ impl Shard {
                     ..ShardWrite::default()
                 }),
                 size: 0,
+                created_at: now,
+                commits: 0,
                 is_sealed: false,
                 feed_row: Vec::new(),
                 feed_end: self.feed.end,

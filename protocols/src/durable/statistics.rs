@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::client::DurableEntities;
 use super::entity::DurableEntity;
-use super::host::Host;
+use super::host::{Host, State};
 use super::projection::ProjectionRef;
 use super::runtime::EntityRuntime;
 use super::schedule::unix_millis;
@@ -68,6 +68,8 @@ impl Host {
         let oldest = waiting.map(|(_, it, _)| it.since).chain(unread).min();
         let age = now.saturating_sub(oldest.unwrap_or(now));
         let unwritten: usize = state.partitions.iter().map(|it| it.unwritten_size).sum();
+        let uptime = self.uptime();
+        let ages = (0..state.partitions.len()).map(|it| state.unwritten_age(it, uptime));
         let parked: usize = state.shards.values().map(|it| it.parked.len()).sum();
         let cursors = state.shards.values().flat_map(|it| it.cursors.keys());
         let absent: BTreeSet<_> = cursors
@@ -86,7 +88,9 @@ impl Host {
             "greenroom_entity_absent_projections" => absent.len(),
             /// The size of the commits that are not durable yet.
             "greenroom_entity_unwritten_bytes" => unwritten,
-            /// Commits of commands, messages and timers.
+            /// How long the oldest write that the store has not acknowledged has waited.
+            "greenroom_entity_unwritten_age_seconds" => ages.max().unwrap_or_default().as_secs(),
+            /// Durable commits of commands, messages and timers.
             "greenroom_entity_commits_total" => state.counters.commits,
             /// Repeated commands that got their stored reply.
             "greenroom_entity_duplicates_total" => state.counters.duplicates,
@@ -112,7 +116,34 @@ impl Host {
     }
 }
 
+impl State {
+    /// Returns the age of the oldest write or claim that `partition` has not acknowledged.
+    fn unwritten_age(&self, partition: usize, now: Duration) -> Duration {
+        let partition = &self.partitions[partition];
+        let shards = partition.dirty.iter().filter_map(|it| self.shards.get(it));
+        let writes = shards.filter_map(|it| Some(it.batches.front()?.created_at));
+        let oldest = writes.chain(partition.claiming_since).min();
+        now.saturating_sub(oldest.unwrap_or(now))
+    }
+}
+
 impl EntityRuntime {
+    /// Describes a write that `partition` of the store has not acknowledged within `limit`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overdue_write(&self, partition: usize, limit: Duration) -> Option<String> {
+        self.hosts().into_iter().find_map(|host| {
+            let state = host.state.lock();
+            let outage = state.partitions.get(partition)?.outage.as_ref();
+            let age = state.unwritten_age(partition, host.uptime());
+            let (name, seconds) = (&host.name, age.as_secs());
+            let cause = outage.map(|it| format!(": {it}")).unwrap_or_default();
+            (age > limit).then(|| {
+                format!("a write of {name:?} has not been acknowledged for {seconds} s{cause}")
+            })
+        })
+    }
+
     /// Describes the entity types of which this node owns shards, but cannot open any.
     #[doc(hidden)]
     #[must_use]

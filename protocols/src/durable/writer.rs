@@ -141,6 +141,7 @@ impl Host {
             partition.dirty.push_back(write.shard);
         }
         partition.unwritten_size -= batch.size;
+        state.counters.commits += batch.commits;
         waiters.extend(batch.waiters);
         if !batch.messages.is_empty() {
             self.wake.delivery.notify_one();

@@ -190,6 +190,13 @@ impl JournalStore {
         started_at.map_or(last, |start| last.max(start.elapsed()))
     }
 
+    /// Returns how long the write that is in progress has taken so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn current_write_age(&self) -> Option<Duration> {
+        Some(self.timing.lock().started_at?.elapsed())
+    }
+
     /// Starts a write that changes no record, unless another is in progress. That keeps
     /// [`write_latency`](Self::write_latency) current while the journals are idle.
     pub fn probe(&self) {

@@ -1,7 +1,7 @@
 //! [`NodeBuilder`]: configures and starts a node.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -22,7 +22,7 @@ use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
 use crate::remote::transport::memory::MemoryNetwork;
 use crate::remote::transport::tcp::{AddressMapper, TcpAcceptor, TcpTransport};
-use crate::remote::transport::{Listener, TlsIdentity, Transport};
+use crate::remote::transport::{Listener, NoListener, TlsIdentity, Transport};
 use crate::shutdown_hooks::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::System;
@@ -44,6 +44,7 @@ pub struct NodeBuilder {
     cluster_name: String,
     identity: Option<TlsIdentity>,
     insecure: bool,
+    has_listener: bool,
     map_address: AddressMapper,
     trust_policy: TrustFn,
     previous_generation: u64,
@@ -60,6 +61,7 @@ impl NodeBuilder {
             cluster_name: "greenroom".to_owned(),
             identity: None,
             insecure: false,
+            has_listener: true,
             map_address: Arc::new(str::to_owned),
             trust_policy: Box::new(|_| false),
             previous_generation: 0,
@@ -88,6 +90,14 @@ impl NodeBuilder {
     /// other means.
     pub fn insecure(mut self) -> Self {
         self.insecure = true;
+        self
+    }
+
+    /// Opens no port, so that no other node can connect to this one. Its address is then
+    /// `127.0.0.1:0`.
+    #[doc(hidden)]
+    pub const fn without_listener(mut self) -> Self {
+        self.has_listener = false;
         self
     }
 
@@ -186,14 +196,7 @@ impl NodeBuilder {
                 started_at_millis: network.next_generation(),
             });
         }
-        if self.identity.is_none() && !self.insecure {
-            self.check_loopback().await?;
-        }
-        let listener = TcpAcceptor::bind(&self.address, self.identity.clone()).await;
-        let (listener, address) = listener.map_err(|error| NodeError::Bind {
-            address: self.address.clone(),
-            error,
-        })?;
+        let (listener, address) = self.bind_listener().await?;
         // Only the wall clock can order the generations of a node across restarts.
         let since_epoch = system.wall_time().duration_since(UNIX_EPOCH);
         let since_epoch = since_epoch.unwrap_or_default();
@@ -203,10 +206,25 @@ impl NodeBuilder {
                 is_insecure: self.insecure,
                 map_address: Arc::clone(&self.map_address),
             }),
-            listener: Box::new(listener),
+            listener,
             address,
             started_at_millis: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         })
+    }
+
+    async fn bind_listener(&self) -> Result<(Box<dyn Listener>, SocketAddr), NodeError> {
+        if !self.has_listener {
+            return Ok((Box::new(NoListener), (Ipv4Addr::LOCALHOST, 0).into()));
+        }
+        if self.identity.is_none() && !self.insecure {
+            self.check_loopback().await?;
+        }
+        let listener = TcpAcceptor::bind(&self.address, self.identity.clone()).await;
+        let (listener, address) = listener.map_err(|error| NodeError::Bind {
+            address: self.address.clone(),
+            error,
+        })?;
+        Ok((Box::new(listener), address))
     }
 
     async fn check_loopback(&self) -> Result<(), NodeError> {

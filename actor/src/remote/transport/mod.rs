@@ -35,6 +35,15 @@ pub(super) trait Listener: Send {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>>;
 }
 
+/// The listener of a node that has no port.
+pub(super) struct NoListener;
+
+impl Listener for NoListener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
+        Box::pin(std::future::pending())
+    }
+}
+
 pub(super) type Handshake = BoxFuture<'static, io::Result<OpenedStream>>;
 
 /// A stream to a peer, with the means to authenticate the peer's name.
