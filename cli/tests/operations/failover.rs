@@ -20,7 +20,8 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 
 fn primary_and_standby() -> (Server, Server) {
     // The standby must be able to catch up after it was stopped.
-    let primary = Server::start_with_options("-c fsync=off -c wal_keep_size=64MB").unwrap();
+    let primary = Server::start_with_options("-c fsync=off -c wal_keep_size=64MB");
+    let primary = primary.expect("PostgreSQL is installed");
     let standby = primary.start_standby();
     (primary, standby)
 }

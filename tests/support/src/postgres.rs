@@ -63,6 +63,7 @@ impl Server {
     }
 
     /// Starts a standby with the same options, and makes each commit of this server wait for it.
+    #[must_use]
     pub fn start_standby(&self) -> Self {
         let standby = Self::create(&self.options).expect("PostgreSQL is installed");
         standby.follow(self);
