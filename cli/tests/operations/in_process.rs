@@ -17,7 +17,8 @@ pub(crate) fn builder(name: &str) -> ClusterBuilder {
 pub(crate) async fn start_two(
     configure: impl Fn(ClusterBuilder) -> ClusterBuilder,
 ) -> [Cluster; 2] {
-    let first = configure(builder("n1")).start(&System::new("shop")).await;
+    let first = configure(builder("n1").listen("127.0.0.1:0"));
+    let first = first.start(&System::new("shop")).await;
     let first = first.expect("start n1");
     let second = builder("n2").voters([("n1", first.node().address().to_string())]);
     let second = configure(second).start(&System::new("shop")).await;
