@@ -141,6 +141,33 @@ groups:
           summary: "The store does not acknowledge the writes of {{ $labels.name }}."
           description: Their commands fail. The /readyz route of the node has the cause.
 
+      - alert: GreenroomDiskFilling
+        expr: >-
+          greenroom_disk_available_bytes - greenroom_disk_reserve_bytes
+            < 0.2 * (greenroom_disk_capacity_bytes - greenroom_disk_reserve_bytes)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has used 80% of the space outside of its reserve."
+          description: Enlarge it, delete entities, or set a retention for events.
+
+      - alert: GreenroomDiskFull
+        expr: greenroom_disk_available_bytes < greenroom_disk_reserve_bytes
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has only its reserve left."
+          description: If it stores entities, all nodes refuse to add data. Enlarge the disk, or delete entities.
+
+      - alert: GreenroomReplicaDamaged
+        expr: greenroom_raft_damaged > 0 or increase(greenroom_raft_repairs_total[1h]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A file of the log {{ $labels.group }} on {{ $labels.instance }} is or was damaged."
+          description: Check the disk. If "greenroom verify" keeps failing, no voter can repair it, so restore a backup.
+
       - alert: GreenroomMessagesParked
         expr: sum by (job, name) (greenroom_entity_parked) > 0
         labels:
@@ -165,7 +192,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The entities {{ $labels.name }} refuse commands, because too many of their messages are undelivered."
+          summary: "The entities {{ $labels.name }} refuse commands, because too many of their messages are undelivered or a disk is full."
           description: Look for parked messages with "greenroom parked list", and for slow recipients.
 
       - alert: GreenroomProjectionFailing

@@ -9,6 +9,11 @@ tests:
       - { series: 'greenroom_clock_offset_seconds{job="shop"}', values: 0x30 }
       - { series: 'greenroom_postgres_up{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_unwritten_age_seconds{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_disk_capacity_bytes{job="shop"}', values: 100x30 }
+      - { series: 'greenroom_disk_reserve_bytes{job="shop"}', values: 10x30 }
+      - { series: 'greenroom_disk_available_bytes{job="shop"}', values: 50x30 }
+      - { series: 'greenroom_raft_damaged{job="shop"}', values: 0x30 }
+      - { series: 'greenroom_raft_repairs_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 7x30 }
@@ -51,6 +56,11 @@ tests:
       - { series: 'greenroom_transactions_in_doubt_max_age_seconds{job="shop"}', values: 90x30 }
       - { series: 'greenroom_postgres_up{job="shop"}', values: 0x30 }
       - { series: 'greenroom_entity_unwritten_age_seconds{job="shop"}', values: 60x30 }
+      - { series: 'greenroom_disk_capacity_bytes{job="shop"}', values: 100x30 }
+      - { series: 'greenroom_disk_reserve_bytes{job="shop"}', values: 10x30 }
+      - { series: 'greenroom_disk_available_bytes{job="shop"}', values: 5x30 }
+      - { series: 'greenroom_raft_damaged{job="shop"}', values: 1x30 }
+      - { series: 'greenroom_raft_repairs_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_backlog_age_seconds{job="shop"}', values: 400x30 }
       - { series: 'greenroom_entity_refusals_total{job="shop"}', values: 0+1x30 }
@@ -80,6 +90,9 @@ tests:
           - { labels: '{alertname="GreenroomTransactionInDoubt"}', value: 1 }
           - { labels: '{alertname="GreenroomDatabaseDown"}', value: 1 }
           - { labels: '{alertname="GreenroomWritesStalled"}', value: 1 }
+          - { labels: '{alertname="GreenroomDiskFilling"}', value: 1 }
+          - { labels: '{alertname="GreenroomDiskFull"}', value: 1 }
+          - { labels: '{alertname="GreenroomReplicaDamaged"}', value: 1 }
           - { labels: '{alertname="GreenroomMessagesParked"}', value: 1 }
           - { labels: '{alertname="GreenroomBacklogOld"}', value: 1 }
           - { labels: '{alertname="GreenroomCommandsRefused"}', value: 1 }

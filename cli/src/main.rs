@@ -17,6 +17,7 @@ mod sagas;
 mod shards;
 mod status;
 mod transactions;
+mod verify;
 
 use std::process::ExitCode;
 
@@ -74,6 +75,8 @@ enum Command {
     /// Move shards to another PostgreSQL database
     #[command(subcommand)]
     Shards(shards::Shards),
+    /// Check the stored tables of the running nodes for damage, and start its repair
+    Verify(verify::Verify),
     /// Save, verify or restore a backup
     #[command(subcommand)]
     Backup(backup::Backup),
@@ -106,6 +109,7 @@ async fn main() -> ExitCode {
         Command::Sagas(command) => command.run(connection, &output).await,
         Command::Transactions(command) => command.run(connection, &output).await,
         Command::Shards(command) => command.run(&output).await,
+        Command::Verify(command) => command.run(connection, &output).await,
         Command::Backup(command) => command.run(connection, &output).await,
         Command::ForceNewCluster(target) => target.force_new_cluster(&output).await,
         Command::Journal(command) => command.run(&output),

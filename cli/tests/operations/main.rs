@@ -27,6 +27,7 @@ mod recovery;
 mod rig;
 mod sagas;
 mod shards;
+mod tables;
 mod testbed;
 mod timers;
 mod transactions;

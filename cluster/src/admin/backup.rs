@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 
 use super::error::ApiError;
+use super::verify;
 use crate::backup::{BackupInfo, Error, Store};
 use crate::cluster::Cluster;
 
@@ -42,7 +43,14 @@ pub(super) async fn local(State(cluster): State<Cluster>) -> Result<Response, Ap
 
 async fn respond(cluster: Cluster, store: Store) -> Result<Response, ApiError> {
     let (writer, reader) = duplex(CHUNK_SIZE);
-    let task = tokio::spawn(async move { cluster.backup(store, writer).await });
+    let task = tokio::spawn(async move {
+        let result = cluster.backup(store, writer).await;
+        if matches!(result, Err(Error::Backup(BackupError::Journal(_)))) {
+            // If a table is damaged, this makes its replica repair it.
+            verify::spawn(&cluster);
+        }
+        result
+    });
     let mut chunks = Box::pin(stream::try_unfold((reader, task), next_chunk));
     // Most errors occur before the first byte, while they can still be the response.
     let first = match chunks.next().await {

@@ -20,12 +20,13 @@ mod server;
 mod status;
 mod tls;
 mod transactions;
+mod verify;
 
 pub(crate) use auth::load_token;
 pub use backup::BACKUP_WARNING_HEADER;
 pub use cbor::record_to_json;
 pub use responses::{
     Changed, EntityEvent, EntityHistory, ErrorBody, InDoubtTransaction, Listing, LogStatus,
-    MemberStatus, NodeStatus, Role, SagaTimeline, TimelineEvent, UnfinishedSaga,
+    LogVerification, MemberStatus, NodeStatus, Role, SagaTimeline, TimelineEvent, UnfinishedSaga,
 };
 pub(crate) use server::{Server, start};

@@ -239,3 +239,18 @@ impl fmt::Display for Role {
         })
     }
 }
+
+/// The verification of the files of one replica. It is running if it has neither `bytes` nor an
+/// `error`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogVerification {
+    /// The name of the node.
+    pub node: String,
+    /// The name of the log.
+    pub log: String,
+    /// The size of the files, if all are intact.
+    pub bytes: Option<u64>,
+    /// The damage, or why the files could not be read.
+    pub error: Option<String>,
+}

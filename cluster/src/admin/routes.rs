@@ -7,6 +7,7 @@ use axum::routing::{any, delete, get, post, put};
 use super::error::ApiError;
 use super::{
     backup, drain, entities, parked, peers, projections, reconfigure, sagas, status, transactions,
+    verify,
 };
 use crate::cluster::Cluster;
 
@@ -65,6 +66,7 @@ fn with_node_routes(routes: Router<Cluster>, cluster: &Cluster) -> Router {
     routes
         .route("/v1/status", get(status::status))
         .route("/v1/drain", put(drain::start).delete(drain::undo))
+        .route("/v1/verification", get(verify::results).post(verify::start))
         .with_state(cluster.clone())
         .nest("/v1", cluster.system().routes_with_keys())
         .fallback(async move || ApiError::not_found(unknown))

@@ -104,6 +104,10 @@ impl EntityStore for CheckedStore {
         self.store.partition_of(shard)
     }
 
+    fn space_alarm(&self) -> Option<String> {
+        self.store.space_alarm()
+    }
+
     fn claim<'a>(
         &'a self,
         entity_type: &'a str,

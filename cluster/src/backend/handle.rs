@@ -50,6 +50,9 @@ impl Backend {
             database.register(&local.registry);
         }
         let providers = Arc::new(providers);
+        if let Some(disk) = providers.disk.clone() {
+            disk.start(&providers);
+        }
         let backend = Arc::new(Self {
             services: Services::spawn(&providers, config, membership),
             providers,

@@ -17,6 +17,7 @@ mod backups;
 mod checks;
 mod data_location;
 mod data_log;
+mod disk_space;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod handle;

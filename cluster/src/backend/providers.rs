@@ -13,6 +13,7 @@ use greenroom_protocols::replicated_log::{ReplicatedLog, StateMachine};
 use parking_lot::Mutex;
 use tokio::sync::SetOnce;
 
+use super::disk_space::DiskSpace;
 #[cfg(feature = "etcd")]
 use super::etcd::Etcd;
 #[cfg(feature = "postgres")]
@@ -30,6 +31,8 @@ pub(crate) struct Providers {
     pub(super) logs: Logs,
     pub(super) data: Data,
     pub(super) stores: Stores,
+    /// `None` if the node has no replicas in `node.data_dir`.
+    pub(super) disk: Option<DiskSpace>,
     /// The store in the event log, as soon as it has started.
     pub(super) events: SetOnce<ReplicatedEntityStore>,
     /// The names of the data logs in which this node does not vote.
@@ -79,7 +82,9 @@ impl Providers {
         config: &Config,
         custom: Option<OpenStores>,
     ) -> Result<Self, ClusterError> {
+        let has_data_dir = custom.is_none();
         let (logs, stores) = open_logs(local, config, custom).await?;
+        let has_files = has_data_dir && matches!(logs, Logs::Raft(_));
         let data = match logs {
             Logs::Raft(_) | Logs::None => Data::Embedded,
             #[cfg(feature = "etcd")]
@@ -96,6 +101,7 @@ impl Providers {
             logs,
             data,
             stores,
+            disk: has_files.then(|| DiskSpace::new(config)),
             events: SetOnce::new(),
             remote_logs: Mutex::default(),
         })

@@ -178,7 +178,7 @@ fn corruption(directory: &Path, is_replicated: bool, error: &StorageError) -> Cl
         }
         true => format!(
             "if the other voters are a majority, move {path} aside and restart the node, which \
-             then copies the logs from them"
+             then copies the logs from them; otherwise keep it, and restore a backup"
         ),
     };
     ClusterError::Corrupt {

@@ -9,6 +9,7 @@ use greenroom_resilience::parsing;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
+use super::disk::Size;
 use super::etcd::{self, Endpoints, Password};
 use super::expected_voters::CountOrNames;
 use super::postgres::{self, DatabaseList};
@@ -72,6 +73,11 @@ document! {
         advertise: String => advertise = text,
         data_dir: String => data_dir = path,
         insecure: bool => insecure = Ok,
+    }
+    disk: DiskSection {
+        reserve: Size => disk.reserve = |Size(bytes)| Ok(bytes),
+        verify_rate: Size => disk.verify_rate = Size::above_zero,
+        verify_interval: HumanDuration => disk.verify_interval = duration,
     }
     tls: TlsSection {
         certificate: String => tls.certificate = path,

@@ -7,6 +7,7 @@
 
 mod admin;
 mod discovery;
+mod disk;
 mod document;
 mod etcd;
 mod expected_voters;
@@ -21,6 +22,7 @@ mod untyped;
 pub(crate) use admin::AdminConfig;
 #[cfg(feature = "dns")]
 pub(crate) use discovery::DiscoveryConfig;
+pub(crate) use disk::DiskConfig;
 #[cfg(feature = "etcd")]
 pub(crate) use etcd::EtcdConfig;
 pub(crate) use expected_voters::ExpectedVoters;

@@ -10,6 +10,7 @@ use greenroom_protocols::two_phase::TwoPhaseConfig;
 
 use super::admin::AdminConfig;
 use super::discovery::DiscoveryConfig;
+use super::disk::DiskConfig;
 use super::etcd::EtcdConfig;
 use super::expected_voters::ExpectedVoters;
 use super::health::HealthConfig;
@@ -40,6 +41,7 @@ pub(crate) struct Config {
     pub(crate) listen: Option<String>,
     pub(crate) advertise: Option<String>,
     pub(crate) data_dir: PathBuf,
+    pub(crate) disk: DiskConfig,
     pub(crate) insecure: bool,
     pub(crate) tls: TlsConfig,
     pub(crate) etcd: EtcdConfig,
@@ -79,6 +81,7 @@ impl Default for Config {
             listen: None,
             advertise: None,
             data_dir: "greenroom-data".into(),
+            disk: DiskConfig::default(),
             insecure: false,
             tls: TlsConfig::default(),
             etcd: EtcdConfig::default(),

@@ -25,12 +25,16 @@ pub(crate) struct AdminState {
     /// The logs that run on the embedded Raft.
     pub(crate) replicas: Mutex<BTreeMap<String, Arc<dyn AnyReplica>>>,
     pub(crate) participants: Mutex<BTreeMap<String, Arc<dyn AnyParticipant>>>,
+    /// The results of the last verification of the replicas. `None` for one that is running.
+    pub(crate) verified: Mutex<BTreeMap<String, Option<Result<u64, ProposeError>>>>,
 }
 
 pub(crate) trait AnyReplica: Send + Sync {
     fn status(&self) -> BoxFuture<'_, Result<Status, ProposeError>>;
 
     fn transfer_leader(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>>;
+
+    fn verify(&self) -> BoxFuture<'_, Result<u64, ProposeError>>;
 
     fn set_members(
         &self,
@@ -72,6 +76,11 @@ impl<A: StateMachine> AnyReplica for ReplicatedLog<A> {
     fn transfer_leader(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>> {
         let raft = self.raft_handle().expect("only Raft logs are added");
         raft.transfer_leader(to).boxed()
+    }
+
+    fn verify(&self) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        let raft = self.raft_handle().expect("only Raft logs are added");
+        raft.verify().boxed()
     }
 
     fn set_members(

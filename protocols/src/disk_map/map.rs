@@ -14,14 +14,16 @@ use serde::de::DeserializeOwned;
 use super::scratch::ScratchDirectory;
 use super::tree::{Changes, SharedCheckpoint, Tree, without_panic};
 use crate::descriptors::Reserve;
-use crate::journal::StorageError;
-use crate::replicated_log::SnapshotFile;
+use crate::replicated_log::{Damage, SnapshotFile};
 
 /// The memory that a buffered change needs besides its key and value.
 const CHANGE_OVERHEAD: usize = 96;
 
 /// How many times the size of the buffer its removals may free before it is written.
 const REMOVED_FACTOR: usize = 2;
+
+/// The size of the changes that stay in the buffer, and so in each snapshot, on a full disk.
+const MIN_RECLAIMED_BUFFER: usize = 64 << 10;
 
 /// The file descriptors that a map holds back, for a write, a compaction and a few tables.
 const SPARE_DESCRIPTORS: usize = 12;
@@ -33,8 +35,9 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 
 /// An ordered map of byte strings. The default one has no files, and keeps all entries in memory.
 ///
-/// Its methods do not return errors, because a state machine could not handle them. After an error
-/// the results are arbitrary, so call [`check`](Self::check) before using any.
+/// The methods for commands do not return errors, because a state machine could not handle them.
+/// After an error the results are arbitrary, so call [`check`](Self::check) before using any. An
+/// error of [`query`](Self::query) or [`scan`](Self::scan) leaves the map as it is.
 #[derive(Default)]
 pub(crate) struct DiskMap {
     /// The newest changes, which override `flushing`.
@@ -59,7 +62,7 @@ pub(crate) struct DiskMap {
 struct Disk {
     scratch_directory: Option<PathBuf>,
     tree: OnceLock<Tree>,
-    error: OnceLock<StorageError>,
+    error: OnceLock<String>,
     reserve: Arc<Reserve>,
 }
 
@@ -68,12 +71,11 @@ impl Disk {
     fn fail(&self, error: impl Display) {
         let directory = self.scratch_directory.clone().unwrap_or_default();
         self.error.get_or_init(|| {
-            StorageError::new(format!(
+            format!(
                 "cannot use the files of the state machine in {}: {error}; check the disk and its \
-                 free space, and restart the node; if a file is corrupt, start the node with an \
-                 empty journal, so that it copies the state from the other voters",
+                 free space, and restart the node",
                 directory.display()
-            ))
+            )
         });
     }
 
@@ -88,7 +90,12 @@ impl Disk {
         Ok(self.tree.get_or_init(|| tree))
     }
 
-    fn write(self: &Arc<Self>, parent: &Path, changes: &Changes) -> io::Result<SharedCheckpoint> {
+    fn write(
+        self: &Arc<Self>,
+        parent: &Path,
+        changes: &Changes,
+        removed_size: usize,
+    ) -> io::Result<SharedCheckpoint> {
         let tree = match self.tree.get() {
             Some(tree) => tree,
             None => {
@@ -96,7 +103,7 @@ impl Disk {
                 self.open(directory, BTreeMap::new())?
             }
         };
-        tree.write(changes)
+        tree.write(changes, removed_size)
     }
 }
 
@@ -142,8 +149,37 @@ impl DiskMap {
 
     /// Returns the first error of the files, if there was one. It is shared with forks, so that an
     /// error during a snapshot stops the replica too.
-    pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.disk.error.get().cloned().map_or(Ok(()), Err)
+    pub(crate) fn check(&self) -> io::Result<()> {
+        let Some(error) = self.disk.error.get() else {
+            return Ok(());
+        };
+        let Some(mut damage) = self.damage() else {
+            return Err(io::Error::other(error.clone()));
+        };
+        damage.is_state_valid = false;
+        Err(damage.into())
+    }
+
+    /// Returns the damage that a read or a compaction has found, even if the map is still valid.
+    pub(crate) fn damage(&self) -> Option<Damage> {
+        self.disk.tree.get()?.damage()
+    }
+
+    /// Returns the tables. Compaction may delete them at any time.
+    pub(crate) fn files(&self) -> Vec<SnapshotFile> {
+        self.disk.tree.get().map(Tree::files).unwrap_or_default()
+    }
+
+    /// Starts to free the space of the entries that have been removed, because the disk is full.
+    /// That takes several calls, with a snapshot after each.
+    pub(crate) fn reclaim(&mut self) {
+        if let Some(tree) = self.disk.tree.get() {
+            tree.reclaim();
+        }
+        // A snapshot links a table, but would have a further copy of the buffer.
+        if self.buffer_size.max(self.removed_size) > MIN_RECLAIMED_BUFFER {
+            self.flush();
+        }
     }
 
     pub(super) fn fail(&self, error: impl Display) {
@@ -159,32 +195,31 @@ impl DiskMap {
         }
     }
 
-    fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn read<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> io::Result<Option<T>> {
         match self.buffer.get(key) {
-            Some(change) => change.as_deref().map(read),
+            Some(change) => Ok(change.as_deref().map(read)),
             None => self.read_written(key, read),
         }
     }
 
     /// Reads the value that `key` has without the changes in the buffer.
-    fn read_written<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> Option<T> {
+    fn read_written<T>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> T) -> io::Result<Option<T>> {
         if let Some(change) = self.flushing.get(key) {
-            return change.as_deref().map(read);
+            return Ok(change.as_deref().map(read));
         }
-        let value = self.tree().transpose()?.and_then(|tree| tree.get(key));
-        let value = value.map_err(|error| self.fail(error)).ok()??;
-        Some(read(&value))
+        let value = self.tree()?.map(|tree| tree.get(key)).transpose()?;
+        Ok(value.flatten().as_deref().map(read))
     }
 
-    /// Returns the [decoded](Self::decode) value of `key`.
+    /// Returns the value of `key`, which is from [`encode`].
+    pub(crate) fn query<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
+        let value = self.read(key, |value| postcard::from_bytes(value))?;
+        value.transpose().map_err(io::Error::other)
+    }
+
+    /// Like [`query`](Self::query), for a command.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
-        self.read(key, |value| self.decode(value))?
-    }
-
-    /// Decodes a value from [`encode`]. A failure is an error of the map.
-    pub(crate) fn decode<T: DeserializeOwned>(&self, value: &[u8]) -> Option<T> {
-        let value = postcard::from_bytes(value);
-        value.map_err(|error| self.fail(error)).ok()
+        self.query(key).map_err(|error| self.fail(error)).ok()?
     }
 
     /// Calls `visit` with the entries from `first` to `last`, in key order, until it breaks.
@@ -193,18 +228,16 @@ impl DiskMap {
         first: &[u8],
         last: Bound<&[u8]>,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) {
-        match last {
-            Bound::Included(last) | Bound::Excluded(last) if last < first => {}
-            // For a single key, the filters of the tables save most reads.
-            Bound::Included(last) if last == first => _ = self.read(first, |it| visit(first, it)),
-            Bound::Excluded([key @ .., 0]) if key == first => {
-                _ = self.read(first, |value| visit(first, value));
-            }
-            _ => {
-                let merged = self.merge((Bound::Included(first), last), visit);
-                merged.unwrap_or_else(|error| self.fail(error));
-            }
+    ) -> io::Result<()> {
+        let is_single_key = match last {
+            Bound::Included(last) | Bound::Excluded(last) if last < first => return Ok(()),
+            Bound::Included(key) | Bound::Excluded([key @ .., 0]) => key == first,
+            _ => false,
+        };
+        match is_single_key {
+            // The filters of the tables save most reads.
+            true => self.read(first, |value| visit(first, value)).map(drop),
+            false => self.merge((Bound::Included(first), last), visit),
         }
     }
 
@@ -253,7 +286,8 @@ impl DiskMap {
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
         // Scans pass over tombstones, so a record that was never written must not leave one.
-        if let Some(size) = self.read_written(key, <[u8]>::len) {
+        // One that cannot be read may exist, and a needless tombstone does no harm.
+        if let Some(size) = self.read_written(key, <[u8]>::len).unwrap_or(Some(0)) {
             self.removed_size += size;
             self.change(key, None);
         } else if let Some(previous) = self.buffer.remove(key) {
@@ -268,7 +302,7 @@ impl DiskMap {
         let mut next = Some(first.to_vec());
         while let Some(first) = next.take() {
             let mut keys = Vec::new();
-            self.scan(&first, last, |key, _| {
+            let scanned = self.scan(&first, last, |key, _| {
                 if keys.len() == PAGE_LEN {
                     next = Some(key.to_vec());
                     return ControlFlow::Break(());
@@ -276,6 +310,7 @@ impl DiskMap {
                 keys.push(key.to_vec());
                 ControlFlow::Continue(())
             });
+            scanned.unwrap_or_else(|error| self.fail(error));
             keys.iter().for_each(|key| self.remove(key));
         }
     }
@@ -305,12 +340,12 @@ impl DiskMap {
             return;
         }
         (self.flushing, self.buffer_size) = (Arc::new(take(&mut self.buffer)), 0);
-        self.removed_size = 0;
+        let removed_size = take(&mut self.removed_size);
         let (disk, changes) = (Arc::clone(&self.disk), Arc::clone(&self.flushing));
         let checkpoint = Arc::clone(self.checkpoint.insert(Arc::default()));
         let result = Arc::clone(&checkpoint);
         let write = move || {
-            let written = without_panic(|| disk.write(&parent, &changes));
+            let written = without_panic(|| disk.write(&parent, &changes, removed_size));
             _ = result.set(written.map_err(|error| disk.fail(error)).ok());
         };
         // A blocking task of tokio could be queued behind tasks that wait for the replica.
@@ -353,7 +388,8 @@ mod tests {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
-        });
+        })
+        .unwrap();
         entries
     }
 
@@ -399,7 +435,7 @@ mod tests {
                 }
             }
             assert_eq!(
-                map.read(&last, |_| ()).is_some(),
+                map.read(&last, |_| ()).unwrap().is_some(),
                 model.contains_key(&last[..])
             );
             let expected = model.range(key.to_vec()..=last.to_vec()).take(4);
@@ -419,7 +455,7 @@ mod tests {
         for (fork, model) in forks {
             let copy = copy_through_snapshot(&fork, directory.path());
             assert!(entries(&copy, &[], Bound::Unbounded, usize::MAX) == model);
-            assert_eq!([fork.check(), copy.check()], [Ok(()), Ok(())]);
+            fork.check().and(copy.check()).unwrap();
         }
     }
 
@@ -465,11 +501,47 @@ mod tests {
                         map = copy_through_snapshot(&map, directory.path());
                         map.buffer_limit = 4_096;
                     }
-                    assert_eq!(map.check(), Ok(()));
+                    map.check().unwrap();
                 }
             });
             compete_for_descriptors(|| worker.is_finished());
         });
+    }
+
+    /// The bits are spread over the blocks of data, the index and the filter.
+    #[test]
+    fn flipped_bit_fails_only_reads_and_names_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut map = DiskMap::new(directory.path(), BUFFER_SIZE);
+        let model: Model = (0..80).map(|key| (vec![key], vec![key; 1_000])).collect();
+        model.iter().for_each(|(key, value)| map.insert(key, value));
+        map.reclaim();
+        let length = copy_through_snapshot(&map, directory.path()).files()[0].length() as usize;
+        let offsets = (0..length)
+            .step_by(1_999)
+            .chain((80_000..length).step_by(37));
+        let mut detected = 0;
+        for offset in offsets {
+            let mut copy = copy_through_snapshot(&map, directory.path());
+            let path = copy.files()[0].path().to_owned();
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[offset] ^= 1 << (offset % 8);
+            std::fs::write(&path, bytes).unwrap();
+            for (key, value) in &model {
+                match copy.read(key, <[u8]>::to_vec) {
+                    Ok(read) => assert_eq!(read.as_ref(), Some(value)),
+                    Err(error) => assert!(error.to_string().contains(path.to_str().unwrap())),
+                }
+            }
+            copy.check().unwrap();
+            if copy.damage().is_some() && offset < 80_000 {
+                detected += 1;
+                copy.remove_range(&[], Bound::Unbounded);
+                let damage: Damage = copy.check().unwrap_err().downcast().unwrap();
+                assert!(!damage.is_state_valid);
+            }
+        }
+        assert!(detected >= 40);
     }
 
     #[test]

@@ -19,6 +19,7 @@
 //! `benches/services.md` has the measurements behind the choice of `lsm-tree`.
 
 mod map;
+mod reclaim;
 mod scratch;
 mod snapshot;
 mod tree;

@@ -114,11 +114,11 @@ impl DiskMap {
 impl Serialize for DiskMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut entries = Vec::new();
-        self.scan(&[], Bound::Unbounded, |key, value| {
+        let scanned = self.scan(&[], Bound::Unbounded, |key, value| {
             entries.push([key, value].map(Bytes::copy_from_slice));
             ControlFlow::Continue(())
         });
-        self.check().map_err(ser::Error::custom)?;
+        scanned.and(self.check()).map_err(ser::Error::custom)?;
         entries.serialize(serializer)
     }
 }

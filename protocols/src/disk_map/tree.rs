@@ -1,12 +1,13 @@
 //! [`Tree`]: the files of a map, and the thread that compacts them.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind::{InvalidData, NotFound};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::{fs, io, iter, thread};
 
 use bytes::Bytes;
@@ -20,9 +21,10 @@ use lsm_tree::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::reclaim::{MAX_STEP_SIZE, Reclamation};
 use super::scratch::ScratchDirectory;
 use crate::descriptors::{Reserve, with_descriptor};
-use crate::replicated_log::SnapshotFile;
+use crate::replicated_log::{Damage, SnapshotFile};
 
 /// The size of the block cache. It holds the indexes, and the page cache of the operating system
 /// serves the rest.
@@ -45,6 +47,9 @@ const REPLAYED_BUFFERS: usize = 8;
 /// would pass over the remains of a queue until enough new data has arrived. A larger tree
 /// would take so long that writes had to wait.
 const MAX_FULL_COMPACTION_SIZE: u64 = 1 << 30;
+
+/// On a full disk, the tree is rewritten once one of this many of its bytes has been removed.
+const RECLAMATION_RATIO: u64 = 100;
 
 /// Nothing reads an old version of the tree: a snapshot refers to its files instead.
 const LATEST: SeqNo = SeqNo::MAX;
@@ -72,6 +77,12 @@ struct Files {
     tables: Mutex<BTreeMap<u64, SnapshotFile>>,
     /// The checkpoint of the last write. It is locked during the next one.
     latest: Mutex<Weak<Mutex<Arc<Checkpoint>>>>,
+    /// The first damage that was found. It names the file.
+    damage: OnceLock<String>,
+    /// The size of the values that have been removed since the last reclamation began.
+    removed_size: AtomicU64,
+    /// Whether the disk was reported as full since the last step of a reclamation.
+    is_space_low: AtomicBool,
     directory: ScratchDirectory,
     reserve: Arc<Reserve>,
 }
@@ -89,7 +100,7 @@ pub(super) struct Manifest {
 pub(super) struct Checkpoint {
     pub(super) manifest: Manifest,
     pub(super) files: Vec<SnapshotFile>,
-    _tables: Vec<Table>,
+    tables: Vec<Table>,
 }
 
 /// A checkpoint that compaction replaces by one with the same entries, until the next write.
@@ -98,10 +109,7 @@ pub(super) type SharedCheckpoint = Arc<Mutex<Arc<Checkpoint>>>;
 fn io_error(error: lsm_tree::Error) -> io::Error {
     match error {
         lsm_tree::Error::Io(error) => error,
-        error => io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("a table is corrupt ({error:?})"),
-        ),
+        error => io::Error::new(InvalidData, format!("a table is corrupt ({error:?})")),
     }
 }
 
@@ -132,7 +140,7 @@ impl Manifest {
 
 impl Tree {
     /// Opens the tree in `directory`, which has these `tables`, or creates one if it is empty.
-    /// `fail` receives an error of the compaction.
+    /// `fail` receives an error of the compaction, other than damage.
     pub(super) fn open(
         directory: ScratchDirectory,
         tables: BTreeMap<u64, SnapshotFile>,
@@ -150,7 +158,7 @@ impl Tree {
                 .open()
                 .map_err(io_error)
         };
-        let tree = reserve.run(open)?;
+        let tree = without_panic(|| reserve.run(open))?;
         counter.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
         let quiet_writes = if tables.is_empty() {
             0
@@ -158,6 +166,10 @@ impl Tree {
             REPLAYED_BUFFERS
         };
         let files = Arc::new(Files {
+            damage: OnceLock::new(),
+            // What the tombstones from before the start have removed is not known.
+            removed_size: (tree.disk_space() * u64::from(tree.tombstone_count() > 0)).into(),
+            is_space_low: false.into(),
             tree,
             tables: Mutex::new(tables),
             latest: Mutex::default(),
@@ -166,7 +178,15 @@ impl Tree {
         });
         let (compactor, wakeups) = mpsc::sync_channel(1);
         let compacted = Arc::clone(&files);
-        let compact = move || without_panic(|| compacted.compact(&wakeups)).unwrap_or_else(fail);
+        let compact = move || {
+            let Err(error) = without_panic(|| compacted.compact(&wakeups)) else {
+                return;
+            };
+            let error = compacted.diagnose(error, (Bound::Unbounded, Bound::Unbounded));
+            if compacted.damage.get().is_none() {
+                fail(error);
+            }
+        };
         let thread = thread::Builder::new().name("greenroom-compaction".to_owned());
         thread.spawn(compact)?;
         Ok(Self {
@@ -176,8 +196,13 @@ impl Tree {
         })
     }
 
-    /// Durably applies `changes`, and returns the resulting version.
-    pub(super) fn write(&self, changes: &Changes) -> io::Result<SharedCheckpoint> {
+    /// Durably applies `changes`, which remove values of `removed_size` bytes, and returns the
+    /// resulting version.
+    pub(super) fn write(
+        &self,
+        changes: &Changes,
+        removed_size: usize,
+    ) -> io::Result<SharedCheckpoint> {
         let tree = &self.files.tree;
         while tree.l0_run_count() >= MAX_UNCOMPACTED_RUNS {
             // The thread takes one wakeup after each step.
@@ -198,6 +223,7 @@ impl Tree {
         })?;
         let checkpoint = Arc::new(Mutex::new(self.files.checkpoint()?));
         *latest = Arc::downgrade(&checkpoint);
+        (self.files.removed_size).fetch_add(removed_size as u64, Relaxed);
         let count_down = |count: usize| count.checked_sub(1);
         let is_quiet = self.quiet_writes.try_update(Relaxed, Relaxed, count_down);
         if is_quiet.is_err() || self.files.is_sparse() {
@@ -208,14 +234,33 @@ impl Tree {
 
     /// Returns the version of a tree that has not been written to since it was opened.
     pub(super) fn checkpoint(&self) -> io::Result<SharedCheckpoint> {
-        Ok(Arc::new(Mutex::new(self.files.checkpoint()?)))
+        let checkpoint = Arc::new(Mutex::new(self.files.checkpoint()?));
+        *self.files.latest.lock() = Arc::downgrade(&checkpoint);
+        Ok(checkpoint)
+    }
+
+    /// Frees the space of removed entries in the background.
+    pub(super) fn reclaim(&self) {
+        self.files.is_space_low.store(true, Relaxed);
+        _ = self.compactor.try_send(());
+    }
+
+    /// Returns the tables of a recent version.
+    pub(super) fn files(&self) -> Vec<SnapshotFile> {
+        self.files.tables.lock().values().cloned().collect()
+    }
+
+    pub(super) fn damage(&self) -> Option<Damage> {
+        self.files.damage.get().cloned().map(Damage::of_file)
     }
 
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Slice>> {
         let Files { tree, reserve, .. } = &*self.files;
         let get = || tree.get(key, LATEST).map_err(io_error);
         // The first attempt is outside of the reserve, which takes a lock.
-        get().or_else(|_| reserve.run(get))
+        let value = get().or_else(|_| reserve.run(get));
+        let keys = (Bound::Included(key), Bound::Included(key));
+        value.map_err(|error| self.files.diagnose(error, keys))
     }
 
     pub(super) fn range(
@@ -237,6 +282,8 @@ impl Tree {
                     next(&mut entries)
                 })
             });
+            let rest = (last.as_deref().map_or(keys.0, Bound::Excluded), keys.1);
+            let entry = entry.map_err(|error| self.files.diagnose(error, rest));
             let entry = entry.transpose()?;
             last = entry.as_ref().ok().map(|(key, _)| key.clone());
             Some(entry)
@@ -268,15 +315,80 @@ impl Files {
                     tables: tables.iter().map(Table::id).collect(),
                 },
                 files: self.describe(&tables)?,
-                _tables: tables,
+                tables,
             }));
         }
     }
 
-    /// Returns whether a full compaction would free much, and not take long.
+    /// Finds the table that has caused `error` in a read of `keys`, because `lsm-tree` does not
+    /// name it. Returns the damage, or `error` if there is none.
+    fn diagnose(&self, error: io::Error, keys: (Bound<&[u8]>, Bound<&[u8]>)) -> io::Error {
+        let search = || {
+            let checkpoint = self.checkpoint().ok()?;
+            let mut files = checkpoint.tables.iter().zip(&checkpoint.files);
+            files.find_map(|(table, file)| {
+                let is_read = table.metadata.key_range.overlaps_with_bounds(&keys);
+                let error = is_read.then(|| file.verify())?.err()?;
+                let is_damage = matches!(error.kind(), InvalidData | NotFound);
+                is_damage.then(|| error.to_string())
+            })
+        };
+        // The checksums of the files do not cover damage from before they were computed.
+        let unnamed = || format!("{error} in {}", self.directory.path().display());
+        let reason = self.damage.get().cloned().or_else(search);
+        match reason.or_else(|| (error.kind() == InvalidData).then(unnamed)) {
+            Some(reason) => Damage::of_file(self.damage.get_or_init(|| reason).clone()).into(),
+            None => error,
+        }
+    }
+
+    /// Returns whether a full compaction would free much, and is possible.
     fn is_sparse(&self) -> bool {
         self.tree.tombstone_count() * 4 > self.tree.approximate_len() as u64
-            && self.tree.disk_space() <= MAX_FULL_COMPACTION_SIZE
+            && self.can_compact_at_once()
+    }
+
+    /// Returns whether a full compaction would not take long, and has room for its tables.
+    fn can_compact_at_once(&self) -> bool {
+        let size = self.tree.disk_space();
+        size <= MAX_FULL_COMPACTION_SIZE && size + size / 2 <= self.available_space()
+    }
+
+    fn available_space(&self) -> u64 {
+        fs4::available_space(self.directory.path()).unwrap_or(u64::MAX)
+    }
+
+    /// Takes the next step toward freeing removed entries, if the disk is full. `pass` is the one
+    /// in progress, and the space that it must leave. Returns whether there was a step.
+    fn reclaim(&self, pass: &mut Option<(Reclamation, u64)>) -> io::Result<bool> {
+        let is_due = self.is_space_low.swap(false, Relaxed)
+            && self.removed_size.load(Relaxed) > self.tree.disk_space() / RECLAMATION_RATIO;
+        if is_due && pass.is_none() {
+            self.removed_size.store(0, Relaxed);
+            if self.can_compact_at_once() {
+                let compact = || {
+                    self.tree
+                        .major_compact(TABLE_SIZE, LATEST)
+                        .map_err(io_error)
+                };
+                return self.reserve.run(compact).map(|()| true);
+            }
+            let kept = (self.available_space() / 2).max(MAX_STEP_SIZE as u64);
+            *pass = Some((Reclamation::default(), kept));
+        }
+        // The last snapshot keeps the old tables, so the pass waits for the next one.
+        let reclamation = pass.as_mut().filter(|it| self.available_space() > it.1);
+        let Some((reclamation, _)) = reclamation else {
+            return Ok(false);
+        };
+        let _no_writes = self.latest.lock();
+        if !self
+            .reserve
+            .run(|| reclamation.step(&self.tree).map_err(io_error))?
+        {
+            *pass = None;
+        }
+        Ok(true)
     }
 
     /// Returns the files of `tables`. Reads the new ones to compute their checksums.
@@ -296,7 +408,7 @@ impl Files {
 
     fn compact(&self, wakeups: &Receiver<()>) -> io::Result<()> {
         let strategy = Arc::new(Leveled::default().with_table_target_size(TABLE_SIZE));
-        let (tree, mut is_idle) = (&self.tree, true);
+        let (tree, mut is_idle, mut reclamation) = (&self.tree, true, None);
         loop {
             match wakeups.try_recv() {
                 Err(TryRecvError::Disconnected) => return Ok(()),
@@ -309,7 +421,7 @@ impl Files {
                 false => tree.compact(strategy.clone(), LATEST),
             };
             self.reserve.run(|| compact().map_err(io_error))?;
-            is_idle = tree.current_version().id() == before;
+            is_idle = tree.current_version().id() == before && !self.reclaim(&mut reclamation)?;
             // This frees the replaced tables. It also computes the checksums of the new ones, which
             // could otherwise cover damage that occurs before the next write.
             let latest = self.latest.lock();

@@ -266,6 +266,7 @@ impl Activation {
         let (now, keys, changes) = (scope.now, EntityKeys(key), scope.changes.get_mut());
         let (events, messages) = (take(&mut changes.events), take(&mut changes.messages));
         let (timers, is_dirty) = (take(&mut changes.timers), changes.is_dirty);
+        let (is_deleted, has_messages) = (changes.is_deleted, !messages.is_empty());
         let enqueue = |commit: &mut Commit, due, to, body| {
             let id = host.next_id(ownership);
             let (sender, body, since) = (Arc::clone(key), Arc::new(body), now.max(due));
@@ -312,9 +313,12 @@ impl Activation {
                 "the entity would have {count} timers; cancel some, or raise `max_timers`"
             )));
         }
+        let has_more_timers = count > scope.timers.len();
         if is_dirty {
             self.prepare_state(key, events, &mut prepared, commit)?;
         }
+        commit.needs_space =
+            !is_deleted && (prepared.revision > self.revision || has_messages || has_more_timers);
         Ok(prepared)
     }
 

@@ -417,6 +417,8 @@ impl EntityActor {
             }
             (None, _) | (Some(StepOutcome::Done(_)), StepAction::Compensate) => {
                 let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                    // A saga that has begun must be able to finish, or to compensate.
+                    commit.needs_space = false;
                     put(this, commit, &record(outcome_of(output)?))
                 };
                 return outcome_of(&self.execute(command, Origin::Call(None), finish).await?);

@@ -330,6 +330,14 @@ impl Host {
         commit: Commit,
         is_message: bool,
     ) -> Result<(u64, u64), Refusal> {
+        if commit.needs_space
+            && let Some(reason) = self.runtime.0.store.space_alarm()
+        {
+            state.counters.refusals += 1;
+            return Err(Refusal::Blocked(format!(
+                "the store is nearly full: {reason}; enlarge the disk or delete data"
+            )));
+        }
         let backlog_factor = 1 + usize::from(is_message);
         let mut routes = commit.messages.iter().map(|(route, _)| route);
         if let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor)) {

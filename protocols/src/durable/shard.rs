@@ -42,6 +42,8 @@ pub(super) struct Commit {
     deleted_ranges: Vec<Range<Vec<u8>>>,
     changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(super) size: usize,
+    /// Whether it is refused while the store is nearly full.
+    pub(super) needs_space: bool,
     /// The messages to dispatch once they are durable.
     pub(super) messages: Vec<(Route, Pending)>,
     /// The first of the added entries of the queue that have a due time.

@@ -94,7 +94,7 @@ impl Host {
             "greenroom_entity_commits_total" => state.counters.commits,
             /// Repeated commands that got their stored reply.
             "greenroom_entity_duplicates_total" => state.counters.duplicates,
-            /// Commands that were refused because of the backlog.
+            /// Commands that were refused because of the backlog, or of a full disk.
             "greenroom_entity_refusals_total" => state.counters.refusals,
             /// Messages that their recipients have handled.
             "greenroom_entity_delivered_total" => state.counters.delivered,

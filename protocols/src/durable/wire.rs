@@ -200,8 +200,8 @@ pub(super) enum Refusal {
     Failed(String),
     /// The request ID was used for another command.
     Conflict,
-    /// Like `Overloaded`, but the handler of a message found no room because of an outage. Unlike
-    /// other overload, that never parks the message.
+    /// Like `Overloaded`, but the handler found no room because of an outage or a full disk.
+    /// Unlike other overload, that never parks a message.
     Blocked(String),
     /// The attempt was [meant for](Identity::Call) an earlier owner than the one with this epoch,
     /// and had no effect.

@@ -188,6 +188,7 @@ fn report_removed_log(labels: &Labels, name: &str) {
     gauge!("greenroom_raft_has_leader", labels.clone()).set(f64::NAN);
     gauge!("greenroom_raft_is_leader", labels.clone()).set(0.0);
     gauge!("greenroom_raft_throttling", labels.clone()).set(0.0);
+    gauge!("greenroom_raft_damaged", labels.clone()).set(0.0);
     gauge!("greenroom_raft_max_follower_lag_entries", labels).set(0.0);
 }
 
@@ -206,6 +207,12 @@ fn report_replica(labels: &Labels, replica: &ReplicaInfo) {
         "greenroom_raft_throttling" => replica.is_throttling,
         /// Terms in which this replica has been the leader or learned of one.
         "greenroom_raft_elections_total" => replica.elections,
+        /// Whether a file of this replica is damaged, and has not been repaired yet.
+        "greenroom_raft_damaged" => replica.is_damaged,
+        /// Damaged states that this replica has replaced with that of another voter.
+        "greenroom_raft_repairs_total" => replica.repairs,
+        /// Bytes of this replica's files that were compared with their checksums.
+        "greenroom_raft_verified_bytes_total" => replica.verified_bytes,
     });
 }
 

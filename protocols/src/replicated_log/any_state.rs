@@ -14,6 +14,7 @@ use bytes::Bytes;
 use greenroom::codec::CodecError;
 
 use super::error::ProposeError;
+use super::snapshot_file::SnapshotFile;
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::{
     StateMachine, apply_command, decode_command, decode_response, encode_response, read_state,
@@ -38,6 +39,8 @@ pub(super) trait AnyState: Any + Send {
 
     fn check(&self) -> io::Result<()>;
 
+    fn files(&self) -> Vec<SnapshotFile>;
+
     fn fork(&self) -> Option<Box<dyn AnyState>>;
 
     /// Writes a snapshot of the state, and flushes `writer`.
@@ -59,6 +62,10 @@ impl<A: StateMachine> AnyState for A {
 
     fn check(&self) -> io::Result<()> {
         StateMachine::check(self)
+    }
+
+    fn files(&self) -> Vec<SnapshotFile> {
+        StateMachine::files(self)
     }
 
     fn fork(&self) -> Option<Box<dyn AnyState>> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ use super::recovery::set_backup_barrier;
 #[cfg(feature = "testkit")]
 use super::replica_io::ApplyObserver;
 use super::replica_io::{DiskWatchdog, ReplicaHost};
+use super::replica_repair::{Repair, has_other_voter};
 use super::resignation::resign_on_shutdown;
 use super::rpc::MAX_COMMAND_SIZE;
 use super::shared_raft::SharedRaft;
@@ -51,6 +53,7 @@ use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
 use super::stats::ReplicaStats;
 use super::transport::{DirectPeers, Peers, Resolver, Transport};
+use super::verification::VerificationConfig;
 use crate::actor_factory::once;
 use crate::host::Driver;
 use crate::journal::Journal;
@@ -76,6 +79,7 @@ struct ReplicaOptions {
     config: RaftConfig,
     snapshot_every: u64,
     scratch_directory: Option<PathBuf>,
+    verification: VerificationConfig,
     learner_timeout: Option<Duration>,
     may_create: bool,
     #[cfg(feature = "testkit")]
@@ -107,6 +111,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             config: RaftConfig::default(),
             snapshot_every: 10_000,
             scratch_directory: None,
+            verification: VerificationConfig::default(),
             learner_timeout: None,
             may_create: true,
             #[cfg(feature = "testkit")]
@@ -184,6 +189,16 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     /// that stalls for longer than [`RaftConfig::election_timeout_min`] can cause an election.
     pub fn scratch_directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.options.scratch_directory = Some(directory.into());
+        self
+    }
+
+    /// Sets the rate at which the replica [verifies its files](super#damaged-files) in the
+    /// background, and the `interval` before each pass. Default: 4 MiB per second, and 1 minute.
+    pub fn verification(mut self, bytes_per_second: NonZeroU64, interval: Duration) -> Self {
+        self.options.verification = VerificationConfig {
+            bytes_per_second,
+            interval,
+        };
         self
     }
 
@@ -429,10 +444,13 @@ impl ReplicaOptions {
         store: SnapshotStore,
         resolver: Resolver,
     ) -> Result<RaftHandle, StartError> {
-        let loaded = store.recover(journal.state().snapshot.clone()).await?;
+        let (loaded, damage) = store.recover(journal.state().snapshot.clone()).await?;
         let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
         schedule.on_loaded(&loaded);
         let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
+        if let Some(damage) = damage.as_ref().filter(|_| !has_other_voter(&raft)) {
+            return Err(StartError::JournalIncomplete(damage.to_string()));
+        }
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
         let group = journal.state().group;
@@ -465,6 +483,7 @@ impl ReplicaOptions {
             applied_index,
             committed_index: applied_index,
             snapshots: Snapshots::new(store, schedule),
+            repair: Repair::new(self.verification, damage),
             entry_loader: EntryLoader::default(),
             pending: PendingRequests::new(),
             queued_reads: Vec::new(),

@@ -82,6 +82,10 @@ pub enum ProposeError {
         /// The maximum number of sessions.
         limit: u64,
     },
+    /// A file of the local replica is [damaged](super#damaged-files). The text names it. The read
+    /// had no effect; read from another replica, or retry once this one is repaired.
+    #[error("{0}")]
+    Damaged(String),
 }
 
 impl ProposeError {
@@ -126,8 +130,8 @@ pub enum StartError {
         /// The decoding error, if a record could not be decoded.
         source: Option<postcard::Error>,
     },
-    /// Records that the replica had persisted are missing. It can rejoin the log with an empty
-    /// journal.
+    /// Records or files that the replica had persisted are missing or damaged. If the other voters
+    /// are a majority, it can rejoin the log with an empty journal. Otherwise, restore a backup.
     #[error("the replica's journal is incomplete: {0}")]
     JournalIncomplete(String),
     /// The Raft configuration is invalid, or the journal belongs to another Raft group.

@@ -69,7 +69,7 @@ struct Replica {
 pub(super) struct Batch(Opaque<Vec<Message<Bytes>>>);
 
 impl RemoteMessage for Batch {
-    const NAME: &'static str = "greenroom/heartbeats@2";
+    const NAME: &'static str = "greenroom/heartbeats@3";
     const IS_LOSS_TOLERANT: bool = true;
 }
 

@@ -7,6 +7,7 @@ mod any_state;
 mod backend;
 mod bootstrap;
 mod builder;
+mod damage;
 mod discard;
 pub(crate) mod dump;
 mod entry_loader;
@@ -31,6 +32,7 @@ mod replica_background;
 mod replica_clients;
 mod replica_io;
 mod replica_membership;
+mod replica_repair;
 mod resignation;
 mod rpc;
 mod sessions;
@@ -46,9 +48,11 @@ mod stale_journal;
 mod state_machine;
 pub(crate) mod stats;
 mod transport;
+mod verification;
 
 pub use backend::{ConsensusBackend, LeaderInfo, ReadFn};
 pub use builder::ReplicatedLogBuilder;
+pub(crate) use damage::Damage;
 pub use error::{ProposeError, StartError};
 #[doc(inline)]
 pub use greenroom_machine::NodeName;

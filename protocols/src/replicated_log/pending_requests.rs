@@ -84,6 +84,18 @@ impl PendingRequests {
         self.reads_by_index.entry(index).or_default().push(read);
     }
 
+    /// Fails the reads that wait for an entry to be applied.
+    pub(super) fn reject_waiting_reads(&mut self, error: &ProposeError) {
+        let reads = std::mem::take(&mut self.reads_by_index).into_values();
+        reads.flatten().for_each(|read| read(Err(error.clone())));
+    }
+
+    /// Fails the requests with these IDs, whose outcome this replica will not learn.
+    pub(super) fn abandon(&mut self, ids: impl IntoIterator<Item = u64>) {
+        let requests = ids.into_iter().filter_map(|id| self.take(id));
+        requests.for_each(|request| request.reject(ProposeError::Unknown));
+    }
+
     /// Runs the reads that were waiting for entries up to `index`.
     pub(super) fn on_applied(&mut self, index: u64, state_machine: &dyn AnyState) {
         while let Some(first) = self.reads_by_index.first_entry()

@@ -131,7 +131,10 @@ impl<A: StateMachine> LogProxy<A> {
     ) -> Result<Result<Q::Answer, StorageError>, ProposeError> {
         if let Some(replica) = self.replica() {
             let result = Arc::clone(query).run(&replica).await;
-            if !self.was_withdrawn(&result) {
+            let has_bad_files = matches!(result, Ok(Err(_)) | Err(ProposeError::Damaged(_)));
+            let has_other_voter = || self.client.as_ref().is_some_and(|it| it.voter_count() > 0);
+            let is_forwarded = has_bad_files && has_other_voter() || self.was_withdrawn(&result);
+            if !is_forwarded {
                 return result;
             }
         }
@@ -191,8 +194,7 @@ async fn execute<Q: Query>(
         }
         Call::Query(query) => {
             let answer = Arc::new(decode::<Q>(&query)?).run(&replica).await?;
-            // A replica whose files have failed is about to stop, and reports the cause itself.
-            encode(&answer.map_err(|_| ProposeError::Stopped)?)
+            encode(&answer.map_err(|error| ProposeError::Damaged(error.to_string()))?)
         }
         Call::Members => {
             replica.read(|_| ()).await?;

@@ -96,6 +96,11 @@ impl Client {
         }
     }
 
+    /// Returns the number of voters other than this node.
+    pub(super) fn voter_count(&self) -> usize {
+        self.state.lock().voters.len()
+    }
+
     /// Sends `call` to one voter after the other, until one serves it or the time is up.
     pub(super) async fn call(&self, call: Call) -> Result<Bytes, ProposeError> {
         let seed = self.jitter_seed.fetch_add(1, Ordering::Relaxed);
@@ -175,6 +180,7 @@ impl Client {
                 | ProposeError::Stopped
                 | ProposeError::Halted(_)),
             ) => Err(error.into()),
+            Err(error @ ProposeError::Damaged(_)) if self.voter_count() > 1 => Err(error.into()),
             Err(error) => Ok(Err(error)),
         }
     }

@@ -133,6 +133,28 @@ impl RaftHandle {
         status.map_err(|_| ProposeError::Stopped)
     }
 
+    /// Reads all [files](super#damaged-files) of this replica's state and of its snapshot, as fast
+    /// as the disk allows, and returns their size in bytes. Damage starts a repair.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ProposeError::Damaged`] if a file is damaged, [`ProposeError::Overloaded`] if one
+    /// cannot be opened now, and [`ProposeError::Stopped`] if the replica has stopped.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the verification continues.
+    pub async fn verify(&self) -> Result<u64, ProposeError> {
+        let request = |reply| DriverMsg::Host(ReplicaMsg::Verify(reply));
+        let result = self.driver.ask(request).timeout(Duration::MAX).await;
+        result.unwrap_or_else(|error| Err(map_ask_error(&error)))
+    }
+
+    /// Makes the replica take a snapshot, which frees the entries and the files before it.
+    pub(crate) fn request_snapshot(&self) {
+        _ = (self.driver).try_tell(DriverMsg::Host(ReplicaMsg::TakeSnapshot));
+    }
+
     /// Waits until the journal has all entries that are committed now.
     pub(super) async fn wait_until_persisted(&self) -> Result<(), ProposeError> {
         let committed = self.status().await?.commit_index;

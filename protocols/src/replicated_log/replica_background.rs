@@ -10,6 +10,7 @@ use greenroom_protocols_core::raft::{Input, Output, Raft, SnapshotChunkRequest, 
 use tokio::sync::oneshot;
 
 use super::any_state::AnyState;
+use super::damage::Damage;
 use super::entry_loader::LoaderStep;
 use super::error::StartError;
 use super::replica_io::{Background, ReplicaContext, ReplicaHost};
@@ -24,6 +25,7 @@ impl ReplicaHost {
         let is_due = snapshots.schedule.is_due()
             && snapshots.save.is_none()
             && !snapshots.is_postponed
+            && self.repair.refusal().is_none()
             && index > snapshots.latest_index;
         let Some(state_machine) = self.state_machine.take_if(|_| is_due) else {
             return Ok(());
@@ -83,6 +85,9 @@ impl ReplicaHost {
                 schedule.on_loaded(&loaded);
                 (self.applied_index, self.snapshots.is_restoring) = (index, false);
                 self.logger.snapshot_installed(index);
+                if self.repair.on_restored() {
+                    tracing::info!(log = &*self.logger.group, "the damaged state is repaired");
+                }
                 self.resume(loaded.state, ctx)?;
             }
             Background::Cleaned(index) => self.snapshots.cleaned_index = Some(index),
@@ -96,6 +101,18 @@ impl ReplicaHost {
                 }
                 self.entry_loader.on_read(entries);
                 self.advance_entry_loader(ctx)?;
+            }
+            Background::ChunkDamaged(request, damage) => {
+                // An older snapshot may have been deleted while it was read.
+                if request.snapshot.last_included.index != raft.snapshot_index() {
+                    return Ok(Some(Input::SnapshotChunkLoaded(request, None)));
+                }
+                self.repair.record(damage);
+                return self.request_repair(raft);
+            }
+            Background::Verified(verified) => {
+                self.on_verified(verified);
+                return self.request_repair(raft);
             }
             Background::Failed(failure) => return Err(failure),
         }
@@ -170,6 +187,10 @@ impl ReplicaHost {
     ) -> ActorResult {
         let chunk = self.snapshots.store.clone().read_chunk(request.clone());
         ctx.pipe_to_self(chunk, move |chunk| {
+            if let Ok(Err(StartError::JournalIncomplete(reason))) = chunk {
+                let damaged = Background::ChunkDamaged(request, Damage::of_file(reason));
+                return Background::into_message(Ok(damaged));
+            }
             let chunk = chunk.map_err(|error| error.to_string());
             let chunk = chunk.and_then(|chunk| chunk.map_err(|error| error.to_string()));
             let chunk = chunk.unwrap_or_else(|error| {
@@ -200,7 +221,7 @@ impl ReplicaHost {
             save.abort();
         }
         let index = snapshot.last_included.index;
-        let load = snapshots.store.clone().load(Some(snapshot), Some(previous));
+        let load = snapshots.store.clone().restore(snapshot, previous);
         ctx.pipe_to_self(load, move |state_machine| {
             Background::into_message(state_machine.map(|it| Background::Restored(index, it)))
         })?;

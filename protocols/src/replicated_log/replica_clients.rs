@@ -88,8 +88,9 @@ impl ReplicaHost {
         raft: &Raft<Bytes>,
         ctx: &mut ReplicaContext,
     ) -> Result<Option<Input<Bytes>>, Failure> {
-        if self.snapshots.is_backlog_full() {
-            read(Err(ProposeError::Overloaded));
+        let overload = (self.snapshots.is_backlog_full()).then_some(ProposeError::Overloaded);
+        if let Some(error) = self.repair.refusal().or(overload) {
+            read(Err(error));
             return Ok(None);
         }
         if self.state_machine.is_none() {
@@ -116,8 +117,9 @@ impl ReplicaHost {
         if self.join_as.0 == MemberKind::Witness {
             return read(Err(ProposeError::Witness));
         }
-        if self.snapshots.is_backlog_full() {
-            return read(Err(ProposeError::Overloaded));
+        let overload = (self.snapshots.is_backlog_full()).then_some(ProposeError::Overloaded);
+        if let Some(error) = self.repair.refusal().or(overload) {
+            return read(Err(error));
         }
         if self.state_machine.is_none() {
             self.snapshots.backlog += REQUEST_OVERHEAD;
@@ -179,6 +181,9 @@ impl ReplicaHost {
 
     /// Runs `read` once the state machine is present and has applied the entry at `index`.
     pub(super) fn read_at(&mut self, index: u64, read: ReadCallback) {
+        if let Some(error) = self.repair.refusal() {
+            return read(Err(error));
+        }
         match self.state_machine.as_deref() {
             Some(state_machine) if index <= self.applied_index => read(Ok(state_machine)),
             _ => self.pending.read_when_applied(index, read),

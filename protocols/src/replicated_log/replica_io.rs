@@ -15,11 +15,12 @@ use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     self, CommittedEntries, Entry, Event, Input, MemberKind, Message, Output, Payload, Raft,
-    StorageWrite,
+    SnapshotChunkRequest, StorageWrite,
 };
 use tokio::sync::Notify;
 
 use super::any_state::{AnyState, StateType};
+use super::damage::Damage;
 use super::entry_loader::EntryLoader;
 use super::error::{ProposeError, StartError};
 use super::event_logging::ReplicaLogger;
@@ -29,6 +30,7 @@ use super::leader_lease::LeaderLease;
 use super::learner_expiry::LearnerExpiry;
 use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::recovery::{is_recovery_term, with_original_scope};
+use super::replica_repair::{Repair, Verified, VerifyReply};
 use super::rpc::{BootstrapState, ReplicaRpc};
 use super::shared_raft::{ReplicaCore, SharedRaft};
 use super::snapshot_progress::{MAX_BACKLOG, REQUEST_OVERHEAD, Snapshots};
@@ -60,6 +62,12 @@ pub(super) enum ReplicaMsg {
     ),
     /// A request for the replica's state and statistics.
     Inspect(Reply<ReplicaInfo>),
+    /// A request to verify the replica's files.
+    Verify(VerifyReply),
+    /// A request to take a snapshot as soon as an entry has been applied since the last one.
+    TakeSnapshot,
+    /// A command could not be applied, because a file is damaged.
+    Damaged,
     /// The periodic timer that checks the journal, reconnects to peers and requests to join.
     Tick,
     /// The health in the [`LeaderLease`] may have changed.
@@ -84,6 +92,9 @@ pub(super) enum Background {
     Cleaned(u64),
     /// The entries around this index have been read for a follower.
     EntriesRead(u64, Vec<Arc<Entry<Bytes>>>),
+    /// A chunk for a follower could not be read from the files of a snapshot.
+    ChunkDamaged(SnapshotChunkRequest, Damage),
+    Verified(Verified),
     Failed(Failure),
 }
 
@@ -127,6 +138,7 @@ pub(super) struct ReplicaHost {
     /// while the state machine is away.
     pub(super) committed_index: u64,
     pub(super) snapshots: Snapshots,
+    pub(super) repair: Repair,
     pub(super) entry_loader: EntryLoader,
     pub(super) pending: PendingRequests,
     /// Follower reads that wait for the next `ReadIndex` request. Only one request is in flight at
@@ -294,6 +306,11 @@ impl ReplicaHost {
             return Ok(());
         };
         let mut proposals = committed.proposals.into_iter().peekable();
+        if self.repair.refusal().is_some() {
+            // The snapshot that repairs the state includes these entries.
+            self.pending.abandon(proposals.map(|(_, id)| id));
+            return Ok(());
+        }
         for entry in committed.entries {
             let index = entry.id.index;
             let proposal = proposals.next_if(|(proposal_index, _)| *proposal_index == index);
@@ -307,7 +324,15 @@ impl ReplicaHost {
                             return Err(self.halt(error.in_record(entry)));
                         }
                     };
-                    state_machine.check()?;
+                    self.repair.check(state_machine)?;
+                    if self.repair.refusal().is_some() {
+                        (request.into_iter()).for_each(|it| it.reject(ProposeError::Unknown));
+                        self.pending.abandon(proposals.map(|(_, id)| id));
+                        self.reject_waiting_reads();
+                        // If the mailbox is full, the next tick does the same.
+                        _ = ctx.myself().try_tell(DriverMsg::Host(ReplicaMsg::Damaged));
+                        return Ok(());
+                    }
                     response
                 }
                 Payload::Configuration(configuration) => {
@@ -390,10 +415,7 @@ impl ReplicaHost {
                     .into_iter()
                     .for_each(|request| request.reject(reason.clone().into()));
             }
-            Output::Unknown(ids) => {
-                let requests = ids.into_iter().filter_map(|id| self.pending.take(id));
-                requests.for_each(|request| request.reject(ProposeError::Unknown));
-            }
+            Output::Unknown(ids) => self.pending.abandon(ids),
             Output::Persist(_) | Output::Event(_) => {
                 unreachable!("`handle_output` handles the asynchronous outputs")
             }
@@ -496,6 +518,43 @@ impl ReplicaHost {
         Ok(())
     }
 
+    fn take_snapshot(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
+        self.snapshots.schedule.expedite();
+        self.snapshot_if_due(ctx)
+    }
+
+    fn tick(
+        &mut self,
+        raft: &Raft<Bytes>,
+        ctx: &mut ReplicaContext,
+    ) -> Result<Option<Input<Bytes>>, Failure> {
+        self.replacement.check(raft)?;
+        if let Some(state_machine) = self.state_machine.as_deref() {
+            self.repair.check(state_machine)?;
+            self.reject_waiting_reads();
+        }
+        self.verify_if_due(ctx)?;
+        // Not after each entry, which would repeat a snapshot that fails without a pause.
+        if raft.is_snapshot_requested() && self.snapshots.save.is_none() {
+            self.take_snapshot(ctx)?;
+        }
+        self.entry_loader.shrink();
+        self.lower_recorded_timeout(raft, ctx)?;
+        self.remove_obsolete_snapshots(raft, ctx)?;
+        // Connect to all members in advance: the leader may not know this node's address, and an
+        // election needs all connections at once.
+        let members = raft.configuration().members();
+        for (other, _) in members.filter(|(it, _)| it.node != raft.id().node) {
+            self.peers.ensure_resolved(&other.node);
+        }
+        self.resolve_initial_members(ctx)?;
+        self.request_join(raft, ctx)?;
+        // `HealthChanged` is dropped if the mailbox is full.
+        let input = self.request_repair(raft)?;
+        let input = input.or_else(|| self.update_health(raft));
+        Ok(input.or_else(|| self.remove_expired_learners(raft)))
+    }
+
     fn dispatch(
         &mut self,
         message: ReplicaMsg,
@@ -522,7 +581,12 @@ impl ReplicaHost {
                 self.check_journal()?;
                 self.resolve_initial_members(ctx)?;
             }
-            ReplicaMsg::Inspect(reply) => reply.send(self.stats.info(raft, self.applied_index)),
+            ReplicaMsg::Inspect(reply) => {
+                reply.send(self.stats.info(raft, self.applied_index, &self.repair));
+            }
+            ReplicaMsg::Verify(reply) => self.verify(Some(reply), ctx)?,
+            ReplicaMsg::TakeSnapshot => self.take_snapshot(ctx)?,
+            ReplicaMsg::Damaged => return self.request_repair(raft),
             ReplicaMsg::SystemFailed => ctx.stop(),
             ReplicaMsg::Background(result) => return self.handle_background(*result, raft, ctx),
             ReplicaMsg::HealthChanged => return Ok(self.update_health(raft)),
@@ -534,29 +598,7 @@ impl ReplicaHost {
                 tracing::error!("the journal has completed no write for 10 s: check its storage");
                 return Ok(Some(Input::PersistFailed(raft.persisted_seq() + 1)));
             }
-            ReplicaMsg::Tick => {
-                self.replacement.check(raft)?;
-                self.state_machine
-                    .as_deref()
-                    .map_or(Ok(()), AnyState::check)?;
-                self.entry_loader.shrink();
-                self.lower_recorded_timeout(raft, ctx)?;
-                self.remove_obsolete_snapshots(raft, ctx)?;
-                // Connect to all members in advance: the leader may not know this node's address,
-                // and an election needs all connections at once.
-                let members = raft
-                    .configuration()
-                    .members()
-                    .map(|(replica, _)| &replica.node);
-                for other in members.filter(|node| **node != raft.id().node) {
-                    self.peers.ensure_resolved(other);
-                }
-                self.resolve_initial_members(ctx)?;
-                self.request_join(raft, ctx)?;
-                // `HealthChanged` is dropped if the mailbox is full.
-                let input = self.update_health(raft);
-                return Ok(input.or_else(|| self.remove_expired_learners(raft)));
-            }
+            ReplicaMsg::Tick => return self.tick(raft, ctx),
         }
         Ok(None)
     }

@@ -120,6 +120,10 @@ impl SnapshotDirectory {
         Ok(bytes)
     }
 
+    pub(super) fn into_files(self) -> impl Iterator<Item = SnapshotFile> {
+        self.0.into_iter().map(|(file, _)| file)
+    }
+
     /// Returns the stream without the files of the state machine, and those files.
     pub(super) fn split(self) -> io::Result<(Vec<u8>, VecDeque<SnapshotFile>)> {
         let (mut records, mut files) = (Vec::new(), VecDeque::new());

@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use crate::descriptors::with_descriptor;
 
 /// The bytes that one checksum covers, so that a part can be verified before it is sent.
-const BLOCK_SIZE: u64 = 256 << 10;
+pub(super) const BLOCK_SIZE: u64 = 256 << 10;
 
 /// A file and the checksums of its content. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct SnapshotFile {
+pub struct SnapshotFile {
     pub(super) path: PathBuf,
     pub(super) checksums: Arc<Checksums>,
 }
@@ -80,8 +80,18 @@ impl SnapshotFile {
         })
     }
 
+    #[cfg(test)]
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub(crate) fn length(&self) -> u64 {
         self.checksums.digest.length
+    }
+
+    /// Reads the whole file. An error of the kind `InvalidData` means that it is damaged.
+    pub(crate) fn verify(&self) -> io::Result<()> {
+        self.visit(0..u64::MAX, |_| Ok(()))
     }
 
     /// Gives the file the further name `path`. Copies it if the file system cannot do that. The
@@ -121,7 +131,9 @@ impl SnapshotFile {
             let length = BLOCK_SIZE.min(self.length() - offset);
             block.clear();
             let read = (&file).take(length).read_to_end(&mut block);
-            if read.map_err(at(&self.path))? as u64 != length
+            // A disk reports a bad sector as an error.
+            let read = read.map_err(|error| corrupt(&self.path, offset, &error.to_string()))?;
+            if read as u64 != length
                 || self.checksums.blocks.get(number as usize) != Some(&crc32c(&block))
             {
                 return Err(corrupt(&self.path, offset, "the checksum does not match"));

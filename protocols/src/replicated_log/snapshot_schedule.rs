@@ -51,8 +51,15 @@ impl SnapshotSchedule {
     /// can link, that one is due with the next entry.
     pub(super) const fn on_loaded(&mut self, loaded: &Loaded) {
         self.set_size(loaded.length, loaded.cost);
-        self.entries = 0;
-        self.bytes = if loaded.can_link { u64::MAX / 2 } else { 0 };
+        self.reset();
+        if loaded.can_link {
+            self.expedite();
+        }
+    }
+
+    /// Makes the next snapshot due.
+    pub(super) const fn expedite(&mut self) {
+        self.bytes = u64::MAX / 2;
     }
 
     pub(super) fn record_applied(&mut self, command_size: u32) {

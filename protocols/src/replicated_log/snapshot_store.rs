@@ -25,6 +25,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use super::any_state::{AnyState, StateType};
+use super::damage::Damage;
 use super::error::StartError;
 use super::journal::{
     CHUNK_SIZE, META_KEYSPACE, SNAPSHOTS_KEYSPACE, TOO_LARGE, chunk_index, file_error,
@@ -70,7 +71,7 @@ pub(super) struct Loaded {
 
 impl SnapshotStore {
     /// Returns the directory for the snapshots that have files.
-    fn root(&self) -> Option<PathBuf> {
+    pub(super) fn root(&self) -> Option<PathBuf> {
         self.journal.directory().map(|(_, root)| root)
     }
 
@@ -90,7 +91,7 @@ impl SnapshotStore {
     }
 
     /// Runs `work`, on a blocking thread unless the journal is in memory.
-    async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JournalError> {
@@ -187,22 +188,44 @@ impl SnapshotStore {
         Ok(Ok(digest))
     }
 
-    /// Loads the latest `snapshot` at a start, and deletes all others.
+    /// Loads the latest `snapshot` at a start, and deletes all others. If a file in its directory
+    /// is damaged, returns an empty state instead, and the damage.
     pub(super) async fn recover(
         &self,
         snapshot: Option<Arc<SnapshotMeta>>,
-    ) -> Result<Loaded, StartError> {
+    ) -> Result<(Loaded, Option<Damage>), StartError> {
         let latest = snapshot.as_deref().and_then(SnapshotId::of);
-        let loaded = self.clone().load(snapshot, None).await?;
+        let loaded = match self.clone().load(snapshot, None).await {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                let Ok(Err(mut damage)) = self.verify(latest, Vec::new(), None).await else {
+                    return Err(error);
+                };
+                damage.is_state_valid = false;
+                return Ok((self.clone().load(None, None).await?, Some(damage)));
+            }
+        };
         // Only now, so that a damaged journal is left as it is.
         let latest = latest.map_or(0, |latest| latest.index);
         self.clone().remove_obsolete(latest, u64::MAX).await?;
-        Ok(loaded)
+        Ok((loaded, None))
+    }
+
+    /// Replaces `previous` with a `snapshot` that the journal has received from the leader.
+    pub(super) async fn restore(
+        self,
+        snapshot: Arc<SnapshotMeta>,
+        previous: Box<dyn AnyState>,
+    ) -> Result<Loaded, StartError> {
+        // First, so that the disk need not hold the old tables next to two copies of the new ones.
+        let index = snapshot.last_included.index;
+        self.clone().remove_obsolete(index, index).await?;
+        self.load(Some(snapshot), Some(previous)).await
     }
 
     /// Drops `previous`, and then decodes `snapshot`. Returns a new state if there is no snapshot
     /// or, as on a witness, it has no data.
-    pub(super) async fn load(
+    async fn load(
         self,
         snapshot: Option<Arc<SnapshotMeta>>,
         previous: Option<Box<dyn AnyState>>,
@@ -295,7 +318,8 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Reads the snapshot chunk that a follower needs. Returns `None` if it has been deleted.
+    /// Reads the snapshot chunk that a follower needs. Returns `None` if it has been deleted, and
+    /// [`JournalIncomplete`](StartError::JournalIncomplete) if a file is damaged or missing.
     pub(super) async fn read_chunk(
         self,
         request: SnapshotChunkRequest,

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::ProposeError;
+use super::snapshot_file::SnapshotFile;
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use crate::inspect::Sample;
 
@@ -122,6 +123,12 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
     /// An error stops the replica, which rebuilds the state from its journal at the next start.
     fn check(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Returns the files of a built-in state on disk, so that the replica can verify them.
+    #[doc(hidden)]
+    fn files(&self) -> Vec<SnapshotFile> {
+        Vec::new()
     }
 
     /// Returns counters and gauges that describe the state, which the

@@ -8,6 +8,8 @@ use greenroom_protocols_core::raft::Raft;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::replica_repair::Repair;
+
 /// The state and statistics of a replica of the built-in Raft. Counts start when the replica
 /// starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +30,12 @@ pub struct ReplicaInfo {
     pub is_throttling: bool,
     /// The number of terms in which this replica has been the leader or learned of one.
     pub elections: u64,
+    /// Whether a file of this replica is [damaged](crate::replicated_log#damaged-files).
+    pub is_damaged: bool,
+    /// The number of times that this replica has replaced a damaged state.
+    pub repairs: u64,
+    /// The bytes of its files that this replica has verified, counted at the end of each pass.
+    pub verified_bytes: u64,
     /// A histogram of the time from submitting a journal write until it is durable. The keys are
     /// exclusive upper bounds in microseconds, which are powers of two.
     pub fsync_latency: BTreeMap<u64, LatencyBucket>,
@@ -79,7 +87,12 @@ impl ReplicaStats {
         bucket.total_micros += micros;
     }
 
-    pub(super) fn info(&self, raft: &Raft<Bytes>, applied_index: u64) -> ReplicaInfo {
+    pub(super) fn info(
+        &self,
+        raft: &Raft<Bytes>,
+        applied_index: u64,
+        repair: &Repair,
+    ) -> ReplicaInfo {
         let last_index = raft.last_entry_id().index;
         let follower_lag = raft
             .match_indices()
@@ -92,6 +105,9 @@ impl ReplicaStats {
             follower_lag: follower_lag.collect(),
             is_throttling: raft.is_throttling(),
             elections: self.elections,
+            is_damaged: repair.is_damaged(),
+            repairs: repair.repairs,
+            verified_bytes: repair.verified_bytes,
             fsync_latency: self.fsync_latency.clone(),
         }
     }

@@ -91,7 +91,8 @@ pub enum SagaError {
     /// with the same ID.
     #[error("the sagas are unavailable: {0}")]
     Unavailable(String),
-    /// The cluster has more sagas than it [can finish](super#overload). The request had no effect.
+    /// The cluster has more sagas than it [can finish](super#overload), or its disks are nearly
+    /// full. The request had no effect.
     #[error("the request was refused because of overload; retry after {retry_after:.1?}")]
     Overloaded {
         /// The time to wait before repeating the call.

@@ -14,7 +14,7 @@ use greenroom_protocols::replicated_log::{
 use tokio::sync::SetOnce;
 
 use crate::bootstrap::VoterTracker;
-use crate::config::Config;
+use crate::config::{Config, DiskConfig};
 use crate::discovery::Discovery;
 use crate::error::ClusterError;
 use crate::node::{LocalNode, LogId};
@@ -27,6 +27,7 @@ pub(crate) struct Raft {
     local: LocalNode,
     store: JournalStore,
     config: RaftConfig,
+    disk: DiskConfig,
     heartbeats: SharedHeartbeats,
     #[cfg(feature = "testkit")]
     monitor: Option<crate::monitor::NodeMonitor>,
@@ -51,6 +52,7 @@ impl Raft {
             local: local.clone(),
             store: store.clone(),
             config: config.raft.clone(),
+            disk: config.disk,
             #[cfg(feature = "testkit")]
             monitor: config.monitor.clone(),
             discovery: None,
@@ -85,6 +87,7 @@ impl Raft {
     fn builder<A: StateMachine>(&self, id: LogId<'_>) -> ReplicatedLogBuilder<A> {
         let builder = ReplicatedLog::builder(&self.local.node, id.name())
             .config(self.config.clone())
+            .verification(self.disk.verify_rate, self.disk.verify_interval)
             .share_heartbeats(&self.heartbeats);
         #[cfg(feature = "testkit")]
         if let Some(monitor) = &self.monitor {

@@ -73,9 +73,9 @@ impl<C> Raft<C> {
     }
 
     /// Returns whether to defer compaction because a responsive follower has not yet reached
-    /// `index`. Returns `false` once the log's size in memory reaches the larger of the snapshot
-    /// size and `max_uncommitted_size`, or its size on disk a multiple of that, so that a slow
-    /// follower cannot make the log grow without bound.
+    /// `index`, or is receiving a snapshot. Returns `false` once the log's size in memory reaches
+    /// the larger of the snapshot size and `max_uncommitted_size`, or its size on disk a multiple
+    /// of that, so that a slow follower cannot make the log grow without bound.
     fn follower_needs_entries_before(&self, index: u64) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -88,7 +88,9 @@ impl<C> Raft<C> {
         let mut peers = leader.peers.values();
         self.log.resident_size() < max_retained_size
             && self.log.total_size() / MAX_RETAINED_FACTOR < max_retained_size
-            && peers.any(|progress| progress.match_index < index && progress.is_responsive())
+            && peers.any(|it| {
+                (it.match_index < index || it.snapshot_transfer.is_some()) && it.is_responsive()
+            })
     }
 
     /// Asks the host to load the next snapshot chunk for `to` (thesis, 5.3). Chunks are loaded one
@@ -103,8 +105,8 @@ impl<C> Raft<C> {
         let mut latest = Arc::clone(latest);
         if self.log.configuration().kind_of(to) == Some(MemberKind::Witness) {
             Arc::make_mut(&mut latest).digest = None;
-        } else if latest.digest.is_none() {
-            // This leader is a witness and has no snapshot data to send.
+        } else if latest.digest.is_none() || self.repair_index.is_some() {
+            // This leader is a witness or damaged, and has no snapshot data to send.
             return;
         }
         let max_inflight_bytes = self
@@ -178,9 +180,12 @@ impl<C> Raft<C> {
             chunk.snapshot.last_included,
             chunk.offset,
         );
-        if last_included.index <= self.commit_index
-            || self.log.entry_id(last_included.index) == Some(last_included)
-        {
+        let has_entry = self.log.entry_id(last_included.index) == Some(last_included);
+        let is_repair = has_entry
+            && self
+                .repair_index
+                .is_some_and(|it| it <= last_included.index);
+        if (has_entry || last_included.index <= self.commit_index) && !is_repair {
             // This replica already has the entries, and a snapshot covers only committed ones.
             self.commit_index = self.commit_index.max(last_included.index);
             self.received_index = self.received_index.max(last_included.index);
@@ -220,12 +225,20 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Replaces the whole log with `snapshot`. The log lacks the snapshot's last entry, so none of
-    /// its entries after that index can be committed (thesis, 5.3).
+    /// Replaces the log up to `snapshot`. If the log lacks the snapshot's last entry, none of its
+    /// entries after that index can be committed, so they are dropped too (thesis, 5.3).
     fn install_snapshot(&mut self, snapshot: Arc<SnapshotMeta>) {
         let last_included = snapshot.last_included;
-        self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
-        (self.commit_index, self.received_index) = (last_included.index, last_included.index);
+        match self.log.entry_id(last_included.index) == Some(last_included) {
+            true => self.log.compact(last_included.index),
+            false => {
+                self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
+            }
+        }
+        self.commit_index = self.commit_index.max(last_included.index);
+        let received_index = self.received_index.min(self.log.last_entry_id().index);
+        self.received_index = received_index.max(last_included.index);
+        self.repair_index = None;
         self.outputs.install_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
     }

@@ -114,14 +114,15 @@ impl<C> Raft<C> {
     }
 
     /// Starts a leadership transfer once this leader's removal or demotion is committed (thesis,
-    /// 4.2.2). A witness starts one immediately, because it has no snapshot data to send to lagging
-    /// followers. Any other leader starts one if a follower is healthier, or has a faster disk.
+    /// 4.2.2). A witness or a damaged replica starts one immediately, because it has no snapshot
+    /// data to send. Any other leader starts one if a follower is healthier, or has a faster disk.
     pub(super) fn maybe_transfer_leader(&mut self, now: Duration) {
         let configuration = self.log.configuration();
         let is_committed =
             !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
         let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
-        let transferee = match self.is_witness() || is_committed && !is_voter {
+        let lacks_state = self.is_witness() || self.repair_index.is_some();
+        let transferee = match lacks_state || is_committed && !is_voter {
             true => self.best_transferee(),
             false => self.healthier_transferee(now),
         };
@@ -171,7 +172,7 @@ impl<C> Raft<C> {
         ready.next().map(|(peer, _)| peer.clone())
     }
 
-    /// Returns the best transfer target among the voters that have this term's first entry,
+    /// Returns the best transfer target among the intact voters that have this term's first entry,
     /// preferring responsive ones and then the highest match index.
     ///
     /// Outgoing voters are eligible: if this leader is a witness, they may be the only replicas
@@ -182,7 +183,9 @@ impl<C> Raft<C> {
         };
         let configuration = self.log.configuration();
         let voters = leader.peers.iter().filter(|(peer, progress)| {
-            configuration.can_lead(peer) && progress.match_index >= leader.term_start_index
+            configuration.can_lead(peer)
+                && progress.repair_index.is_none()
+                && progress.match_index >= leader.term_start_index
         });
         let is_responsive = |progress: &Progress| progress.acked_round >= leader.confirmed_round;
         let best =

@@ -35,8 +35,8 @@ impl<C> Raft<C> {
 
     /// Schedules an election after a random delay, to avoid split votes (thesis, 3.4).
     ///
-    /// A replica that is not a voter waits an extra `election_timeout_max`, so that it becomes
-    /// leader only if no voter can. A candidate has already waited that long.
+    /// A replica that is damaged or not a voter waits an extra `election_timeout_max`, so that it
+    /// becomes leader only if no other can. A candidate has already waited that long.
     pub(super) fn reset_election_timer(&mut self, now: Duration) {
         let (min_timeout, max_timeout) = (
             self.config.election_timeout_min,
@@ -44,7 +44,8 @@ impl<C> Raft<C> {
         );
         let mut delay = self.rng.duration_up_to(max_timeout - min_timeout);
         let is_voter = self.log.configuration().can_lead(&self.local_id);
-        if !is_voter && !matches!(self.role, Role::Candidate { .. }) {
+        let is_last_resort = !is_voter || self.repair_index.is_some();
+        if is_last_resort && !matches!(self.role, Role::Candidate { .. }) {
             delay = delay.saturating_add(max_timeout);
         }
         self.timers.set(Timer::Election, now.saturating_add(delay));

@@ -44,6 +44,9 @@ impl<C> Raft<C> {
         if !is_contiguous(prev, &entries) || !self.accept_leader(now, &from) {
             return;
         }
+        if self.has_no_room_until_repair(leader_commit) {
+            return;
+        }
         let compacted_index = self.log.compacted().index;
         // Compacted entries are committed, so they are known to match the leader's.
         if prev.index >= compacted_index && self.log.term(prev.index) != Some(prev.term) {
@@ -111,12 +114,13 @@ impl<C> Raft<C> {
             ImmediateMessage::HeartbeatResponse {
                 round,
                 received_index,
-                // It would ignore a leadership transfer.
-                health: match self.is_starting(now) {
+                // It would ignore a leadership transfer, or pass the leadership on.
+                health: match self.is_starting(now) || self.repair_index.is_some() {
                     true => Health::Withdrawn,
                     false => self.health,
                 },
                 election_timeout: self.config.election_timeout_min,
+                repair_index: self.repair_index,
             },
         );
         if received_index > heartbeat.match_index {

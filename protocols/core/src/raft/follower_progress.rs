@@ -28,6 +28,14 @@ const INACTIVE_TICKS: u32 = 3 * RETRANSMIT_TICKS;
 /// not chosen again, because each attempt holds up proposals. This is 5 s by default.
 const TRANSFER_BACKOFF_TICKS: u32 = 100;
 
+/// What a follower reports about itself in a heartbeat response.
+#[derive(Clone, Copy)]
+pub(super) struct FollowerState {
+    pub(super) health: Health,
+    pub(super) election_timeout: Duration,
+    pub(super) repair_index: Option<u64>,
+}
+
 /// The replication state of one follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
@@ -50,9 +58,11 @@ pub(super) struct Progress {
     health: Health,
     /// The time for which the follower ignores vote requests after that round.
     pub(super) election_timeout: Duration,
+    /// The lowest index of a snapshot that can repair the follower, if it is damaged.
+    pub(super) repair_index: Option<u64>,
     /// The number of heartbeat intervals until the follower can be chosen as a successor again.
     backoff_ticks: u32,
-    /// The snapshot being sent, if the follower needs compacted entries.
+    /// The snapshot being sent, if the follower is damaged or needs compacted entries.
     pub(super) snapshot_transfer: Option<SnapshotTransfer>,
 }
 
@@ -103,6 +113,7 @@ impl Progress {
             acked_round: 0,
             health: Health::Withdrawn,
             election_timeout: Duration::MAX,
+            repair_index: None,
             backoff_ticks: 0,
             snapshot_transfer: None,
         }
@@ -126,17 +137,13 @@ impl Progress {
 
     /// Records that the follower has persisted the log up to `index`, and stops probing.
     pub(super) fn handle_append_accepted(&mut self, index: u64) {
-        if index > self.match_index {
+        if index > self.match_index && !self.is_being_repaired() {
             self.stalled_ticks = 0;
         }
         self.match_index = self.match_index.max(index);
         self.next_index = self.next_index.max(self.match_index + 1);
         self.is_probing = false;
-        if let Some(transfer) = &self.snapshot_transfer
-            && transfer.snapshot.last_included.index <= self.match_index
-        {
-            self.snapshot_transfer = None;
-        }
+        self.end_useless_transfer();
         while self
             .inflight
             .front()
@@ -144,6 +151,18 @@ impl Progress {
         {
             self.inflight.pop_front();
         }
+    }
+
+    /// Ends the transfer of a snapshot that the follower would not install.
+    fn end_useless_transfer(&mut self) {
+        let lowest = self.repair_index.unwrap_or(self.match_index + 1);
+        (self.snapshot_transfer).take_if(|it| it.snapshot.last_included.index < lowest);
+    }
+
+    /// Returns whether a snapshot is sent alongside entries. Their progress must then not hide the
+    /// loss of a chunk.
+    const fn is_being_repaired(&self) -> bool {
+        self.repair_index.is_some() && self.snapshot_transfer.is_some()
     }
 
     /// Returns whether the follower has made progress within the last three retransmission periods.
@@ -260,24 +279,24 @@ impl Progress {
     }
 
     /// Records that the follower has acknowledged heartbeat `round` and has received the log up to
-    /// `received_index`. `state` is its health and its election timeout.
+    /// `received_index`.
     pub(super) fn handle_heartbeat_response(
         &mut self,
         round: u64,
         received_index: u64,
-        state: (Health, Duration),
+        state: FollowerState,
     ) {
         // An older response may be from before a restart with a shorter timeout.
         if round >= self.acked_round {
-            (self.acked_round, (self.health, self.election_timeout)) = (round, state);
+            (self.acked_round, self.health) = (round, state.health);
+            self.election_timeout = state.election_timeout;
+            self.repair_index = state.repair_index;
+            self.end_useless_transfer();
         }
         self.silent_ticks = 0;
         // Entries that have arrived but are waiting for a slow disk need no retransmission.
-        if self
-            .inflight
-            .front()
-            .is_some_and(|last_index| *last_index <= received_index)
-        {
+        let oldest = self.inflight.front();
+        if oldest.is_some_and(|it| *it <= received_index) && !self.is_being_repaired() {
             self.stalled_ticks = 0;
         }
     }

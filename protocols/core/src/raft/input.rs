@@ -62,6 +62,12 @@ pub enum Input<C> {
         /// passes an empty digest.
         digest: SnapshotDigest,
     },
+    /// The state machine or the files of its snapshot are damaged, while the journal is intact. The
+    /// replica gives up the leadership and applies no more entries, but keeps voting and storing
+    /// them. It asks the leader for a snapshot, and then emits [`Output::RestoreSnapshot`].
+    ///
+    /// That needs another voter whose state is intact. A restart forgets the damage.
+    StateDamaged,
     /// Drops applied commands from memory. A follower that needs one of them later gets it through
     /// [`Output::LoadAndSend`].
     EvictCommands {

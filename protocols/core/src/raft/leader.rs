@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::entry::{Entry, EntryId, Payload};
 use super::error::RequestError;
-use super::follower_progress::Progress;
+use super::follower_progress::{FollowerState, Progress};
 use super::id::ReplicaId;
 use super::leader_state::LeaderState;
 use super::machine::{Raft, Timer};
 use super::message::{Heartbeat, ImmediateMessage};
 use super::output::Event;
 use super::role::Role;
-use crate::{Epoch, Health};
+use crate::Epoch;
 
 /// The shortest interval between heartbeats that a follower can ask for.
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1);
@@ -42,7 +42,7 @@ impl<C> Raft<C> {
         let term_start_index = self.log.last_entry_id().index + 1;
         self.role = Role::Leader(Box::new(LeaderState::new(
             term_start_index,
-            self.lacks_state_machine(),
+            self.lacks_state_machine() || self.repair_index.is_some(),
         )));
         self.revoked_transfer = Some(0);
         self.sync_progress();
@@ -273,8 +273,12 @@ impl<C> Raft<C> {
         };
         leader.batch_end = last_index;
         let term = self.hard_state.term;
+        let snapshot_index = self.snapshot.as_ref().map(|it| it.last_included.index);
         let mut need_snapshot = Vec::new();
         for (peer, progress) in &mut leader.peers {
+            if progress.repair_index.is_some() && progress.repair_index <= snapshot_index {
+                need_snapshot.push(peer.clone());
+            }
             while progress.should_send(last_index, self.config.max_inflight_msgs) {
                 let Some(prev) = self.log.entry_id(progress.next_index - 1) else {
                     need_snapshot.push(peer.clone());
@@ -294,7 +298,7 @@ impl<C> Raft<C> {
                 self.outputs.send(term, peer, append);
             }
         }
-        // These followers need entries that have been compacted.
+        // These followers are damaged, or need entries that have been compacted.
         need_snapshot
             .iter()
             .for_each(|peer| self.send_snapshot(peer));
@@ -350,7 +354,7 @@ impl<C> Raft<C> {
         from: &ReplicaId,
         round: u64,
         received_index: u64,
-        state: (Health, Duration),
+        state: FollowerState,
     ) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
@@ -366,6 +370,7 @@ impl<C> Raft<C> {
                 self.timers.set(Timer::Heartbeat, due);
             }
             self.confirm_leadership(now);
+            self.append_for_repair(state.repair_index);
         }
     }
 }

@@ -14,7 +14,7 @@ pub(super) struct LeaderState {
     /// The index of this term's first entry. Once it commits, the leader's commit index covers
     /// everything that earlier leaders committed.
     pub(super) term_start_index: u64,
-    /// Whether this leader is or was a witness. Fixed for the duration of the term.
+    /// Whether this leader is or was a witness, or is damaged. That lasts until the term ends.
     pub(super) lacks_state_machine: bool,
     /// The last heartbeat round sent.
     pub(super) heartbeat_round: u64,

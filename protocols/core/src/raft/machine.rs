@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::config::{RaftConfig, RaftConfigError};
 use super::entry::EntryId;
+use super::follower_progress::FollowerState;
 use super::id::{GroupId, ReplicaId};
 use super::input::Input;
 use super::log::RaftLog;
@@ -62,6 +63,8 @@ pub struct Raft<C> {
     pub(super) commit_index: u64,
     /// The highest index handed to the host to apply.
     pub(super) applied_index: u64,
+    /// While the state machine is damaged, the lowest index of a snapshot that can replace it.
+    pub(super) repair_index: Option<u64>,
     /// The leader of the current term, if known.
     pub(super) leader: Option<ReplicaId>,
     /// The highest index up to which the log is known to match the current leader's.
@@ -143,6 +146,7 @@ impl<C> Raft<C> {
             log,
             snapshot: state.snapshot,
             partial_snapshot: state.partial_snapshot,
+            repair_index: None,
             leader: None,
             received_index: 0,
             revoked_transfer: None,
@@ -380,8 +384,13 @@ impl<C> Raft<C> {
                 received_index,
                 health,
                 election_timeout,
+                repair_index,
             } => {
-                let state = (health, election_timeout);
+                let state = FollowerState {
+                    health,
+                    election_timeout,
+                    repair_index,
+                };
                 self.handle_heartbeat_response(now, &from, round, received_index, state);
             }
             ImmediateMessage::TimeoutNow(transfer_seq) => {
@@ -419,6 +428,9 @@ impl<C> Raft<C> {
 
     /// Emits the committed entries and the reads that are ready.
     fn apply_committed(&mut self) {
+        if self.repair_index.is_some() {
+            return;
+        }
         let applicable_index = self.applicable_index();
         let compacted_index = self.log.compacted().index;
         if self.applied_index < compacted_index
@@ -477,6 +489,7 @@ impl<C> Machine for Raft<C> {
             Input::TransferLeader(to) => self.transfer_leader(now, to),
             Input::SetHealth(health) => self.health = health,
             Input::SnapshotTaken { index, digest } => self.compact(index, digest),
+            Input::StateDamaged => self.request_repair(),
             Input::EvictCommands { index, min_size } => {
                 let in_journal = self.applied_index.min(self.outputs.persisted_index());
                 self.log.evict(index.min(in_journal), min_size);

@@ -122,6 +122,9 @@ pub enum ImmediateMessage<C> {
         /// The follower's [`election_timeout_min`](super::RaftConfig::election_timeout_min), for
         /// which it now ignores vote requests.
         election_timeout: Duration,
+        /// The lowest index of a snapshot that can replace the follower's state, if that is
+        /// [damaged](super::Input::StateDamaged).
+        repair_index: Option<u64>,
     },
     /// Sends a snapshot chunk to a follower that needs compacted entries (thesis, 5.3).
     InstallSnapshot(SnapshotChunk),

@@ -21,6 +21,7 @@ mod membership_config;
 mod message;
 mod output;
 mod persistent_state;
+mod repair;
 mod role;
 mod slow_disk;
 mod snapshot;

@@ -288,14 +288,16 @@ impl<C> OutputQueue<C> {
         }));
     }
 
-    /// Stages a snapshot received from the leader, which replaces the entire log.
+    /// Stages a snapshot received from the leader, after which `log` is what remains.
     pub(super) fn install_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
-        self.staged.entries.clear();
+        self.last_index = log.last_entry_id().index;
+        let kept = log.compacted().index + 1..=self.last_index;
+        (self.staged.entries).retain(|entry| kept.contains(&entry.id.index));
+        // The snapshot must not be restored before its chunks are durable.
         self.persisted_index = 0;
         self.inflight_writes
             .iter_mut()
             .for_each(|(_, last_index)| *last_index = 0);
-        self.last_index = log.compacted().index;
         self.write_snapshot(snapshot, log);
     }
 

@@ -151,6 +151,10 @@ impl Partition {
         self.running.saturating_sub(self.suspended) < self.limit(factor)
     }
 
+    fn is_store_full(&self) -> bool {
+        self.sagas.host.runtime.0.store.space_alarm().is_some()
+    }
+
     fn overloaded(&self) -> Answer {
         self.sagas.throttled.fetch_add(1, Ordering::Relaxed);
         Denial::Overloaded.into()
@@ -194,7 +198,9 @@ impl Partition {
                 }
             };
             match self.decode_input(id, &record) {
-                Ok(_) if !self.has_room(1) => reply.send(Ok(self.overloaded())),
+                Ok(_) if !self.has_room(1) || self.is_store_full() => {
+                    reply.send(Ok(self.overloaded()))
+                }
                 Ok(input) => {
                     let saga = saga.insert(self.create(id, input));
                     saga.cause = reply.cause;

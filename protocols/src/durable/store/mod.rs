@@ -12,6 +12,7 @@ mod conformance;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod replicated;
+mod space_alarm;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,6 +54,13 @@ pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
     /// Each call names shards of only one partition, and never waits for a call to another one.
     fn partition_of(&self, _shard: u32) -> usize {
         0
+    }
+
+    /// Returns why the store should not grow, if it is nearly full. Commands that add data and new
+    /// sagas are then refused, while deletions and work in progress are still written. It is called
+    /// for each commit, so it must not block. Default: `None`.
+    fn space_alarm(&self) -> Option<String> {
+        None
     }
 
     /// Records a new owner for each of the shards in `claims`, and returns their sequence numbers.

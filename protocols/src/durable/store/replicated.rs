@@ -3,19 +3,22 @@
 use std::io;
 use std::ops::{Bound, ControlFlow};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use greenroom::codec::CodecError;
 use greenroom::{SpawnError, System};
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
+use tokio::time::sleep;
 
+use super::space_alarm::{ALARM_DURATION, AlarmChange, KnownAlarm, SpaceAlarm};
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::disk_map::{DiskMap, encode};
 use crate::durable::records::FIRST_LASTING_KEY;
 use crate::journal::StorageError;
 use crate::replicated_log::{
-    LogProxy, ProposeError, Query, ReplicatedLog, SnapshotReader, SnapshotWriter, StateMachine,
+    LogProxy, ProposeError, Query, ReplicatedLog, SnapshotFile, SnapshotReader, SnapshotWriter,
+    StateMachine,
 };
 
 /// The size limit of a command of the log, less the headers of a thousand shards.
@@ -34,7 +37,13 @@ const LASTING_BUFFER_SIZE: usize = 8 << 20;
 
 /// An [`EntityStore`] in a replicated log. It survives the loss of a minority of the voters.
 #[derive(Debug, Clone)]
-pub struct ReplicatedEntityStore(LogProxy<EntityStoreState>);
+pub struct ReplicatedEntityStore(Arc<Store>);
+
+#[derive(Debug)]
+struct Store {
+    log: LogProxy<EntityStoreState>,
+    alarm: KnownAlarm,
+}
 
 /// The replicated state machine behind [`ReplicatedEntityStore`]. A replica keeps the records
 /// [on disk](crate::replicated_log#states-on-disk).
@@ -50,10 +59,21 @@ pub struct EntityStoreState {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct EntityStoreCommand(#[serde(with = "serde_bytes")] Vec<u8>);
 
+/// The response to an [`EntityStoreCommand`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Response {
+    /// The rejections by position, or the sequence numbers of the claimed shards.
+    results: Results,
+    alarm: SpaceAlarm,
+}
+
+type Results = Vec<(u32, Result<u64, Rejection>)>;
+
 #[derive(Serialize, Deserialize)]
 enum Command<'a> {
     Claim(&'a str, u32, Vec<(u32, Owner)>),
     Write(&'a str, #[serde(borrow)] Vec<Write<'a>>),
+    Alarm(#[serde(borrow)] AlarmChange<'a>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -77,6 +97,7 @@ enum Key<'a> {
     ShardCount(&'a str),
     /// The owner and the sequence number of a shard.
     Head(&'a str, u32),
+    Alarm,
 }
 
 /// Returns the keys in the transient and in the lasting map for a shard's keys from `start` to
@@ -191,46 +212,74 @@ impl EntityStoreState {
         Ok(write.sequence)
     }
 
-    fn read(&self, entity_type: &str, scans: &[Scan]) -> Result<Vec<Page>, StorageError> {
-        let mut size = 0;
-        let read = |scan: &Scan| {
-            let head = self
-                .transient
-                .get(&encode(&Key::Head(entity_type, scan.shard)));
+    fn read(&self, entity_type: &str, scans: &[Scan]) -> io::Result<Vec<Page>> {
+        let (mut pages, mut size) = (Vec::with_capacity(scans.len()), 0);
+        for scan in scans {
+            let head = encode(&Key::Head(entity_type, scan.shard));
+            let head = self.transient.query::<(Owner, u64)>(&head)?;
             let mut page = Page {
-                sequence: head.map_or(0, |(_, sequence): (Owner, u64)| sequence),
+                sequence: head.map_or(0, |(_, sequence)| sequence),
                 ..Page::default()
             };
-            let ranges = split(entity_type, scan.shard, &scan.keys.start, &scan.keys.end);
-            for (map, keys) in [&self.transient, &self.lasting].into_iter().zip(ranges) {
-                let Some(keys) = keys else { continue };
-                map.scan(&keys.start, Bound::Excluded(&keys.end), |key, value| {
-                    page.has_more = page.records.len() >= scan.limit || size >= MAX_READ_SIZE;
-                    if page.has_more {
-                        return ControlFlow::Break(());
-                    }
-                    size += key.len() + value.len();
-                    page.records
-                        .push((key[keys.prefix_len..].to_vec(), value.to_vec()));
-                    ControlFlow::Continue(())
-                });
+            match self.fill(&mut page, entity_type, scan, &mut size) {
+                Ok(()) => {}
+                // The error is reported when the scan is repeated, without failing the others.
+                Err(_) if !pages.is_empty() => page.has_more = true,
+                Err(error) => return Err(error),
             }
-            page
-        };
-        let pages = scans.iter().map(read).collect();
-        self.check_files().map(|()| pages)
+            pages.push(page);
+        }
+        self.check_maps().map(|()| pages)
     }
 
-    fn check_files(&self) -> Result<(), StorageError> {
+    /// Adds the records of `scan` to `page`, and their bytes to `size`.
+    fn fill(
+        &self,
+        page: &mut Page,
+        entity_type: &str,
+        scan: &Scan,
+        size: &mut usize,
+    ) -> io::Result<()> {
+        let ranges = split(entity_type, scan.shard, &scan.keys.start, &scan.keys.end);
+        for (map, keys) in [&self.transient, &self.lasting].into_iter().zip(ranges) {
+            let Some(keys) = keys else { continue };
+            map.scan(&keys.start, Bound::Excluded(&keys.end), |key, value| {
+                page.has_more = page.records.len() >= scan.limit || *size >= MAX_READ_SIZE;
+                if page.has_more {
+                    return ControlFlow::Break(());
+                }
+                *size += key.len() + value.len();
+                page.records
+                    .push((key[keys.prefix_len..].to_vec(), value.to_vec()));
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(())
+    }
+
+    fn check_maps(&self) -> io::Result<()> {
         self.transient.check()?;
         self.lasting.check()
+    }
+
+    fn alarm(&self) -> SpaceAlarm {
+        self.transient.get(&encode(&Key::Alarm)).unwrap_or_default()
+    }
+
+    fn change_alarm(&mut self, change: &AlarmChange<'_>) {
+        let mut alarm = self.alarm();
+        alarm.apply(change);
+        self.transient.insert(&encode(&Key::Alarm), &encode(&alarm));
+        if matches!(change, AlarmChange::Raise(_)) {
+            self.transient.reclaim();
+            self.lasting.reclaim();
+        }
     }
 }
 
 impl StateMachine for EntityStoreState {
     type Command = EntityStoreCommand;
-    /// The rejections by position, or the sequence numbers of the claimed shards.
-    type Response = Vec<(u32, Result<u64, Rejection>)>;
+    type Response = Response;
 
     // Earlier versions had other records, and are refused.
     const VERSION: u32 = 3;
@@ -244,7 +293,13 @@ impl StateMachine for EntityStoreState {
     }
 
     fn check(&self) -> io::Result<()> {
-        self.check_files().map_err(io::Error::other)
+        self.check_maps()?;
+        let damage = self.transient.damage().or_else(|| self.lasting.damage());
+        damage.map_or(Ok(()), |damage| Err(damage.into()))
+    }
+
+    fn files(&self) -> Vec<SnapshotFile> {
+        [self.transient.files(), self.lasting.files()].concat()
     }
 
     fn fork(&self) -> Option<Self> {
@@ -270,7 +325,8 @@ impl StateMachine for EntityStoreState {
 
     fn apply(&mut self, command: EntityStoreCommand) -> Self::Response {
         // Only this module creates commands, and the log checks their version and checksum.
-        match postcard::from_bytes(&command.0).expect("the command of the entity store is valid") {
+        let command = postcard::from_bytes(&command.0);
+        let results = match command.expect("the command of the entity store is valid") {
             Command::Claim(entity_type, shard_count, claims) => {
                 let count = self.check_shard_count(entity_type, shard_count);
                 let claim =
@@ -281,7 +337,13 @@ impl StateMachine for EntityStoreState {
                 let results = writes.iter().map(|write| self.write(entity_type, write));
                 (0..).zip(results).filter(|(_, it)| it.is_err()).collect()
             }
-        }
+            Command::Alarm(change) => {
+                self.change_alarm(&change);
+                Vec::new()
+            }
+        };
+        let alarm = self.alarm();
+        Response { results, alarm }
     }
 }
 
@@ -289,7 +351,12 @@ impl ReplicatedEntityStore {
     /// Creates a store that keeps all entity types in `log`.
     #[must_use]
     pub fn new(log: &ReplicatedLog<EntityStoreState>) -> Self {
-        Self(LogProxy::local(log))
+        Self::with_proxy(LogProxy::local(log))
+    }
+
+    fn with_proxy(log: LogProxy<EntityStoreState>) -> Self {
+        let alarm = KnownAlarm::default();
+        Self(Arc::new(Store { log, alarm }))
     }
 
     /// Creates a store that keeps all entity types in the log of `proxy`, which needs no replica on
@@ -307,21 +374,68 @@ impl ReplicatedEntityStore {
         proxy: &LogProxy<EntityStoreState>,
     ) -> Result<Self, SpawnError> {
         proxy.serve::<Read>(system).await?;
-        Ok(Self(proxy.clone()))
+        Ok(Self::with_proxy(proxy.clone()))
+    }
+
+    /// Reports that the disk of this node's replica is nearly full. The stores of all nodes then
+    /// return `reason` as their [`space_alarm`](EntityStore::space_alarm), and the replicas free
+    /// the space of deleted records. Does nothing if the node has no replica.
+    ///
+    /// Call it once per second while the disk is that full, as a `Cluster` does. The alarm ends 3
+    /// to 6 s after the last call.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StorageError`] if the log is unavailable.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the alarm may or may not be raised.
+    pub async fn raise_space_alarm(&self, reason: &str) -> Result<(), StorageError> {
+        let Some(replica) = self.0.log.replica() else {
+            return Ok(());
+        };
+        let raise = Command::Alarm(AlarmChange::Raise(reason));
+        self.propose(&raise).await?;
+        if let Some(raft) = replica.raft_handle() {
+            raft.request_snapshot();
+        }
+        Ok(())
     }
 
     fn propose(&self, command: &Command<'_>) -> StoreFuture<'_, (u32, Result<u64, Rejection>)> {
         let command = EntityStoreCommand(encode(command));
         Box::pin(async move {
-            let response = self.0.propose(&command).await;
-            response.map_err(StorageError::from_error)
+            let response = self.0.log.propose(&command).await;
+            let Response { results, alarm } = response.map_err(StorageError::from_error)?;
+            if self.0.alarm.observe(alarm) {
+                tokio::spawn(clear_expired_alarm(Arc::downgrade(&self.0)));
+            }
+            Ok(results)
         })
+    }
+}
+
+/// Runs until the alarm is cleared, or the store is dropped.
+async fn clear_expired_alarm(store: Weak<Store>) {
+    while let Some(version) = store.upgrade().and_then(|it| it.alarm.watched_version()) {
+        sleep(ALARM_DURATION).await;
+        let clear = EntityStoreCommand(encode(&Command::Alarm(AlarmChange::Clear(version))));
+        if let Some(store) = store.upgrade()
+            && let Ok(response) = store.log.propose(&clear).await
+        {
+            store.alarm.observe(response.alarm);
+        }
     }
 }
 
 impl EntityStore for ReplicatedEntityStore {
     fn max_write_size(&self) -> usize {
         MAX_WRITE_SIZE
+    }
+
+    fn space_alarm(&self) -> Option<String> {
+        self.0.alarm.reason()
     }
 
     fn claim<'a>(
@@ -353,7 +467,7 @@ impl EntityStore for ReplicatedEntityStore {
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
         let read = Arc::new(Read(entity_type.to_owned(), scans.to_vec()));
         Box::pin(async move {
-            let pages = self.0.read(&read).await;
+            let pages = self.0.log.read(&read).await;
             let pages = pages.map_err(StorageError::from_error)??.into_iter();
             let page = |(sequence, records, has_more): EncodablePage| Page {
                 sequence,
@@ -398,6 +512,7 @@ impl Query for Read {
             replica.read(query).await?
         };
         let encodable = |it: Page| (it.sequence, convert(it.records, ByteBuf::from), it.has_more);
+        let pages = pages.map_err(StorageError::from_error);
         Ok(pages.map(|pages| pages.into_iter().map(encodable).collect()))
     }
 }

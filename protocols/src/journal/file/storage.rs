@@ -19,6 +19,9 @@ const STATE_DIRECTORY: &str = "state";
 /// The size of a segment in bytes. Deleting one delays a commit, so it is small.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
+/// The number of segments that fit on a disk of less than 1 GiB. Space is freed in whole segments.
+const MIN_SEGMENTS_PER_DISK: u64 = 64;
+
 /// The number of segments of garbage that are always tolerated. Most records of a Raft log are
 /// deleted within that distance, and are then never copied.
 const SPARE_SEGMENTS: u64 = 2;
@@ -82,7 +85,7 @@ impl FileStorage {
     }
 
     /// Opens or creates a storage in a custom `directory`, for example to simulate disk faults. A
-    /// new segment begins after `segment_bytes`, which is 16 MiB with [`open`](Self::open).
+    /// new segment begins after `segment_bytes`, which is up to 16 MiB with [`open`](Self::open).
     ///
     /// # Errors
     ///
@@ -99,7 +102,10 @@ impl FileStorage {
             StorageError::new(format!("cannot open {}: {error}", path.display())).with_source(error)
         })?;
         let state_directory = directory.path().join(STATE_DIRECTORY);
-        let mut this = Self::new(Box::new(directory), SEGMENT_BYTES, is_writable)?;
+        // Some file systems report no size.
+        let capacity = fs4::total_space(path).ok().filter(|it| *it > 0);
+        let share = capacity.map_or(u64::MAX, |it| it / MIN_SEGMENTS_PER_DISK);
+        let mut this = Self::new(Box::new(directory), share.min(SEGMENT_BYTES), is_writable)?;
         this.state_directory = Some(state_directory);
         Ok(this)
     }

@@ -212,7 +212,6 @@ async fn damaged_snapshot_is_reported_and_never_read_or_backed_up() {
                     let backed_up = backup::write(&replica.journals, Vec::new()).await;
                     names(&backed_up.unwrap_err(), &path);
                     names(&replica.count().await.unwrap_err(), &path);
-                    replica.system.failed().await;
                     replica.stop().await;
                 }
             }

@@ -3,6 +3,7 @@
 pub(crate) mod custom_store;
 mod growth;
 mod partitions;
+mod space_alarm;
 
 use std::sync::Arc;
 

@@ -310,6 +310,7 @@ async fn alert_rules_and_docs_match_the_metrics_of_a_real_node() {
             "clock_",
             "consistency",
             "crdt",
+            "disk_",
             "entity_",
             "global_rate_limit",
             "log_proxy",

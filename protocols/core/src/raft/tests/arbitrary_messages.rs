@@ -89,6 +89,7 @@ fn any_immediate_message() -> impl Strategy<Value = ImmediateMessage<char>> {
                 received_index,
                 health: Health::Healthy,
                 election_timeout: Duration::from_secs(time),
+                repair_index: (time % 2 == 0).then_some(received_index),
             }
         }),
         any_chunk().prop_map(ImmediateMessage::InstallSnapshot),

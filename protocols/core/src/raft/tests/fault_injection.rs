@@ -53,6 +53,7 @@ impl Cluster {
         let commits = commits.filter(|raft| members.kind_of(raft.id()).is_some());
         let commits: BTreeSet<_> = commits.map(|raft| raft.commit_index).collect();
         assert_eq!(commits.len(), 1, "{commits:?}");
+        assert_eq!(self.damaged(), 0);
     }
 }
 

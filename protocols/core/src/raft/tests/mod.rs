@@ -22,6 +22,7 @@ mod leases;
 mod membership;
 mod oracle;
 mod peer;
+mod repair;
 mod replication;
 mod scenarios;
 mod snapshots;
@@ -44,5 +45,6 @@ fn heartbeat_response<C>(round: u64, received_index: u64) -> ImmediateMessage<C>
         received_index,
         health: Health::Healthy,
         election_timeout: RaftConfig::default().election_timeout_min,
+        repair_index: None,
     }
 }

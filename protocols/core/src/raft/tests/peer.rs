@@ -38,6 +38,10 @@ pub(super) struct Peer {
     /// The number of times that the node has started.
     pub(super) boot_count: u32,
     state_machine: KvStateMachine,
+    /// Whether the state machine must be replaced before it is used again.
+    pub(super) is_damaged: bool,
+    /// The earliest time of the next snapshot for a damaged follower.
+    next_repair_snapshot: Duration,
     /// The number of applied entries between snapshots.
     snapshot_threshold: u64,
     /// `None` if messages are sent as datagrams.
@@ -66,6 +70,8 @@ impl Peer {
             }),
             replica,
             boot_count,
+            is_damaged: false,
+            next_repair_snapshot: Duration::ZERO,
             snapshot_threshold,
             connections,
             effects: VecDeque::new(),
@@ -105,6 +111,7 @@ impl Peer {
                         self.state_machine.applied_index,
                         snapshot.last_included.index
                     );
+                    self.is_damaged = false;
                     self.emit(PeerEvent::SnapshotRestored);
                 }
                 Output::Apply(committed) => {
@@ -129,7 +136,13 @@ impl Peer {
                 Output::Event(event) => self.emit(PeerEvent::Raft(event)),
             }
         }
-        if let Some((_, disk)) = &mut self.replica {
+        if let Some((raft, disk)) = &mut self.replica {
+            // Raft ignores a snapshot while another follower catches up, so it is repeated.
+            if raft.is_snapshot_requested() && now >= self.next_repair_snapshot {
+                self.next_repair_snapshot = now + ms(200);
+                let data = self.state_machine.snapshot().into();
+                disk.write(Item::Snapshot(raft.applied_index, data));
+            }
             self.effects.extend(disk.poll_write());
         }
     }
@@ -215,7 +228,14 @@ impl Machine for Peer {
                     .for_each(|connections| connections.handle_reset(from));
             }
         };
-        inputs.into_iter().for_each(|input| raft.handle(now, input));
+        for input in inputs {
+            if input == Input::StateDamaged {
+                // Applying an entry to this state fails the test.
+                self.state_machine.applied_index = u64::MAX / 2;
+                self.is_damaged = true;
+            }
+            raft.handle(now, input);
+        }
         self.drain_outputs(now);
     }
 

@@ -1,0 +1,57 @@
+//! [`DiskConfig`]: the `disk` keys.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use bytesize::{ByteSize, GIB, MIB};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+
+/// Room for the largest compaction, the log and a few snapshots.
+const DEFAULT_RESERVE: u64 = 2 * GIB;
+
+/// The settings for the disk of the data directory. The guide describes them.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DiskConfig {
+    pub(super) reserve: Option<u64>,
+    pub(crate) verify_rate: NonZeroU64,
+    pub(crate) verify_interval: Duration,
+}
+
+impl Default for DiskConfig {
+    fn default() -> Self {
+        Self {
+            reserve: None,
+            verify_rate: const { NonZeroU64::new(4 * MIB).expect("it is not zero") },
+            verify_interval: Duration::from_secs(60),
+        }
+    }
+}
+
+impl DiskConfig {
+    /// Returns the bytes to keep free on a disk of `capacity` bytes. A small one must hold two more
+    /// copies of its data: one in the log, and one that compaction writes.
+    pub(crate) fn reserve(&self, capacity: u64) -> u64 {
+        let default = DEFAULT_RESERVE.min(capacity / 3 * 2);
+        self.reserve.unwrap_or(default)
+    }
+}
+
+/// A number of bytes, written with a unit.
+pub(super) struct Size(pub(super) u64);
+
+impl Size {
+    pub(super) fn above_zero(self) -> Result<NonZeroU64, String> {
+        NonZeroU64::new(self.0).ok_or_else(|| "use a size above 0".to_owned())
+    }
+}
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(value).unwrap_or_default();
+        let has_unit = text.ends_with(|it: char| it.is_ascii_alphabetic());
+        let size = text.parse::<ByteSize>().ok().filter(|_| has_unit);
+        let expected = || Error::custom(r#"expected a size with a unit, such as "512MiB""#);
+        size.map(|it| Self(it.as_u64())).ok_or_else(expected)
+    }
+}

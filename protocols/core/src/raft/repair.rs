@@ -1,0 +1,53 @@
+//! The replacement of a damaged state machine by a snapshot of the leader.
+//!
+//! # Design
+//!
+//! The journal of such a replica is intact, so it goes on voting and acknowledging entries, and
+//! only stops applying them. Its heartbeat responses ask for a snapshot that is newer than all it
+//! has applied. Installing that keeps the entries after it, so no entry is applied twice and none
+//! that was acknowledged is lost. TiKV's `request_snapshot` is similar, but refuses all entries
+//! meanwhile, which costs the quorum if another voter is down.
+
+use super::entry::Payload;
+use super::machine::Raft;
+use super::role::Role;
+
+impl<C> Raft<C> {
+    /// Returns whether this is a leader that must [take a snapshot](super::Input::SnapshotTaken),
+    /// because its latest one is too old to repair a [damaged](super::Input::StateDamaged)
+    /// follower.
+    #[must_use]
+    pub fn is_snapshot_requested(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let possible = self.snapshot_index() + 1..=self.applied_index;
+        let responsive = leader.peers.values().filter(|it| it.is_responsive());
+        let mut requests = responsive.filter_map(|progress| progress.repair_index);
+        self.repair_index.is_none() && requests.any(|index| possible.contains(&index))
+    }
+
+    pub(super) fn request_repair(&mut self) {
+        let index = self.applied_index.max(self.snapshot_index()) + 1;
+        self.repair_index.get_or_insert(index);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.lacks_state_machine = true;
+        }
+    }
+
+    /// Appends the entry at which a follower needs a snapshot, which an idle log does not have.
+    pub(super) fn append_for_repair(&mut self, repair_index: Option<u64>) {
+        if repair_index == Some(self.log.last_entry_id().index + 1)
+            && matches!(&self.role, Role::Leader(leader) if leader.transfer.is_none())
+        {
+            self.append_entry(0, Payload::Noop);
+        }
+    }
+
+    /// Returns whether a damaged replica must ignore entries, which it could not evict from memory.
+    /// It takes those without which the leader could not commit the entry for its snapshot.
+    pub(super) fn has_no_room_until_repair(&self, leader_commit: u64) -> bool {
+        self.repair_index.is_some_and(|it| it <= leader_commit)
+            && self.log.resident_size() > self.config.max_uncommitted_size
+    }
+}

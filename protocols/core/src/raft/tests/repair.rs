@@ -1,0 +1,96 @@
+//! The repair of replicas whose state machine is damaged.
+
+use super::fault_injection::run_with_faults;
+use super::*;
+
+impl Cluster {
+    pub(super) fn damaged(&self) -> usize {
+        let is_damaged = |node: &&NodeId| self.world.node(**node).is_damaged;
+        self.nodes.iter().filter(is_damaged).count()
+    }
+}
+
+#[test]
+fn repairs_lose_no_entry_under_random_faults() {
+    // A lost disk could take the only intact state.
+    let mix = FaultMix::new(3, ms(20_000))
+        .with(4, |sampler| Fault::Crash(sampler.node()))
+        .with(2, |sampler| Fault::Pause(sampler.node()))
+        .with(3, |sampler| Fault::Partition(sampler.partition_side()))
+        .with(3, |sampler| Fault::Clog(sampler.node(), sampler.node()))
+        .with(3, |sampler| Fault::Custom("idle", sampler.node()))
+        .with(2, |sampler| Fault::Custom("burst", sampler.node()));
+    let coverage = for_schedules(0..60, &mix, |seed, faults| {
+        let config = RaftConfig {
+            max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
+            max_inflight_writes: if seed % 8 < 4 { 1 } else { 2 },
+            ..RaftConfig::default()
+        };
+        let cluster = match seed % 4 / 2 {
+            0 => Cluster::new(seed, 3, &config),
+            _ => Cluster::with_connections(seed, 3, &config),
+        };
+        run_with_faults(seed, faults, cluster, |cluster, round| {
+            if round % 11 == 5 && cluster.damaged() < 2 {
+                let node = NodeId(((seed + round / 7) % 3) as u32);
+                cluster.coverage.add("damage", 1);
+                if cluster.leader() == Some(node) {
+                    cluster.coverage.add("damaged leader", 1);
+                }
+                cluster.input(node, Input::StateDamaged);
+            }
+        })
+    });
+    let runs = coverage["run"];
+    coverage.require([
+        ("answered", 30 * runs),
+        ("damage", 8 * runs),
+        ("damaged leader", runs),
+        ("snapshot", 5 * runs),
+    ]);
+}
+
+/// The damaged voter must acknowledge the entry at which its snapshot is taken.
+#[test]
+fn idle_log_is_repaired_while_the_third_voter_is_down() {
+    for_seeds(0..20, |seed| {
+        let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
+        cluster.run(ms(5_000));
+        let leader = cluster.leader().expect("a healthy cluster has a leader");
+        cluster.generate_load(leader, seed % 7);
+        cluster.run(ms(1_000));
+        cluster
+            .world
+            .inject(Fault::Crash(NodeId((leader.0 + 2) % 3)));
+        let damaged = NodeId((leader.0 + seed as u32 % 2) % 3);
+        cluster.input(damaged, Input::StateDamaged);
+        assert_eq!(cluster.damaged(), 1);
+        cluster.run(ms(5_000));
+        assert_eq!(cluster.damaged(), 0);
+        assert_ne!(cluster.leader(), Some(damaged));
+        cluster.world.heal();
+        cluster.expect_progress();
+        cluster.check_linearizable();
+    });
+}
+
+#[test]
+fn damaged_follower_keeps_a_bounded_log_in_memory() {
+    let mut follower = test_node::TestNode::follower(3);
+    follower.raft.config.max_uncommitted_size = 1_000;
+    follower.input(Input::StateDamaged);
+    let append = |follower: &mut test_node::TestNode, leader_commit| {
+        let prev = follower.raft.last_entry_id();
+        let entries = test_node::entries(1, prev.index + 1, "a");
+        let message = ImmediateMessage::AppendEntries {
+            prev,
+            entries,
+            leader_commit,
+        };
+        follower.receive_immediate(1, 1, message);
+        follower.raft.last_entry_id() != prev
+    };
+    assert!((0..1_000).any(|commit| !append(&mut follower, commit)));
+    // A new leader may need this follower to commit anything.
+    assert!(append(&mut follower, 0));
+}

@@ -1,0 +1,217 @@
+//! How a Raft replica finds damage in its files, and has its state replaced.
+//!
+//! # Design
+//!
+//! With another voter, a replica gives up its state at the first damage, while the others still
+//! have an intact copy. Without one, it goes on as long as it can apply commands, so that one
+//! block does not stop all entities.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom::{ActorResult, Failure, Reply};
+use greenroom_protocols_core::raft::{Input, MemberKind, Raft};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::any_state::AnyState;
+use super::damage::Damage;
+use super::error::ProposeError;
+use super::replica_io::{Background, ReplicaContext, ReplicaHost};
+use super::snapshot_directory::SnapshotId;
+use super::verification::VerificationConfig;
+use crate::host::WarningLimiter;
+
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) type VerifyReply = Reply<Result<u64, ProposeError>>;
+
+/// The damage of a replica, and its search for more.
+pub(super) struct Repair {
+    damage: Option<Damage>,
+    /// Whether Raft has been told of the damage.
+    is_requested: bool,
+    /// The number of times that the state has been replaced, with or without damage.
+    generation: u64,
+    config: VerificationConfig,
+    /// The end of the last pass in the background, or `None` during one.
+    idle_since: Option<Instant>,
+    reminders: WarningLimiter,
+    pub(super) repairs: u64,
+    pub(super) verified_bytes: u64,
+}
+
+/// The end of a pass over the files.
+pub(super) struct Verified {
+    generation: u64,
+    /// The outer error means that the files were not read.
+    result: Result<Result<u64, Damage>, ProposeError>,
+    /// `None` for a pass in the background.
+    reply: Option<VerifyReply>,
+}
+
+impl Repair {
+    pub(super) fn new(config: VerificationConfig, damage: Option<Damage>) -> Self {
+        Self {
+            damage,
+            is_requested: false,
+            generation: 0,
+            config,
+            idle_since: Some(Instant::now()),
+            reminders: WarningLimiter::new(REMINDER_INTERVAL),
+            repairs: 0,
+            verified_bytes: 0,
+        }
+    }
+
+    pub(super) const fn is_damaged(&self) -> bool {
+        self.damage.is_some()
+    }
+
+    /// Returns the error for a read, if the state must be neither read nor changed.
+    pub(super) fn refusal(&self) -> Option<ProposeError> {
+        let damage = self.damage.as_ref().filter(|it| !it.is_state_valid)?;
+        Some(ProposeError::Damaged(damage.to_string()))
+    }
+
+    pub(super) fn record(&mut self, damage: Damage) {
+        let first = self.damage.get_or_insert_with(|| damage.clone());
+        first.is_state_valid &= damage.is_state_valid;
+    }
+
+    /// Records the damage that `state` reports, and returns any other error.
+    pub(super) fn check(&mut self, state: &dyn AnyState) -> io::Result<()> {
+        if let Err(error) = state.check() {
+            self.record(error.downcast()?);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the new state has replaced a damaged one.
+    pub(super) fn on_restored(&mut self) -> bool {
+        let was_damaged = self.damage.take().is_some();
+        (self.is_requested, self.generation) = (false, self.generation + 1);
+        self.reminders = WarningLimiter::new(REMINDER_INTERVAL);
+        self.repairs += u64::from(was_damaged);
+        was_damaged
+    }
+}
+
+/// Returns whether another member can become the leader, and send its state.
+pub(super) fn has_other_voter(raft: &Raft<Bytes>) -> bool {
+    let mut members = raft.configuration().members();
+    members.any(|(replica, kind)| kind == MemberKind::Voter && replica != raft.id())
+}
+
+impl ReplicaHost {
+    /// Returns the input that asks for a repair, if one is needed and possible.
+    pub(super) fn request_repair(
+        &mut self,
+        raft: &Raft<Bytes>,
+    ) -> Result<Option<Input<Bytes>>, Failure> {
+        let repair = &mut self.repair;
+        // A snapshot that is being restored replaces the state anyway.
+        let damage = repair.damage.as_mut();
+        let Some(damage) = damage.filter(|_| !self.snapshots.is_restoring) else {
+            return Ok(None);
+        };
+        if repair.reminders.admit().is_some() {
+            tracing::error!(log = &*self.logger.group, %damage, "the state of the replica is damaged");
+        }
+        if repair.is_requested {
+            return Ok(None);
+        }
+        if !has_other_voter(raft) {
+            return match damage.is_state_valid {
+                true => Ok(None),
+                false => Err(damage.clone().into()),
+            };
+        }
+        (repair.is_requested, damage.is_state_valid) = (true, false);
+        self.reject_waiting_reads();
+        Ok(Some(Input::StateDamaged))
+    }
+
+    pub(super) fn reject_waiting_reads(&mut self) {
+        if let Some(error) = self.repair.refusal() {
+            self.pending.reject_waiting_reads(&error);
+        }
+    }
+
+    pub(super) fn verify_if_due(&mut self, ctx: &mut ReplicaContext) -> ActorResult {
+        let Repair {
+            idle_since, config, ..
+        } = &mut self.repair;
+        let has_disk = self.snapshots.store.journal.is_blocking();
+        match idle_since.take_if(|since| has_disk && since.elapsed() >= config.interval) {
+            Some(_) => self.verify(None, ctx),
+            None => Ok(()),
+        }
+    }
+
+    /// Starts a pass over the files. It runs at full speed if a client waits for the `reply`.
+    pub(super) fn verify(
+        &mut self,
+        reply: Option<VerifyReply>,
+        ctx: &mut ReplicaContext,
+    ) -> ActorResult {
+        let (sender, tables) = oneshot::channel();
+        let list = |state: Result<&dyn AnyState, _>| drop(sender.send(state.map(AnyState::files)));
+        self.read_at(0, Box::new(list));
+        let snapshot = self.journal.state().snapshot.as_deref();
+        let (store, snapshot) = (
+            self.snapshots.store.clone(),
+            snapshot.and_then(SnapshotId::of),
+        );
+        let rate = reply
+            .is_none()
+            .then_some(self.repair.config.bytes_per_second);
+        let generation = self.repair.generation;
+        let pass = async move {
+            let tables = tables.await.map_err(|_| ProposeError::Stopped)??;
+            let result = store.verify(snapshot, tables, rate).await;
+            result.map_err(|error| {
+                tracing::warn!(%error, "cannot verify the files of a replica");
+                ProposeError::Overloaded
+            })
+        };
+        ctx.pipe_to_self(pass, move |result| {
+            Background::into_message(result.map(|result| {
+                Background::Verified(Verified {
+                    generation,
+                    result,
+                    reply,
+                })
+            }))
+        })?;
+        Ok(())
+    }
+
+    pub(super) fn on_verified(&mut self, verified: Verified) {
+        let repair = &mut self.repair;
+        let is_current = verified.generation == repair.generation;
+        let result = verified.result.and_then(|result| match result {
+            Ok(bytes) => {
+                repair.verified_bytes += bytes;
+                // Without another voter, a later snapshot may have replaced the damaged file.
+                repair
+                    .damage
+                    .take_if(|it| it.is_state_valid && !repair.is_requested);
+                Ok(bytes)
+            }
+            Err(damage) => {
+                let error = ProposeError::Damaged(damage.to_string());
+                if is_current {
+                    repair.record(damage);
+                    self.snapshots.schedule.expedite();
+                }
+                Err(error)
+            }
+        });
+        match verified.reply {
+            Some(reply) => reply.send(result),
+            None => repair.idle_since = Some(Instant::now()),
+        }
+    }
+}
