@@ -117,7 +117,8 @@ impl ReplicaHost {
             return Ok(None);
         };
         if repair.reminders.admit().is_some() {
-            tracing::error!(log = &*self.logger.group, %damage, "the state of the replica is damaged");
+            let log = &*self.logger.group;
+            tracing::error!(log, %damage, "the state of the replica is damaged");
         }
         if repair.is_requested {
             return Ok(None);

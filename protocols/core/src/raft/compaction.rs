@@ -233,6 +233,7 @@ impl<C> Raft<C> {
             true => self.log.compact(last_included.index),
             false => {
                 self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
+                self.outputs.discard_log();
             }
         }
         self.commit_index = self.commit_index.max(last_included.index);

@@ -428,13 +428,12 @@ impl<C> Raft<C> {
 
     /// Emits the committed entries and the reads that are ready.
     fn apply_committed(&mut self) {
-        if self.repair_index.is_some() {
+        if self.repair_index.is_some() || !self.outputs.is_installation_durable() {
             return;
         }
         let applicable_index = self.applicable_index();
         let compacted_index = self.log.compacted().index;
         if self.applied_index < compacted_index
-            && compacted_index <= applicable_index
             && let Some(snapshot) = &self.snapshot
         {
             self.applied_index = compacted_index;

@@ -170,6 +170,8 @@ pub(super) struct OutputQueue<C> {
     inflight_writes: VecDeque<(u64, u64)>,
     /// The sequence number of the last durable write.
     persisted_seq: u64,
+    /// The sequence number of the write that completes the last snapshot from the leader.
+    installed_seq: u64,
     /// The highest index up to which the journal matches the in-memory log.
     persisted_index: u64,
     /// The last log index, including staged entries.
@@ -187,6 +189,7 @@ impl<C> OutputQueue<C> {
             staged: StorageWrite::with_capacity(1, 0),
             inflight_writes: VecDeque::new(),
             persisted_seq: 0,
+            installed_seq: 0,
             persisted_index,
             last_index: persisted_index,
         }
@@ -288,17 +291,27 @@ impl<C> OutputQueue<C> {
         }));
     }
 
-    /// Stages a snapshot received from the leader, after which `log` is what remains.
-    pub(super) fn install_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
-        self.last_index = log.last_entry_id().index;
-        let kept = log.compacted().index + 1..=self.last_index;
-        (self.staged.entries).retain(|entry| kept.contains(&entry.id.index));
-        // The snapshot must not be restored before its chunks are durable.
+    /// Records that the journal has none of the entries of the log, which is being replaced.
+    pub(super) fn discard_log(&mut self) {
+        self.staged.entries.clear();
         self.persisted_index = 0;
         self.inflight_writes
             .iter_mut()
             .for_each(|(_, last_index)| *last_index = 0);
+    }
+
+    /// Stages a snapshot received from the leader, after which `log` is what remains.
+    pub(super) fn install_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
+        // A write applies its compaction before its entries.
+        (self.staged.entries).retain(|entry| entry.id.index > log.compacted().index);
+        self.last_index = log.last_entry_id().index;
+        self.installed_seq = self.staged.seq;
         self.write_snapshot(snapshot, log);
+    }
+
+    /// Returns whether the last snapshot from the leader is durable.
+    pub(super) const fn is_installation_durable(&self) -> bool {
+        self.installed_seq <= self.persisted_seq
     }
 
     fn has_staged(&self) -> bool {
