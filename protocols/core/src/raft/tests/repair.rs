@@ -8,14 +8,27 @@ impl Cluster {
         let is_damaged = |node: &&NodeId| self.world.node(**node).is_damaged;
         self.nodes.iter().filter(is_damaged).count()
     }
+
+    /// Returns whether the data would survive damage to `node`: another replica is intact, and can
+    /// catch up without the snapshot of a damaged one.
+    fn can_lose(&self, node: NodeId) -> bool {
+        let raft = |node: &NodeId| Some(&self.world.node(*node).replica.as_ref()?.0);
+        let (lost, intact): (Vec<&NodeId>, Vec<_>) =
+            (self.nodes.iter()).partition(|it| **it == node || self.world.node(**it).is_damaged);
+        let needed = lost.into_iter().filter_map(raft).map(Raft::snapshot_index);
+        let stored = intact.into_iter().filter_map(raft);
+        stored
+            .map(|it| it.commit_index.min(it.persisted_index()))
+            .max()
+            >= needed.max()
+    }
 }
 
 #[test]
 fn repairs_lose_no_entry_under_random_faults() {
-    // A lost disk could take the only intact state.
+    // A lost disk could take the only intact state, and so could damage that a pause has delayed.
     let mix = FaultMix::new(3, ms(20_000))
         .with(4, |sampler| Fault::Crash(sampler.node()))
-        .with(2, |sampler| Fault::Pause(sampler.node()))
         .with(3, |sampler| Fault::Partition(sampler.partition_side()))
         .with(3, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(3, |sampler| Fault::Custom("idle", sampler.node()))
@@ -31,8 +44,8 @@ fn repairs_lose_no_entry_under_random_faults() {
             _ => Cluster::with_connections(seed, 3, &config),
         };
         run_with_faults(seed, faults, cluster, |cluster, round| {
-            if round % 11 == 5 && cluster.damaged() < 2 {
-                let node = NodeId(((seed + round / 7) % 3) as u32);
+            let node = NodeId(((seed + round / 7) % 3) as u32);
+            if round % 11 == 5 && cluster.can_lose(node) {
                 cluster.coverage.add("damage", 1);
                 if cluster.leader() == Some(node) {
                     cluster.coverage.add("damaged leader", 1);
