@@ -294,9 +294,11 @@ impl Progress {
             self.end_useless_transfer();
         }
         self.silent_ticks = 0;
-        // Entries that have arrived but are waiting for a slow disk need no retransmission.
+        // Entries that have arrived but are waiting for a slow disk need no retransmission. A probe
+        // without entries does, because the follower has nothing new to acknowledge.
+        let unpersisted = self.match_index + 1..=received_index;
         let oldest = self.inflight.front();
-        if oldest.is_some_and(|it| *it <= received_index) && !self.is_being_repaired() {
+        if oldest.is_some_and(|it| unpersisted.contains(it)) && !self.is_being_repaired() {
             self.stalled_ticks = 0;
         }
     }

@@ -2,6 +2,7 @@
 
 use super::fault_injection::run_with_faults;
 use super::*;
+use crate::raft::follower_progress::{FollowerState, Progress};
 
 impl Cluster {
     pub(super) fn damaged(&self) -> usize {
@@ -106,4 +107,23 @@ fn damaged_follower_keeps_a_bounded_log_in_memory() {
     assert!((0..1_000).any(|commit| !append(&mut follower, commit)));
     // A new leader may need this follower to commit anything.
     assert!(append(&mut follower, 0));
+}
+
+/// A stalled repair makes the leader probe a follower that has all entries.
+#[test]
+fn lost_probe_without_entries_is_repeated() {
+    let mut progress = Progress::new(1);
+    progress.handle_append_accepted(5);
+    progress.become_probe(5);
+    progress.record_sent(5);
+    let state = FollowerState {
+        health: Health::Healthy,
+        election_timeout: ms(500),
+        repair_index: None,
+    };
+    assert!((0..20).any(|round| {
+        progress.handle_heartbeat_response(round, 5, state);
+        progress.tick();
+        progress.should_send(6, 1)
+    }));
 }
