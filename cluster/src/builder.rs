@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs};
 
+use futures::future::BoxFuture;
 use greenroom::System;
 use greenroom::remote::{Node, NodeBuilder, NodeError, TlsIdentity};
 use greenroom_protocols::Membership;
@@ -300,33 +301,35 @@ impl ClusterBuilder {
         started.map_err(|error| origins.explain(error))
     }
 
-    async fn start_node(self, system: &System) -> Result<Cluster, ClusterError> {
-        let config = self.config;
-        config.validate()?;
-        let topology = Topology::new(&config)?;
-        let identity = config.tls.load()?;
-        let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
-        // The node starts before the data is claimed, so that a name for which the certificate is
-        // invalid is not recorded.
-        let node = node.start(system).await.map_err(node_error)?;
-        #[cfg(feature = "axum")]
-        let token = crate::admin::load_token(&config.admin)?;
-        #[cfg(feature = "axum")]
-        let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
-        let local = LocalNode::new(system, node, topology, config.health);
-        // Opened before the node gossips, so that one whose data is refused never becomes a member.
-        let providers = Providers::open(&local, &config, self.storage).await?;
-        let membership = start_membership(&local, self.gossip, self.metadata).await?;
-        let discovery = two_phase::enable_discovery(&local.node).await;
-        discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
-        let registry = &local.registry;
-        registry.inspect(|inspector| inspector.node(&local.node).membership(&membership));
-        let backend = Backend::start(providers, &config, &membership).await?;
-        let cluster = Cluster::new(config, local, backend, membership);
-        crate::observe::start_health_checks(&cluster);
-        #[cfg(feature = "axum")]
-        crate::admin::start(&cluster, admin, token).await?;
-        Ok(cluster)
+    fn start_node(self, system: &System) -> BoxFuture<'_, Result<Cluster, ClusterError>> {
+        Box::pin(async move {
+            let config = self.config;
+            config.validate()?;
+            let topology = Topology::new(&config)?;
+            let identity = config.tls.load()?;
+            let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
+            // The node starts before the data is claimed, so that a name for which the certificate is
+            // invalid is not recorded.
+            let node = node.start(system).await.map_err(node_error)?;
+            #[cfg(feature = "axum")]
+            let token = crate::admin::load_token(&config.admin)?;
+            #[cfg(feature = "axum")]
+            let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
+            let local = LocalNode::new(system, node, topology, config.health);
+            // Opened before the node gossips, so that one whose data is refused never becomes a member.
+            let providers = Providers::open(&local, &config, self.storage).await?;
+            let membership = start_membership(&local, self.gossip, self.metadata).await?;
+            let discovery = two_phase::enable_discovery(&local.node).await;
+            discovery.map_err(|error| ClusterError::start("two-phase commit", error))?;
+            let registry = &local.registry;
+            registry.inspect(|inspector| inspector.node(&local.node).membership(&membership));
+            let backend = Backend::start(providers, &config, &membership).await?;
+            let cluster = Cluster::new(config, local, backend, membership);
+            crate::observe::start_health_checks(&cluster);
+            #[cfg(feature = "axum")]
+            crate::admin::start(&cluster, admin, token).await?;
+            Ok(cluster)
+        })
     }
 }
 

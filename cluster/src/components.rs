@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, Entities, Failure, SpawnEntities, SpawnError};
 #[cfg(feature = "cache")]
@@ -355,23 +356,29 @@ impl Cluster {
     ///
     /// If cancelled, the coordinator is not started.
     pub async fn coordinator(&self) -> Result<Coordinator, ClusterError> {
-        let start = async {
-            let log = self.backend().checked_services().await?.decisions;
-            let node = self.node().name();
-            // The name must be unique in the cluster, and is shorter than a node's name can be.
-            let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));
-            let config = self.0.config.two_phase.clone();
-            let coordinator =
-                Coordinator::open_replicated(self.system(), &name, &log, config).await?;
-            self.registry()
-                .inspect(|inspector| inspector.coordinator("default", &coordinator));
-            Ok(coordinator)
-        };
-        let start = || {
-            self.registry()
-                .start("the two-phase commit coordinator", start)
-        };
-        self.0.coordinator.get_or_try_init(start).await.cloned()
+        self.coordinator_boxed().await
+    }
+
+    fn coordinator_boxed(&self) -> BoxFuture<'_, Result<Coordinator, ClusterError>> {
+        Box::pin(async move {
+            let start = async {
+                let log = self.backend().checked_services().await?.decisions;
+                let node = self.node().name();
+                // The name must be unique in the cluster, and is shorter than a node's name can be.
+                let name = format!("{node:.21}.{:08x}", crc32c::crc32c(node.as_bytes()));
+                let config = self.0.config.two_phase.clone();
+                let coordinator =
+                    Coordinator::open_replicated(self.system(), &name, &log, config).await?;
+                self.registry()
+                    .inspect(|inspector| inspector.coordinator("default", &coordinator));
+                Ok(coordinator)
+            };
+            let start = || {
+                self.registry()
+                    .start("the two-phase commit coordinator", start)
+            };
+            self.0.coordinator.get_or_try_init(start).await.cloned()
+        })
     }
 
     /// Recovers `resource` and starts the two-phase commit participant `key` for it, which the
@@ -519,13 +526,19 @@ impl Cluster {
     ///
     /// Cancel safe: it can be called again.
     pub async fn entity_runtime(&self) -> Result<EntityRuntime, ClusterError> {
-        self.backend().require_logs()?;
-        let start = || {
-            self.registry()
-                .start("the entity store", Box::pin(self.open_entity_runtime()))
-        };
-        let runtime = self.0.entity_runtime.get_or_try_init(start).await?;
-        Ok(runtime.clone())
+        self.entity_runtime_boxed().await
+    }
+
+    fn entity_runtime_boxed(&self) -> BoxFuture<'_, Result<EntityRuntime, ClusterError>> {
+        Box::pin(async move {
+            self.backend().require_logs()?;
+            let start = || {
+                self.registry()
+                    .start("the entity store", Box::pin(self.open_entity_runtime()))
+            };
+            let runtime = self.0.entity_runtime.get_or_try_init(start).await?;
+            Ok(runtime.clone())
+        })
     }
 
     async fn open_entity_runtime(&self) -> Result<EntityRuntime, Failure> {
@@ -719,9 +732,20 @@ impl Cluster {
         name: &str,
         config: GlobalRateLimitConfig,
     ) -> Result<GlobalRateLimiter, ClusterError> {
-        let start = async { Ok(GlobalRateLimiter::start(self.membership(), name, config).await?) };
-        self.start_with_statistics("rate limiter", name, start)
-            .await
+        self.rate_limiter_boxed(name, config).await
+    }
+
+    fn rate_limiter_boxed<'a>(
+        &'a self,
+        name: &'a str,
+        config: GlobalRateLimitConfig,
+    ) -> BoxFuture<'a, Result<GlobalRateLimiter, ClusterError>> {
+        Box::pin(async move {
+            let start =
+                async { Ok(GlobalRateLimiter::start(self.membership(), name, config).await?) };
+            self.start_with_statistics("rate limiter", name, start)
+                .await
+        })
     }
 
     /// Starts a component, and adds its statistics to the inspector and the metrics.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use tokio::task::coop::consume_budget;
 use tokio::time::{MissedTickBehavior, interval};
@@ -97,21 +98,27 @@ impl System {
     /// # Ok(()) }
     /// ```
     pub async fn report_metrics(&self, period: Duration) {
-        let mut tick = interval(period.max(Duration::from_millis(1)));
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let terminated = self.terminated();
-        let mut terminated = std::pin::pin!(terminated);
-        loop {
-            let next = std::pin::pin!(tick.tick());
-            let is_terminated = matches!(
-                futures::future::select(&mut terminated, next).await,
-                futures::future::Either::Left(_)
-            );
-            report(self).await;
-            if is_terminated {
-                return;
+        self.report_metrics_boxed(period).await
+    }
+
+    fn report_metrics_boxed(&self, period: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut tick = interval(period.max(Duration::from_millis(1)));
+            tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let terminated = self.terminated();
+            let mut terminated = std::pin::pin!(terminated);
+            loop {
+                let next = std::pin::pin!(tick.tick());
+                let is_terminated = matches!(
+                    futures::future::select(&mut terminated, next).await,
+                    futures::future::Either::Left(_)
+                );
+                report(self).await;
+                if is_terminated {
+                    return;
+                }
             }
-        }
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 
 use super::system::System;
 use crate::refs::AnyActor;
@@ -62,36 +62,42 @@ impl System {
     ///
     /// If the future is dropped, the shutdown continues in the background.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
-        let Some(runtime) = self.environment().runtime() else {
-            return Ok(());
-        };
-        let (mut result, first_call) = {
-            let mut shutdown = self.environment().shutdown.lock();
-            match &shutdown.result {
-                Some(result) => (result.clone(), None),
-                None => {
-                    let (sender, receiver) = watch_channel::channel(None);
-                    shutdown.result = Some(receiver.clone());
-                    let hooks = std::mem::take(&mut shutdown.hooks);
-                    (receiver, Some((sender, hooks)))
+        self.shutdown_boxed().await
+    }
+
+    fn shutdown_boxed(&self) -> BoxFuture<'_, Result<(), ShutdownError>> {
+        Box::pin(async move {
+            let Some(runtime) = self.environment().runtime() else {
+                return Ok(());
+            };
+            let (mut result, first_call) = {
+                let mut shutdown = self.environment().shutdown.lock();
+                match &shutdown.result {
+                    Some(result) => (result.clone(), None),
+                    None => {
+                        let (sender, receiver) = watch_channel::channel(None);
+                        shutdown.result = Some(receiver.clone());
+                        let hooks = std::mem::take(&mut shutdown.hooks);
+                        (receiver, Some((sender, hooks)))
+                    }
                 }
+            };
+            // Spawn outside the lock: a runtime that is shutting down drops the task immediately, and
+            // with it the user's hooks.
+            if let Some((sender, hooks)) = first_call {
+                let system = self.clone();
+                self.environment().spawner.spawn(
+                    runtime,
+                    Box::pin(async move {
+                        let result = system.run_shutdown(hooks).await;
+                        sender.replace(Some(result));
+                    }),
+                );
             }
-        };
-        // Spawn outside the lock: a runtime that is shutting down drops the task immediately, and
-        // with it the user's hooks.
-        if let Some((sender, hooks)) = first_call {
-            let system = self.clone();
-            self.environment().spawner.spawn(
-                runtime,
-                Box::pin(async move {
-                    let result = system.run_shutdown(hooks).await;
-                    sender.replace(Some(result));
-                }),
-            );
-        }
-        // An error means that the runtime is shutting down and has dropped the shutdown task.
-        let _ = result.wait_for(Option::is_some).await;
-        result.get().unwrap_or(Ok(()))
+            // An error means that the runtime is shutting down and has dropped the shutdown task.
+            let _ = result.wait_for(Option::is_some).await;
+            result.get().unwrap_or(Ok(()))
+        })
     }
 
     /// Waits for SIGTERM or SIGINT (Ctrl-C on non-Unix platforms) or for the system to fail, and
@@ -107,11 +113,17 @@ impl System {
     ///
     /// Dropping the future before a signal has arrived has no effect.
     pub async fn shutdown_on_signal(&self) -> Result<(), ShutdownError> {
-        let (signal, terminated) = (pin!(wait_for_signal()), pin!(self.terminated()));
-        if let Either::Left((Err(error), _)) = select(signal, terminated).await {
-            tracing::error!(%error, "failed to listen for shutdown signals; shutting down now");
-        }
-        self.shutdown().await
+        self.shutdown_on_signal_boxed().await
+    }
+
+    fn shutdown_on_signal_boxed(&self) -> BoxFuture<'_, Result<(), ShutdownError>> {
+        Box::pin(async move {
+            let (signal, terminated) = (pin!(wait_for_signal()), pin!(self.terminated()));
+            if let Either::Left((Err(error), _)) = select(signal, terminated).await {
+                tracing::error!(%error, "failed to listen for shutdown signals; shutting down now");
+            }
+            self.shutdown().await
+        })
     }
 
     async fn run_shutdown(&self, mut hooks: Vec<ShutdownHook>) -> Result<(), ShutdownError> {

@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use greenroom::Failure;
 use greenroom_protocols::durable::store::{
     EntityStore, Owner, ReplicatedEntityStore, Scan, ShardWrite,
@@ -187,12 +187,14 @@ impl Backend {
 
     /// Returns the services once the log of decisions is known to be that of the other nodes. On
     /// etcd, `postgres.url` selects where it is.
-    pub(crate) async fn checked_services(&self) -> Result<Services, ClusterError> {
-        #[cfg(feature = "etcd")]
-        if matches!(self.providers.logs, Logs::Etcd(_)) {
-            self.check_data_location().await?;
-        }
-        self.services().await
+    pub(crate) fn checked_services(&self) -> BoxFuture<'_, Result<Services, ClusterError>> {
+        Box::pin(async move {
+            #[cfg(feature = "etcd")]
+            if matches!(self.providers.logs, Logs::Etcd(_)) {
+                self.check_data_location().await?;
+            }
+            self.services().await
+        })
     }
 
     async fn retry_data_location(&self, should_record: bool) -> Result<(), ClusterError> {

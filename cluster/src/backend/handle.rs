@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::durable::store::EntityStore;
@@ -120,11 +121,13 @@ impl Backend {
     }
 
     /// Returns the election of the cluster's leader, who runs the singletons.
-    pub(crate) async fn election(&self) -> Result<LeaderElection, ClusterError> {
-        match &self.lease {
-            Some(lease) => Ok(lease.clone()),
-            None => Ok(self.services().await?.locks.election()),
-        }
+    pub(crate) fn election(&self) -> BoxFuture<'_, Result<LeaderElection, ClusterError>> {
+        Box::pin(async move {
+            match &self.lease {
+                Some(lease) => Ok(lease.clone()),
+                None => Ok(self.services().await?.locks.election()),
+            }
+        })
     }
 
     /// Returns this node's journal `name`, which is durable but not replicated.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 #[cfg(feature = "crdt")]
+use futures::future::BoxFuture;
 use greenroom::Failure;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::Membership;
@@ -44,24 +45,26 @@ impl Backend {
     /// Waits until the acceptors of the Paxos register `name` are known. Returns them, and the
     /// journal of this node's acceptor.
     #[cfg(feature = "paxos")]
-    pub(crate) async fn acceptors(
-        &self,
-        name: &str,
-    ) -> Result<(BTreeSet<NodeName>, Journal), ClusterError> {
-        let voters = match &self.providers.logs {
-            Logs::Raft(raft) => raft.agreed_voters().await,
-            #[cfg(feature = "etcd")]
-            Logs::Etcd(_) => {
-                let reason = "a Paxos register needs voters with disks, and a cluster on etcd has \
+    pub(crate) fn acceptors<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(BTreeSet<NodeName>, Journal), ClusterError>> {
+        Box::pin(async move {
+            let voters = match &self.providers.logs {
+                Logs::Raft(raft) => raft.agreed_voters().await,
+                #[cfg(feature = "etcd")]
+                Logs::Etcd(_) => {
+                    let reason = "a Paxos register needs voters with disks, and a cluster on etcd has \
                               none; write the value to a replicated log instead";
-                return Err(ClusterError::config("etcd.endpoints", reason));
-            }
-            Logs::None => return Err(no_logs()),
-        };
-        // The local store can be restored into a running cluster, which would bring back an
-        // acceptor that has forgotten its promises. This store cannot.
-        let store = &self.providers.stores.replicated;
-        Ok((voters, store.journal(format!("greenroom/paxos/{name}"))))
+                    return Err(ClusterError::config("etcd.endpoints", reason));
+                }
+                Logs::None => return Err(no_logs()),
+            };
+            // The local store can be restored into a running cluster, which would bring back an
+            // acceptor that has forgotten its promises. This store cannot.
+            let store = &self.providers.stores.replicated;
+            Ok((voters, store.journal(format!("greenroom/paxos/{name}"))))
+        })
     }
 
     /// Starts the replicator `name`, with the voters of this backend unless `config` lists some.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join3;
+use futures::future::{BoxFuture, join3};
 use greenroom_protocols::inspect::Inspector;
 use greenroom_resilience::Pipeline;
 use tokio::time::sleep;
@@ -29,7 +29,7 @@ impl Cluster {
     /// Dropping the future stops the reporting.
     pub fn report_metrics(&self, period: Duration) -> impl Future<Output = ()> + Send + use<> {
         let (cluster, period) = (self.clone(), period.max(Duration::from_millis(1)));
-        async move {
+        Box::pin(async move {
             let system = cluster.system();
             let inspector = || cluster.inspector();
             let protocols = Inspector::report_metrics_with(inspector, system, period);
@@ -41,6 +41,6 @@ impl Cluster {
                 }
             });
             _ = join3(system.report_metrics(period), protocols, pipelines).await;
-        }
+        }) as BoxFuture<'static, ()>
     }
 }

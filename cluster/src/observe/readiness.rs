@@ -2,7 +2,7 @@
 
 #[cfg(feature = "axum")]
 use futures::FutureExt;
-use futures::future::{join, join_all};
+use futures::future::{BoxFuture, join, join_all};
 use greenroom_protocols::Health;
 use thiserror::Error;
 use tokio::time::timeout;
@@ -40,32 +40,38 @@ impl Cluster {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn readiness(&self) -> Result<(), NotReady> {
-        if self.is_shutting_down() {
-            let reasons = vec!["the node is shutting down".to_owned()];
-            return Err(NotReady { reasons });
-        }
-        let starting = self.registry().starting().into_iter();
-        let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
-        let has_services = self.backend().has_services();
-        if reasons.is_empty() && !has_services && self.backend().has_logs() {
-            reasons.push("the built-in logs have not started".to_owned());
-        }
-        let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
-        let (membership, checks) = join(self.check_membership(), checks).await;
-        let checks: Vec<_> = checks.into_iter().flatten().collect();
-        // The logs may have other voters than the configuration, and only those matter.
-        let has_quorum = has_services && checks.is_empty();
-        reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
-        reasons.extend(checks);
-        for problem in self.problems() {
-            if !reasons.contains(&problem) {
-                reasons.push(problem);
+        self.readiness_boxed().await
+    }
+
+    fn readiness_boxed(&self) -> BoxFuture<'_, Result<(), NotReady>> {
+        Box::pin(async move {
+            if self.is_shutting_down() {
+                let reasons = vec!["the node is shutting down".to_owned()];
+                return Err(NotReady { reasons });
             }
-        }
-        match reasons.is_empty() {
-            true => Ok(()),
-            false => Err(NotReady { reasons }),
-        }
+            let starting = self.registry().starting().into_iter();
+            let mut reasons: Vec<_> = starting.map(|name| format!("{name} is starting")).collect();
+            let has_services = self.backend().has_services();
+            if reasons.is_empty() && !has_services && self.backend().has_logs() {
+                reasons.push("the built-in logs have not started".to_owned());
+            }
+            let checks = join_all(self.registry().checks().into_iter().map(|check| check()));
+            let (membership, checks) = join(self.check_membership(), checks).await;
+            let checks: Vec<_> = checks.into_iter().flatten().collect();
+            // The logs may have other voters than the configuration, and only those matter.
+            let has_quorum = has_services && checks.is_empty();
+            reasons.extend(membership.map_or_else(Some, |missing| missing.filter(|_| !has_quorum)));
+            reasons.extend(checks);
+            for problem in self.problems() {
+                if !reasons.contains(&problem) {
+                    reasons.push(problem);
+                }
+            }
+            match reasons.is_empty() {
+                true => Ok(()),
+                false => Err(NotReady { reasons }),
+            }
+        })
     }
 
     /// Returns what the health and the shards of the node say against its readiness.

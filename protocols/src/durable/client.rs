@@ -297,15 +297,17 @@ impl StepCall {
 }
 
 impl Unsent {
-    async fn send(mut self) -> Result<Bytes, CommandError> {
-        let id = self.request_id.take();
-        let checked = id
-            .iter()
-            .try_for_each(|it| check_len("request ID", it, MAX_REQUEST_ID_LEN));
-        checked.map_err(CommandError::Invalid)?;
-        let migrate_reply = self.migrate_reply;
-        let (payload, reply) = self.send_as(id.map(Identity::Request)).await?;
-        migrate_reply(&payload, reply).map_err(CommandError::Response)
+    fn send(mut self) -> BoxFuture<'static, Result<Bytes, CommandError>> {
+        Box::pin(async move {
+            let id = self.request_id.take();
+            let checked = id
+                .iter()
+                .try_for_each(|it| check_len("request ID", it, MAX_REQUEST_ID_LEN));
+            checked.map_err(CommandError::Invalid)?;
+            let migrate_reply = self.migrate_reply;
+            let (payload, reply) = self.send_as(id.map(Identity::Request)).await?;
+            migrate_reply(&payload, reply).map_err(CommandError::Response)
+        })
     }
 
     /// Returns the payload and the response. Without an `identity`, the call has a generated one.
@@ -413,7 +415,7 @@ impl<R: Serialize + DeserializeOwned> Future for Call<R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let Some(unsent) = self.unsent.take() {
-            self.running = Some(Box::pin(unsent.send()));
+            self.running = Some(unsent.send());
         }
         let running = self.running.as_mut().expect("a call is unsent or running");
         let reply = ready!(running.as_mut().poll(cx))?;

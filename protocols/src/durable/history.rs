@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::SystemTime;
 
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use greenroom::codec::{self, CodecError};
 
 use super::client::{CommandError, DurableEntities, key_text};
@@ -209,85 +209,90 @@ impl EntityRuntime {
         Ok(records)
     }
 
-    async fn event_records(
-        &self,
-        name: &str,
-        key: &str,
+    fn event_records<'a>(
+        &'a self,
+        name: &'a str,
+        key: &'a str,
         mut after: u64,
         limit: usize,
-    ) -> Result<Vec<(u64, Vec<u8>)>, CommandError> {
-        let (keys, shard) = (EntityKeys(key), self.0.sharding.shard_of(key));
-        let scan = |keys, limit| Scan {
-            shard,
-            keys,
-            limit,
-            sequence: None,
-        };
-        let (mut records, mut has_more) = (Vec::<(u64, Vec<u8>)>::new(), true);
-        while has_more && records.len() < limit {
-            let marks = scan(keys.marks()..successor(&keys.marks()), 1);
-            let events = scan(
-                keys.events(after.saturating_add(1)..u64::MAX),
-                limit - records.len(),
-            );
-            let mut pages = self.read(name, &[marks, events]).await?.into_iter();
-            let [marks, events] = [(); 2].map(|()| pages.next().unwrap_or_default());
-            let marks = marks
-                .records
-                .first()
-                .map(|(_, value)| decode::<Marks>(value));
-            let marks = marks.transpose().map_err(CommandError::Response)?;
-            has_more = events.has_more;
-            for (key, value) in events.records {
-                after = last_number(&key).map_err(CommandError::Response)?;
-                records.push((after, value));
-            }
-            // The events of a deleted entity stay until the projections have handled them.
-            let deleted = marks.unwrap_or_default().deleted;
-            records.retain(|(number, _)| *number > deleted);
-            after = after.max(deleted);
-        }
-        Ok(records)
-    }
-
-    async fn listings(
-        &self,
-        name: &str,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Vec<Vec<u8>>, CommandError> {
-        let mut shard = after.map_or(0, |key| self.0.sharding.shard_of(key));
-        let (mut keys, mut width) = (listed_after(after.unwrap_or_default()), 1);
-        let (mut listings, shard_count) = (Vec::new(), self.0.sharding.shard_count());
-        while shard < shard_count && listings.len() < limit {
-            let scan = |next| Scan {
-                shard: next,
-                keys: if next == shard {
-                    keys.clone()
-                } else {
-                    listed_after("")
-                },
-                limit: limit - listings.len(),
+    ) -> BoxFuture<'a, Result<Vec<(u64, Vec<u8>)>, CommandError>> {
+        Box::pin(async move {
+            let (keys, shard) = (EntityKeys(key), self.0.sharding.shard_of(key));
+            let scan = |keys, limit| Scan {
+                shard,
+                keys,
+                limit,
                 sequence: None,
             };
-            // A page must not depend on a further partition unless it needs keys from there.
-            let partition = |shard| self.0.partitions.of_shard(shard);
-            let shards = (shard..shard_count).take_while(|it| partition(*it) == partition(shard));
-            let scans: Vec<_> = shards.take(width).map(scan).collect();
-            for page in self.read(name, &scans).await? {
-                if let Some((last, _)) = page.records.last() {
-                    keys.start = successor(last);
+            let (mut records, mut has_more) = (Vec::<(u64, Vec<u8>)>::new(), true);
+            while has_more && records.len() < limit {
+                let marks = scan(keys.marks()..successor(&keys.marks()), 1);
+                let events = scan(
+                    keys.events(after.saturating_add(1)..u64::MAX),
+                    limit - records.len(),
+                );
+                let mut pages = self.read(name, &[marks, events]).await?.into_iter();
+                let [marks, events] = [(); 2].map(|()| pages.next().unwrap_or_default());
+                let marks = marks
+                    .records
+                    .first()
+                    .map(|(_, value)| decode::<Marks>(value));
+                let marks = marks.transpose().map_err(CommandError::Response)?;
+                has_more = events.has_more;
+                for (key, value) in events.records {
+                    after = last_number(&key).map_err(CommandError::Response)?;
+                    records.push((after, value));
                 }
-                listings.extend(page.records.into_iter().map(|(key, _)| key));
-                if page.has_more {
-                    break;
-                }
-                (shard, keys) = (shard + 1, listed_after(""));
+                // The events of a deleted entity stay until the projections have handled them.
+                let deleted = marks.unwrap_or_default().deleted;
+                records.retain(|(number, _)| *number > deleted);
+                after = after.max(deleted);
             }
-            // One shard fills the page of a large type, and a small type needs all of them.
-            width = MAX_SHARDS.min(width * 4);
-        }
-        listings.truncate(limit);
-        Ok(listings)
+            Ok(records)
+        })
+    }
+
+    fn listings<'a>(
+        &'a self,
+        name: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<Vec<u8>>, CommandError>> {
+        Box::pin(async move {
+            let mut shard = after.map_or(0, |key| self.0.sharding.shard_of(key));
+            let (mut keys, mut width) = (listed_after(after.unwrap_or_default()), 1);
+            let (mut listings, shard_count) = (Vec::new(), self.0.sharding.shard_count());
+            while shard < shard_count && listings.len() < limit {
+                let scan = |next| Scan {
+                    shard: next,
+                    keys: if next == shard {
+                        keys.clone()
+                    } else {
+                        listed_after("")
+                    },
+                    limit: limit - listings.len(),
+                    sequence: None,
+                };
+                // A page must not depend on a further partition unless it needs keys from there.
+                let partition = |shard| self.0.partitions.of_shard(shard);
+                let shards =
+                    (shard..shard_count).take_while(|it| partition(*it) == partition(shard));
+                let scans: Vec<_> = shards.take(width).map(scan).collect();
+                for page in self.read(name, &scans).await? {
+                    if let Some((last, _)) = page.records.last() {
+                        keys.start = successor(last);
+                    }
+                    listings.extend(page.records.into_iter().map(|(key, _)| key));
+                    if page.has_more {
+                        break;
+                    }
+                    (shard, keys) = (shard + 1, listed_after(""));
+                }
+                // One shard fills the page of a large type, and a small type needs all of them.
+                width = MAX_SHARDS.min(width * 4);
+            }
+            listings.truncate(limit);
+            Ok(listings)
+        })
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -69,42 +70,53 @@ impl EntityRuntime {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<ParkedMessage>, CommandError> {
-        let (after, mut parked) = (after.map(parse_id).transpose()?, Vec::new());
-        let shard_count = self.0.sharding.shard_count();
-        for entity_type in self.entity_types().await? {
-            let (mut shard, mut keys) = (0, ShardKey::parked());
-            match after {
-                Some((_, last_type, _)) if *entity_type < *last_type => continue,
-                Some((position, last_type, key)) if entity_type == last_type => {
-                    shard = self.0.sharding.shard_of(key);
-                    keys.start = successor(&ShardKey::Parked(position).encode());
-                }
-                _ => {}
-            }
-            while shard < shard_count && parked.len() < limit {
-                let scan = |shard| Scan {
-                    shard,
-                    keys: ShardKey::parked(),
-                    limit: limit - parked.len(),
-                    sequence: None,
-                };
-                let mut scans: Vec<_> = (shard..shard_count).take(MAX_SCANS).map(scan).collect();
-                scans[0].keys = keys.clone();
-                for page in self.read(&entity_type, &scans).await? {
-                    for (key, value) in &page.records {
-                        parked.push(describe(&entity_type, key, value)?);
-                        keys.start = successor(key);
+        self.parked_after_boxed(after, limit).await
+    }
+
+    fn parked_after_boxed<'a>(
+        &'a self,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<ParkedMessage>, CommandError>> {
+        Box::pin(async move {
+            let (after, mut parked) = (after.map(parse_id).transpose()?, Vec::new());
+            let shard_count = self.0.sharding.shard_count();
+            for entity_type in self.entity_types().await? {
+                let (mut shard, mut keys) = (0, ShardKey::parked());
+                match after {
+                    Some((_, last_type, _)) if *entity_type < *last_type => continue,
+                    Some((position, last_type, key)) if entity_type == last_type => {
+                        shard = self.0.sharding.shard_of(key);
+                        keys.start = successor(&ShardKey::Parked(position).encode());
                     }
-                    // The rest of this shard comes before the later ones.
-                    if page.has_more {
-                        break;
+                    _ => {}
+                }
+                while shard < shard_count && parked.len() < limit {
+                    let scan = |shard| Scan {
+                        shard,
+                        keys: ShardKey::parked(),
+                        limit: limit - parked.len(),
+                        sequence: None,
+                    };
+                    let mut scans: Vec<_> =
+                        (shard..shard_count).take(MAX_SCANS).map(scan).collect();
+                    scans[0].keys = keys.clone();
+                    for page in self.read(&entity_type, &scans).await? {
+                        for (key, value) in &page.records {
+                            parked.push(describe(&entity_type, key, value)?);
+                            keys.start = successor(key);
+                        }
+                        // The rest of this shard comes before the later ones.
+                        if page.has_more {
+                            break;
+                        }
+                        (shard, keys) = (shard + 1, ShardKey::parked());
                     }
-                    (shard, keys) = (shard + 1, ShardKey::parked());
                 }
             }
-        }
-        parked.truncate(limit);
-        Ok(parked)
+            parked.truncate(limit);
+            Ok(parked)
+        })
     }
 
     /// Sends the parked message `id` again, with a new count of attempts. Returns `false` if it is

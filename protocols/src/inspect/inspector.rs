@@ -355,15 +355,21 @@ impl Inspector {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn snapshot(&self) -> ClusterInfo {
-        let mut info = ClusterInfo::default();
-        let updates = join_all(self.0.iter().map(|(_, collector)| collector())).await;
-        for ((component, _), update) in self.0.iter().zip(updates) {
-            match update {
-                Some(update) => update(&mut info),
-                None => info.unresponsive.push(component.clone()),
+        self.snapshot_boxed().await
+    }
+
+    fn snapshot_boxed(&self) -> BoxFuture<'_, ClusterInfo> {
+        Box::pin(async move {
+            let mut info = ClusterInfo::default();
+            let updates = join_all(self.0.iter().map(|(_, collector)| collector())).await;
+            for ((component, _), update) in self.0.iter().zip(updates) {
+                match update {
+                    Some(update) => update(&mut info),
+                    None => info.unresponsive.push(component.clone()),
+                }
             }
-        }
-        info
+            info
+        })
     }
 
     /// Returns a router that serves the [`snapshot`](Self::snapshot) as JSON at `GET /cluster`.

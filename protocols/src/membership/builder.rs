@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom::{ShutdownPhase, SpawnError, System, TopicError};
@@ -107,56 +108,62 @@ impl MembershipBuilder {
     ///
     /// If cancelled, the node may still become a member.
     pub async fn start(self, system: &System) -> Result<Membership, MembershipError> {
-        let node = self.node;
-        let address = match (self.advertise_address, node.address()) {
-            (Some(address), _) => address,
-            (None, bound) if bound.ip().is_unspecified() => {
-                return Err(MembershipError::UnspecifiedAddress(bound));
-            }
-            (None, bound) => bound.to_string(),
-        };
-        let name = format!("membership-{}", node.name());
-        let id = super::local_member_id(&node);
-        let local_member = Member {
-            id,
-            address: address.clone(),
-            metadata: self.metadata,
-        };
-        let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
-        let mut config = self.config;
-        config.max_members = config.max_members.min(Node::MAX_PEERS);
-        config.max_piggyback_bytes = config.max_piggyback_bytes.min(MAX_PIGGYBACK_BYTES);
-        let mut gossip = Gossip::new(local_member, config, rng)?;
-        gossip.handle(Duration::ZERO, Input::Join(self.seeds));
-        let events = system.topic(&name)?;
-        let changed = Arc::default();
-        let (host_node, topic, notify) = (node.clone(), events.clone(), Arc::clone(&changed));
-        let driver = system.spawn(name, move || {
-            Driver::new(
-                gossip.clone(),
-                GossipHost::new(&host_node, &address, &topic, &notify),
-            )
-        });
-        let driver = driver.restart(RestartType::Temporary).await?;
-        let membership = Membership {
-            system: system.clone(),
-            node,
-            driver,
-            events,
-            changed,
-        };
-        let handle = membership.clone();
-        // After the handoff of shards, which can outlast the time that peers give a member that has
-        // left before they drop its connections.
-        system.on_shutdown(
-            ShutdownPhase::Drain,
-            "membership",
-            LEAVE_TIMEOUT,
-            async move || {
-                // The node may already have left.
-                let _ = handle.leave().await;
-            },
-        );
-        Ok(membership)
+        self.start_boxed(system).await
+    }
+
+    fn start_boxed(self, system: &System) -> BoxFuture<'_, Result<Membership, MembershipError>> {
+        Box::pin(async move {
+            let node = self.node;
+            let address = match (self.advertise_address, node.address()) {
+                (Some(address), _) => address,
+                (None, bound) if bound.ip().is_unspecified() => {
+                    return Err(MembershipError::UnspecifiedAddress(bound));
+                }
+                (None, bound) => bound.to_string(),
+            };
+            let name = format!("membership-{}", node.name());
+            let id = super::local_member_id(&node);
+            let local_member = Member {
+                id,
+                address: address.clone(),
+                metadata: self.metadata,
+            };
+            let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
+            let mut config = self.config;
+            config.max_members = config.max_members.min(Node::MAX_PEERS);
+            config.max_piggyback_bytes = config.max_piggyback_bytes.min(MAX_PIGGYBACK_BYTES);
+            let mut gossip = Gossip::new(local_member, config, rng)?;
+            gossip.handle(Duration::ZERO, Input::Join(self.seeds));
+            let events = system.topic(&name)?;
+            let changed = Arc::default();
+            let (host_node, topic, notify) = (node.clone(), events.clone(), Arc::clone(&changed));
+            let driver = system.spawn(name, move || {
+                Driver::new(
+                    gossip.clone(),
+                    GossipHost::new(&host_node, &address, &topic, &notify),
+                )
+            });
+            let driver = driver.restart(RestartType::Temporary).await?;
+            let membership = Membership {
+                system: system.clone(),
+                node,
+                driver,
+                events,
+                changed,
+            };
+            let handle = membership.clone();
+            // After the handoff of shards, which can outlast the time that peers give a member that has
+            // left before they drop its connections.
+            system.on_shutdown(
+                ShutdownPhase::Drain,
+                "membership",
+                LEAVE_TIMEOUT,
+                async move || {
+                    // The node may already have left.
+                    let _ = handle.leave().await;
+                },
+            );
+            Ok(membership)
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, ShutdownPhase, SpawnError};
 use greenroom_protocols_core::rate_limit::{
@@ -61,33 +62,43 @@ impl GlobalRateLimiter {
         name: &str,
         config: GlobalRateLimitConfig,
     ) -> Result<Self, GlobalRateLimiterError> {
-        let node = local_member_id(&membership.node).name;
-        let actor_name = format!("rate-limiter-{name}-{node}");
-        let members = Vec::from_iter(member_names(&membership.members().await?));
-        let machine = RateLimitNode::new(node, config, members, Duration::ZERO)?;
-        let local = LeasedRateLimiter::new(machine.max_cost(), RENEW_INTERVAL);
-        let totals = Arc::default();
-        let host = RateLimitHost::new(membership, name, &local, &totals);
-        let system = &membership.system;
-        let driver = system.spawn(actor_name, move || {
-            Driver::new(machine.clone(), host.clone())
-        });
-        let driver = driver.restart(RestartType::Temporary).await?;
-        let leaving = driver.clone();
-        let leave = async move || {
-            // The actor may already have stopped.
-            let _ = leaving.tell(DriverMsg::Input(Input::Leave)).await;
-        };
-        system.on_shutdown(
-            ShutdownPhase::Announce,
-            "rate limiter",
-            LEASE_DURATION,
-            leave,
-        );
-        Ok(Self {
-            local,
-            driver,
-            totals,
+        Self::start_boxed(membership, name, config).await
+    }
+
+    fn start_boxed<'a>(
+        membership: &'a Membership,
+        name: &'a str,
+        config: GlobalRateLimitConfig,
+    ) -> BoxFuture<'a, Result<Self, GlobalRateLimiterError>> {
+        Box::pin(async move {
+            let node = local_member_id(&membership.node).name;
+            let actor_name = format!("rate-limiter-{name}-{node}");
+            let members = Vec::from_iter(member_names(&membership.members().await?));
+            let machine = RateLimitNode::new(node, config, members, Duration::ZERO)?;
+            let local = LeasedRateLimiter::new(machine.max_cost(), RENEW_INTERVAL);
+            let totals = Arc::default();
+            let host = RateLimitHost::new(membership, name, &local, &totals);
+            let system = &membership.system;
+            let driver = system.spawn(actor_name, move || {
+                Driver::new(machine.clone(), host.clone())
+            });
+            let driver = driver.restart(RestartType::Temporary).await?;
+            let leaving = driver.clone();
+            let leave = async move || {
+                // The actor may already have stopped.
+                let _ = leaving.tell(DriverMsg::Input(Input::Leave)).await;
+            };
+            system.on_shutdown(
+                ShutdownPhase::Announce,
+                "rate limiter",
+                LEASE_DURATION,
+                leave,
+            );
+            Ok(Self {
+                local,
+                driver,
+                totals,
+            })
         })
     }
 

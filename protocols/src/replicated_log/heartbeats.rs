@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::RestartType;
 use greenroom::{Actor, ActorRef, ActorResult, Context, SpawnError, System};
@@ -103,18 +104,28 @@ impl SharedHeartbeats {
         node: &Node,
         config: &RaftConfig,
     ) -> Result<Self, SpawnError> {
-        let (replicas, interval) = (Replicas::default(), idle_interval(config));
-        let actor = once(HeartbeatActor {
-            node: node.clone(),
-            replicas: Arc::clone(&replicas),
-            interval,
-            is_timer_set: false,
-        });
-        let actor = system.spawn(format!("heartbeats-{}", node.name()), actor);
-        Ok(Self {
-            actor: actor.restart(RestartType::Temporary).await?,
-            replicas,
-            interval,
+        Self::start_boxed(system, node, config).await
+    }
+
+    fn start_boxed<'a>(
+        system: &'a System,
+        node: &'a Node,
+        config: &'a RaftConfig,
+    ) -> BoxFuture<'a, Result<Self, SpawnError>> {
+        Box::pin(async move {
+            let (replicas, interval) = (Replicas::default(), idle_interval(config));
+            let actor = once(HeartbeatActor {
+                node: node.clone(),
+                replicas: Arc::clone(&replicas),
+                interval,
+                is_timer_set: false,
+            });
+            let actor = system.spawn(format!("heartbeats-{}", node.name()), actor);
+            Ok(Self {
+                actor: actor.restart(RestartType::Temporary).await?,
+                replicas,
+                interval,
+            })
         })
     }
 

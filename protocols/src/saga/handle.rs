@@ -491,39 +491,47 @@ impl Shared {
         })
     }
 
-    async fn run(self: &Arc<Self>, id: &str, input: Bytes) -> Result<SagaResult, SagaError> {
-        check_id(id)?;
-        let mut running = Running {
-            slot: Some(self.admission(id).admit().await?),
-            id,
-            shared: self,
-        };
-        let run = async {
-            // One request suffices unless the saga is slow or its partition is unavailable.
-            let run = Action::Run(input.clone());
-            match self
-                .client
-                .ask(partition_of(id), id, run, ATTEMPT_TIMEOUT)
-                .await
-            {
-                Err(SagaError::Unavailable(_)) => {}
-                answer => return answer,
+    fn run<'a>(
+        self: &'a Arc<Self>,
+        id: &'a str,
+        input: Bytes,
+    ) -> BoxFuture<'a, Result<SagaResult, SagaError>> {
+        Box::pin(async move {
+            check_id(id)?;
+            let mut running = Running {
+                slot: Some(self.admission(id).admit().await?),
+                id,
+                shared: self,
+            };
+            let run = async {
+                // One request suffices unless the saga is slow or its partition is unavailable.
+                let run = Action::Run(input.clone());
+                match self
+                    .client
+                    .ask(partition_of(id), id, run, ATTEMPT_TIMEOUT)
+                    .await
+                {
+                    Err(SagaError::Unavailable(_)) => {}
+                    answer => return answer,
+                }
+                self.repeat(partition_of(id), id, Action::Start(input), &mut 1)
+                    .await?;
+                self.wait(id, Action::Settled).await
+            };
+            match Slot::hold(&mut running.slot, run).await? {
+                Answer::Finished(result) => Ok(result),
+                _ => self.result(id).await,
             }
-            self.repeat(partition_of(id), id, Action::Start(input), &mut 1)
-                .await?;
-            self.wait(id, Action::Settled).await
-        };
-        match Slot::hold(&mut running.slot, run).await? {
-            Answer::Finished(result) => Ok(result),
-            _ => self.result(id).await,
-        }
+        })
     }
 
-    async fn result(&self, id: &str) -> Result<SagaResult, SagaError> {
-        match self.wait(id, Action::Result).await? {
-            Answer::Finished(result) => Ok(result),
-            _ => Err(SagaError::NotFound(id.to_owned())),
-        }
+    fn result<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<SagaResult, SagaError>> {
+        Box::pin(async move {
+            match self.wait(id, Action::Result).await? {
+                Answer::Finished(result) => Ok(result),
+                _ => Err(SagaError::NotFound(id.to_owned())),
+            }
+        })
     }
 
     /// Sends an `action` that is answered only when the saga has come far enough.
@@ -546,26 +554,34 @@ impl Shared {
         }
     }
 
-    async fn control(&self, id: &str, action: Action) -> Result<bool, SagaError> {
-        check_id(id)?;
-        let mut attempts = 0;
-        let answer = self
-            .repeat(partition_of(id), id, action.clone(), &mut attempts)
-            .await?;
-        Ok(match (action, answer) {
-            (_, answer) if attempts == 1 => matches!(answer, Answer::Done),
-            // The saga may have finished because of an attempt whose answer was lost.
-            (Action::ForceFinish(outcome), Answer::Finished(result)) => {
-                outcome == outcome_of(&result)
-            }
-            (Action::Cancel, Answer::Finished(result)) => result == Err(Aborted::Cancelled),
-            (_, answer) => matches!(answer, Answer::Done),
+    fn control<'a>(
+        &'a self,
+        id: &'a str,
+        action: Action,
+    ) -> BoxFuture<'a, Result<bool, SagaError>> {
+        Box::pin(async move {
+            check_id(id)?;
+            let mut attempts = 0;
+            let answer = self
+                .repeat(partition_of(id), id, action.clone(), &mut attempts)
+                .await?;
+            Ok(match (action, answer) {
+                (_, answer) if attempts == 1 => matches!(answer, Answer::Done),
+                // The saga may have finished because of an attempt whose answer was lost.
+                (Action::ForceFinish(outcome), Answer::Finished(result)) => {
+                    outcome == outcome_of(&result)
+                }
+                (Action::Cancel, Answer::Finished(result)) => result == Err(Aborted::Cancelled),
+                (_, answer) => matches!(answer, Answer::Done),
+            })
         })
     }
 
-    async fn call(&self, id: &str, action: Action) -> Result<Answer, SagaError> {
-        check_id(id)?;
-        self.repeat(partition_of(id), id, action, &mut 0).await
+    fn call<'a>(&'a self, id: &'a str, action: Action) -> BoxFuture<'a, Result<Answer, SagaError>> {
+        Box::pin(async move {
+            check_id(id)?;
+            self.repeat(partition_of(id), id, action, &mut 0).await
+        })
     }
 
     /// Repeats `action` until the partition answers. `attempts` counts how often it has been sent.
@@ -594,43 +610,51 @@ impl Shared {
         retry.run(attempt, is_transient).await
     }
 
-    async fn list(
-        &self,
+    fn list<'a>(
+        &'a self,
         action: Action,
-        after: &str,
+        after: &'a str,
         limit: usize,
-    ) -> Result<Vec<ActiveSaga>, SagaError> {
-        let action = &action;
-        let list = |partition| async move {
-            let mut sagas = Vec::<ActiveSaga>::new();
-            while sagas.len() < limit {
-                let after = sagas.last().map_or(after, |saga| &saga.id);
-                match self
-                    .repeat(partition, after, action.clone(), &mut 0)
-                    .await?
-                {
-                    Answer::Sagas(page) if !page.is_empty() => sagas.extend(page),
-                    _ => break,
+    ) -> BoxFuture<'a, Result<Vec<ActiveSaga>, SagaError>> {
+        Box::pin(async move {
+            let action = &action;
+            let list = |partition| async move {
+                let mut sagas = Vec::<ActiveSaga>::new();
+                while sagas.len() < limit {
+                    let after = sagas.last().map_or(after, |saga| &saga.id);
+                    match self
+                        .repeat(partition, after, action.clone(), &mut 0)
+                        .await?
+                    {
+                        Answer::Sagas(page) if !page.is_empty() => sagas.extend(page),
+                        _ => break,
+                    }
                 }
-            }
-            Ok::<_, SagaError>(sagas)
-        };
-        let mut sagas = try_join_all((0..PARTITIONS).map(list)).await?.concat();
-        sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-        sagas.truncate(limit);
-        Ok(sagas)
+                Ok::<_, SagaError>(sagas)
+            };
+            let mut sagas = try_join_all((0..PARTITIONS).map(list)).await?.concat();
+            sagas.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+            sagas.truncate(limit);
+            Ok(sagas)
+        })
     }
 
-    async fn records(&self, partition: u8, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, SagaError> {
-        let (mut records, mut next) = (Vec::new(), Some(0));
-        while let Some(first) = next.take() {
-            let read = Action::Records(keyspace, first);
-            if let Answer::Records(page) = self.repeat(partition, "", read, &mut 0).await? {
-                next = page.last().and_then(|(index, _)| index.checked_add(1));
-                records.extend(page.into_iter().map(|(index, it)| (index, it.into())));
+    fn records(
+        &self,
+        partition: u8,
+        keyspace: u8,
+    ) -> BoxFuture<'_, Result<Vec<(u64, Vec<u8>)>, SagaError>> {
+        Box::pin(async move {
+            let (mut records, mut next) = (Vec::new(), Some(0));
+            while let Some(first) = next.take() {
+                let read = Action::Records(keyspace, first);
+                if let Answer::Records(page) = self.repeat(partition, "", read, &mut 0).await? {
+                    next = page.last().and_then(|(index, _)| index.checked_add(1));
+                    records.extend(page.into_iter().map(|(index, it)| (index, it.into())));
+                }
             }
-        }
-        Ok(records)
+            Ok(records)
+        })
     }
 }
 

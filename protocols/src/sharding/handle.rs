@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::prelude::*;
 use greenroom::remote::routing::{RouterStats, ShardRouter};
 use greenroom::remote::{Node, RemoteMessage};
@@ -350,33 +351,40 @@ impl ShardingBuilder {
     ///
     /// If the future is dropped, the region may still have started.
     pub async fn start(self, system: &System) -> Result<Sharding, SpawnError> {
-        let Self {
-            node,
-            name,
-            coordinator_log: log,
-            weight,
-            config,
-        } = self;
-        let leave_timeout = (config.handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
-        let routing = Arc::new(RoutingTable::new(&node, weight, config));
-        let sharding = Sharding {
-            system: system.clone(),
-            region: RegionHost::spawn(system, &routing, name, log.clone()).await?,
-            routing,
-        };
-        let handle = sharding.clone();
-        system.on_shutdown(
-            ShutdownPhase::Announce,
-            "shards",
-            leave_timeout,
-            async move || {
-                // A shard that is released during a change of the coordinator would wait for it.
-                if let Some(log) = log {
-                    _ = timeout(RESIGN_TIMEOUT, log.resign()).await;
-                }
-                handle.leave().await;
-            },
-        );
-        Ok(sharding)
+        self.start_boxed(system).await
+    }
+
+    fn start_boxed(self, system: &System) -> BoxFuture<'_, Result<Sharding, SpawnError>> {
+        Box::pin(async move {
+            let Self {
+                node,
+                name,
+                coordinator_log: log,
+                weight,
+                config,
+            } = self;
+            let leave_timeout =
+                (config.handoff_timeout).saturating_add(LEAVE_MARGIN + RESIGN_TIMEOUT);
+            let routing = Arc::new(RoutingTable::new(&node, weight, config));
+            let sharding = Sharding {
+                system: system.clone(),
+                region: RegionHost::spawn(system, &routing, name, log.clone()).await?,
+                routing,
+            };
+            let handle = sharding.clone();
+            system.on_shutdown(
+                ShutdownPhase::Announce,
+                "shards",
+                leave_timeout,
+                async move || {
+                    // A shard that is released during a change of the coordinator would wait for it.
+                    if let Some(log) = log {
+                        _ = timeout(RESIGN_TIMEOUT, log.resign()).await;
+                    }
+                    handle.leave().await;
+                },
+            );
+            Ok(sharding)
+        })
     }
 }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::codec::{self, CodecError};
 use greenroom::{
     ActorRef, ActorResult, AskError, Context, Failure, Outcome, Reply, SpawnError, System,
@@ -127,10 +128,21 @@ impl Coordinator {
         journal: Journal,
         config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
-        validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
-        let journal = journal.claim(&format!("coordinator {name:?}")).await;
-        let journal = journal.map_err(|error| SpawnError::Failed(error.into()))?;
-        Self::spawn(system, name, DecisionBackend::Journal(journal), config).await
+        Self::open_boxed(system, name, journal, config).await
+    }
+
+    fn open_boxed<'a>(
+        system: &'a System,
+        name: &'a str,
+        journal: Journal,
+        config: TwoPhaseConfig,
+    ) -> BoxFuture<'a, Result<Self, SpawnError>> {
+        Box::pin(async move {
+            validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
+            let journal = journal.claim(&format!("coordinator {name:?}")).await;
+            let journal = journal.map_err(|error| SpawnError::Failed(error.into()))?;
+            Self::spawn(system, name, DecisionBackend::Journal(journal), config).await
+        })
     }
 
     /// Like [`open`](Self::open), but stores the decisions in the replicated `log`.
@@ -152,7 +164,18 @@ impl Coordinator {
         log: &ReplicatedLog<DecisionLog>,
         config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
-        Self::spawn(system, name, DecisionBackend::Log(log.clone()), config).await
+        Self::open_replicated_boxed(system, name, log, config).await
+    }
+
+    fn open_replicated_boxed<'a>(
+        system: &'a System,
+        name: &'a str,
+        log: &'a ReplicatedLog<DecisionLog>,
+        config: TwoPhaseConfig,
+    ) -> BoxFuture<'a, Result<Self, SpawnError>> {
+        Box::pin(async move {
+            Self::spawn(system, name, DecisionBackend::Log(log.clone()), config).await
+        })
     }
 
     async fn spawn(

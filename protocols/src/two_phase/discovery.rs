@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use greenroom::remote::{Node, RemoteMessage, ShareError};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
 use greenroom_protocols_core::two_phase::Message;
@@ -128,7 +129,11 @@ static SERVICE_KEY: ServiceKey<TwoPhasePacket> = ServiceKey::new("greenroom/two-
 ///
 /// Returns a [`ShareError`] if the system has reached its limit on names or is shutting down.
 pub async fn enable_discovery(node: &Node) -> Result<(), ShareError> {
-    node.share(&SERVICE_KEY).await
+    enable_discovery_boxed(node).await
+}
+
+fn enable_discovery_boxed(node: &Node) -> BoxFuture<'_, Result<(), ShareError>> {
+    Box::pin(async move { node.share(&SERVICE_KEY).await })
 }
 
 /// Returns the names of all registered endpoints, once per running instance.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::select;
+use futures::future::{BoxFuture, select};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure, System};
 use greenroom_protocols_core::two_phase::TwoPhaseConfig;
@@ -61,10 +61,20 @@ pub async fn run_coordinator_failover(
     log: &ReplicatedLog<DecisionLog>,
     config: TwoPhaseConfig,
 ) {
-    while let Ok(leadership) = log.wait_for_leadership().await {
-        let failover = pin!(replace_lost_coordinators(system, log, &config));
-        select(pin!(leadership.lost()), failover).await;
-    }
+    run_coordinator_failover_boxed(system, log, config).await
+}
+
+fn run_coordinator_failover_boxed<'a>(
+    system: &'a System,
+    log: &'a ReplicatedLog<DecisionLog>,
+    config: TwoPhaseConfig,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        while let Ok(leadership) = log.wait_for_leadership().await {
+            let failover = pin!(replace_lost_coordinators(system, log, &config));
+            select(pin!(leadership.lost()), failover).await;
+        }
+    })
 }
 
 /// Polls for missing coordinators and starts a replacement for each.

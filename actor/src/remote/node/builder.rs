@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use futures::future::select;
+use futures::future::{BoxFuture, select};
 use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::net::lookup_host;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -172,18 +172,24 @@ impl NodeBuilder {
     /// be bound or requires TLS, or the system cannot start the node's directory actor or event
     /// topic.
     pub async fn start(self, system: &System) -> Result<Node, NodeError> {
-        let name: NodeName = self.name.parse()?;
-        self.config.validate().map_err(NodeError::InvalidTimeouts)?;
-        if let Some(identity) = &self.identity {
-            identity
-                .validate_and_register(&name)
-                .map_err(|error| NodeError::Certificate {
-                    node: name.to_string(),
-                    error,
-                })?;
-        }
-        let bound = self.bind_transport(system).await?;
-        start(system, name, self, bound).await
+        self.start_boxed(system).await
+    }
+
+    fn start_boxed(self, system: &System) -> BoxFuture<'_, Result<Node, NodeError>> {
+        Box::pin(async move {
+            let name: NodeName = self.name.parse()?;
+            self.config.validate().map_err(NodeError::InvalidTimeouts)?;
+            if let Some(identity) = &self.identity {
+                identity
+                    .validate_and_register(&name)
+                    .map_err(|error| NodeError::Certificate {
+                        node: name.to_string(),
+                        error,
+                    })?;
+            }
+            let bound = self.bind_transport(system).await?;
+            start(system, name, self, bound).await
+        })
     }
 
     async fn bind_transport(&self, system: &System) -> Result<BoundTransport, NodeError> {

@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
@@ -204,41 +205,56 @@ impl EntityRuntime {
         name: &str,
         action: ProjectionAction,
     ) -> Result<(), CommandError> {
-        let shards = self.read_progress(entity_type).await?;
-        let cursors = shards.iter().filter_map(|it| it.cursors.get(name));
-        // The cursors of a projection that has just started are not stored yet.
-        let host = self.host(entity_type);
-        let is_new = host.is_some_and(|it| it.state.lock().projections.contains_key(name));
-        let generation = cursors
-            .map(|it| it.generation)
-            .max()
-            .or_else(|| is_new.then_some(0));
-        let generation = generation.ok_or_else(|| {
-            let text = format!("the entity type {entity_type:?} has no projection {name:?}");
-            CommandError::Invalid(CodecError::new(text))
-        })?;
-        // The user's database may have a generation that a restore has made the shards forget.
-        let generation = unix_millis(self.0.sharding.wall_time()).max(generation + 1);
-        let controls = match action {
-            ProjectionAction::Pause => vec![Control::Pause],
-            ProjectionAction::Resume => vec![Control::Resume],
-            ProjectionAction::Rebuild => vec![Control::CheckRebuild, Control::Rebuild(generation)],
-            ProjectionAction::Remove => vec![Control::CheckRemove, Control::Remove],
-        };
-        for control in controls {
-            let ask = |key| self.ask_shard([entity_type, name], Ok(key), control, CONTROL_TIMEOUT);
-            let asks: Vec<_> = self.shard_keys(name).map(ask).collect();
-            let answers = stream::iter(asks).buffer_unordered(CONCURRENT_SHARDS);
-            let is_check = matches!(control, Control::CheckRebuild | Control::CheckRemove);
-            answers
-                .try_collect::<()>()
-                .await
-                .map_err(|error| match error {
-                    CommandError::Failed(cause) if !is_check => CommandError::Unknown(cause),
-                    error => error,
-                })?;
-        }
-        Ok(())
+        self.control_projection_boxed(entity_type, name, action)
+            .await
+    }
+
+    fn control_projection_boxed<'a>(
+        &'a self,
+        entity_type: &'a str,
+        name: &'a str,
+        action: ProjectionAction,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        Box::pin(async move {
+            let shards = self.read_progress(entity_type).await?;
+            let cursors = shards.iter().filter_map(|it| it.cursors.get(name));
+            // The cursors of a projection that has just started are not stored yet.
+            let host = self.host(entity_type);
+            let is_new = host.is_some_and(|it| it.state.lock().projections.contains_key(name));
+            let generation = cursors
+                .map(|it| it.generation)
+                .max()
+                .or_else(|| is_new.then_some(0));
+            let generation = generation.ok_or_else(|| {
+                let text = format!("the entity type {entity_type:?} has no projection {name:?}");
+                CommandError::Invalid(CodecError::new(text))
+            })?;
+            // The user's database may have a generation that a restore has made the shards forget.
+            let generation = unix_millis(self.0.sharding.wall_time()).max(generation + 1);
+            let controls = match action {
+                ProjectionAction::Pause => vec![Control::Pause],
+                ProjectionAction::Resume => vec![Control::Resume],
+                ProjectionAction::Rebuild => {
+                    vec![Control::CheckRebuild, Control::Rebuild(generation)]
+                }
+                ProjectionAction::Remove => vec![Control::CheckRemove, Control::Remove],
+            };
+            for control in controls {
+                let ask =
+                    |key| self.ask_shard([entity_type, name], Ok(key), control, CONTROL_TIMEOUT);
+                let asks: Vec<_> = self.shard_keys(name).map(ask).collect();
+                let answers = stream::iter(asks).buffer_unordered(CONCURRENT_SHARDS);
+                let is_check = matches!(control, Control::CheckRebuild | Control::CheckRemove);
+                answers
+                    .try_collect::<()>()
+                    .await
+                    .map_err(|error| match error {
+                        CommandError::Failed(cause) if !is_check => CommandError::Unknown(cause),
+                        error => error,
+                    })?;
+            }
+            Ok(())
+        })
     }
 
     /// Returns the key that stands for the projection `name` in each shard, because only entities
@@ -255,20 +271,22 @@ impl EntityRuntime {
         keys.into_values()
     }
 
-    async fn ask_shard(
-        &self,
-        [entity_type, name]: [&str; 2],
+    fn ask_shard<'a>(
+        &'a self,
+        [entity_type, name]: [&'a str; 2],
         key: Result<String, CodecError>,
         control: Control,
         timeout: Duration,
-    ) -> Result<(), CommandError> {
-        let target = Target {
-            runtime: Some(self.clone()),
-            key,
-        };
-        let request =
-            |_: &_, _, reply| Request::Project(Box::new((name.to_owned(), control)), reply);
-        target.call(entity_type, timeout, request).await
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        Box::pin(async move {
+            let target = Target {
+                runtime: Some(self.clone()),
+                key,
+            };
+            let request =
+                |_: &_, _, reply| Request::Project(Box::new((name.to_owned(), control)), reply);
+            target.call(entity_type, timeout, request).await
+        })
     }
 
     /// Returns the shards that have been written.
@@ -303,50 +321,55 @@ impl EntityRuntime {
         Ok(shards)
     }
 
-    async fn statuses(&self, entity_type: &str) -> Result<Vec<ProjectionStatus>, CommandError> {
-        let mut shards = self.read_progress(entity_type).await?;
-        let names = shards.iter().flat_map(|it| it.cursors.keys().cloned());
-        let names: std::collections::BTreeSet<_> = names.collect();
-        if names.is_empty() {
-            return Ok(Vec::new());
-        }
-        let rows = |shard: &Progress, offset, limit| Scan {
-            shard: shard.shard,
-            keys: feed_from(offset),
-            limit,
-            sequence: None,
-        };
-        let limit = HEAD_INTERVAL as usize;
-        let scans = shards
-            .iter()
-            .map(|it| rows(it, it.feed.end, limit))
-            .collect();
-        let last_rows = self.read_all(entity_type, scans, limit).await?;
-        for (shard, rows) in shards.iter_mut().zip(last_rows) {
-            if let Some((key, _)) = rows.last() {
-                shard.feed.end = last_number(key).map_err(CommandError::Response)?;
+    fn statuses<'a>(
+        &'a self,
+        entity_type: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<ProjectionStatus>, CommandError>> {
+        Box::pin(async move {
+            let mut shards = self.read_progress(entity_type).await?;
+            let names = shards.iter().flat_map(|it| it.cursors.keys().cloned());
+            let names: std::collections::BTreeSet<_> = names.collect();
+            if names.is_empty() {
+                return Ok(Vec::new());
             }
-        }
-        let mut statuses = Vec::new();
-        for name in names {
-            let offset = |it: &Progress| it.cursors.get(&name).map_or(0, |it| it.offset);
-            let scans = shards.iter().map(|it| rows(it, offset(it), 1)).collect();
-            let next_rows = self.read_all(entity_type, scans, 1).await?;
-            let mut status = ProjectionStatus {
-                entity_type: entity_type.to_owned(),
-                name: name.clone(),
-                shards: self.0.sharding.shard_count(),
-                ..ProjectionStatus::default()
+            let rows = |shard: &Progress, offset, limit| Scan {
+                shard: shard.shard,
+                keys: feed_from(offset),
+                limit,
+                sequence: None,
             };
-            let now = unix_millis(self.0.sharding.wall_time());
-            for (shard, next) in shards.iter().zip(next_rows) {
-                status
-                    .add(shard, next.first(), now)
-                    .map_err(CommandError::Response)?;
+            let limit = HEAD_INTERVAL as usize;
+            let scans = shards
+                .iter()
+                .map(|it| rows(it, it.feed.end, limit))
+                .collect();
+            let last_rows = self.read_all(entity_type, scans, limit).await?;
+            for (shard, rows) in shards.iter_mut().zip(last_rows) {
+                if let Some((key, _)) = rows.last() {
+                    shard.feed.end = last_number(key).map_err(CommandError::Response)?;
+                }
             }
-            statuses.push(status);
-        }
-        Ok(statuses)
+            let mut statuses = Vec::new();
+            for name in names {
+                let offset = |it: &Progress| it.cursors.get(&name).map_or(0, |it| it.offset);
+                let scans = shards.iter().map(|it| rows(it, offset(it), 1)).collect();
+                let next_rows = self.read_all(entity_type, scans, 1).await?;
+                let mut status = ProjectionStatus {
+                    entity_type: entity_type.to_owned(),
+                    name: name.clone(),
+                    shards: self.0.sharding.shard_count(),
+                    ..ProjectionStatus::default()
+                };
+                let now = unix_millis(self.0.sharding.wall_time());
+                for (shard, next) in shards.iter().zip(next_rows) {
+                    status
+                        .add(shard, next.first(), now)
+                        .map_err(CommandError::Response)?;
+                }
+                statuses.push(status);
+            }
+            Ok(statuses)
+        })
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+
 use super::Rejection::{Fenced, Gap, ShardCount};
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite};
 
@@ -21,13 +23,19 @@ use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite};
 ///
 /// If the future is dropped, the data written so far stays in the store.
 pub async fn run_conformance_suite(store: &dyn EntityStore) {
-    check_claims(store).await;
-    check_sequence_numbers(store).await;
-    check_mixed_calls(store).await;
-    check_deletions(store).await;
-    check_long_keys(store).await;
-    check_largest_writes(store).await;
-    check_against_model(store).await;
+    run_conformance_suite_boxed(store).await
+}
+
+fn run_conformance_suite_boxed(store: &dyn EntityStore) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        check_claims(store).await;
+        check_sequence_numbers(store).await;
+        check_mixed_calls(store).await;
+        check_deletions(store).await;
+        check_long_keys(store).await;
+        check_largest_writes(store).await;
+        check_against_model(store).await;
+    })
 }
 
 const SHARDS: u32 = 8;

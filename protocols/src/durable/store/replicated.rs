@@ -5,6 +5,7 @@ use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use greenroom::{SpawnError, System};
 use serde::{Deserialize, Serialize};
@@ -373,8 +374,17 @@ impl ReplicatedEntityStore {
         system: &System,
         proxy: &LogProxy<EntityStoreState>,
     ) -> Result<Self, SpawnError> {
-        proxy.serve::<Read>(system).await?;
-        Ok(Self::with_proxy(proxy.clone()))
+        Self::start_boxed(system, proxy).await
+    }
+
+    fn start_boxed<'a>(
+        system: &'a System,
+        proxy: &'a LogProxy<EntityStoreState>,
+    ) -> BoxFuture<'a, Result<Self, SpawnError>> {
+        Box::pin(async move {
+            proxy.serve::<Read>(system).await?;
+            Ok(Self::with_proxy(proxy.clone()))
+        })
     }
 
     /// Reports that the disk of this node's replica is nearly full. The stores of all nodes then
