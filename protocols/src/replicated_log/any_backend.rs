@@ -1,11 +1,10 @@
-//! [`AnyBackend`]: a [`ConsensusBackend`] without the type of its state machine.
+//! [`AnyBackend`]: the interface between a log and the built-in Raft or an external store.
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,22 +14,25 @@ use greenroom_protocols_core::raft::MemberKind;
 use tokio::time::sleep;
 
 use super::any_state::{AnyRead, AnyValue};
-use super::backend::{ConsensusBackend, LeaderInfo};
 use super::error::ProposeError;
-use super::leader_lease::LeaderLease;
-use super::state_machine::StateMachine;
+use super::leader_lease::{LeaderInfo, LeaderLease};
 
 /// How often a backend that cannot report its changes is assumed to have changed.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The methods of a [`ConsensusBackend`]. The built-in backends implement only this trait, so that
-/// they are compiled once.
+/// What runs a [`ReplicatedLog`](super::ReplicatedLog) on one node. It does not have the type of
+/// the state machine, so that it is compiled once.
+///
+/// The methods do not wait for a leader election. While there is no leader they return
+/// [`ProposeError::NoLeader`], and the log retries.
 pub(super) trait AnyBackend: Any + Debug + Send + Sync {
     /// The caller has verified that `command` decodes.
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>>;
 
+    /// Runs `read` once the local state has every entry that was committed before this call.
     fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>>;
 
+    /// Runs `read` on the local state as it is, without contacting another node.
     fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>>;
 
     fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>>;
@@ -62,51 +64,4 @@ pub(super) trait AnyBackend: Any + Debug + Send + Sync {
         &self,
         members: BTreeMap<NodeName, MemberKind>,
     ) -> BoxFuture<'_, Result<(), ProposeError>>;
-}
-
-/// A backend that the application has implemented, and the last seed for its jitter. It belongs to
-/// no system, so the seeds are consecutive.
-pub(super) struct CustomBackend<A: StateMachine>(
-    pub(super) Box<dyn ConsensusBackend<A>>,
-    pub(super) AtomicU64,
-);
-
-impl<A: StateMachine> AnyBackend for CustomBackend<A> {
-    fn jitter_seed(&self) -> u64 {
-        self.1.fetch_add(1, Ordering::Relaxed)
-    }
-
-    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<AnyValue, ProposeError>> {
-        let response = self.0.propose(command);
-        Box::pin(async move { Ok(Box::new(response.await?) as AnyValue) })
-    }
-
-    fn read(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
-        self.0.read(Box::new(move |state: &A| read(state)))
-    }
-
-    fn read_local(&self, read: AnyRead) -> BoxFuture<'_, Result<(), ProposeError>> {
-        self.0.read_local(Box::new(move |state: &A| read(state)))
-    }
-
-    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
-        self.0.leader()
-    }
-
-    fn lease(&self) -> &Arc<LeaderLease> {
-        self.0.lease()
-    }
-
-    fn change_membership(
-        &self,
-        members: BTreeMap<NodeName, MemberKind>,
-    ) -> BoxFuture<'_, Result<(), ProposeError>> {
-        self.0.change_membership(members)
-    }
-}
-
-impl<A: StateMachine> Debug for CustomBackend<A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
 }

@@ -64,10 +64,6 @@ pub enum ProposeError {
     /// The query of a read panicked. The read had no effect, and the replica keeps running.
     #[error("read failed: its query panicked")]
     QueryPanicked,
-    /// The log's [backend](super::ConsensusBackend::read_local) cannot read the local state without
-    /// the leader. The read had no effect.
-    #[error("the backend of this log does not support local reads; use a linearizable read")]
-    LocalReadUnsupported,
     /// The caller's [deadline](greenroom_resilience::Deadline) passed before the replica took the
     /// request. It had no effect.
     #[error("the caller's deadline passed before the replicated log took the request")]

@@ -19,12 +19,11 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::any_backend::{AnyBackend, CustomBackend};
+use super::any_backend::AnyBackend;
 use super::any_state::{AnyRead, AnyState, AnyValue, downcast, downcast_state};
-use super::backend::{ConsensusBackend, LeaderInfo};
 use super::builder::ReplicatedLogBuilder;
 use super::error::ProposeError;
-use super::leader_lease::Leadership;
+use super::leader_lease::{LeaderInfo, Leadership};
 use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
 use crate::host::Retry;
@@ -67,11 +66,6 @@ impl<A: StateMachine> ReplicatedLog<A> {
         ReplicatedLogBuilder::new(node, name)
     }
 
-    /// Creates a log that runs on a custom consensus `backend`.
-    pub fn from_backend(backend: impl ConsensusBackend<A>) -> Self {
-        Self::new(Arc::new(CustomBackend::<A>(Box::new(backend), 0.into())))
-    }
-
     /// Creates a log on `backend`, whose state machine must be an `A`.
     pub(super) fn new(backend: Arc<dyn AnyBackend>) -> Self {
         Self(backend, Arc::default(), PhantomData)
@@ -82,8 +76,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
         self.0.jitter_seed()
     }
 
-    /// Returns the operations specific to the built-in Raft, or `None` if the log uses another
-    /// backend.
+    /// Returns the operations specific to the built-in Raft, or `None` if the log is in an
+    /// [external](super::external) store.
     #[must_use]
     pub fn raft_handle(&self) -> Option<&RaftHandle> {
         let backend: &dyn Any = &*self.0;
@@ -185,8 +179,8 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// Returns a future that completes when the local state may have changed since this call. Call
     /// it before a read, and await it afterwards, to read again only when that is useful.
     ///
-    /// With the built-in Raft, it completes when this replica applies an entry or stops. With other
-    /// backends, and once the replica has stopped, it completes after 100 ms.
+    /// With the built-in Raft, it completes when this replica applies an entry or stops. With an
+    /// external store, and once the replica has stopped, it completes after 100 ms.
     ///
     /// ```
     /// # use greenroom::replicated_log::{KeyValue, ProposeError, ReplicatedLog};

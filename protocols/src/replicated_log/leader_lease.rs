@@ -9,9 +9,19 @@ use futures::future::select;
 use greenroom_protocols_core::raft::GroupId;
 use greenroom_protocols_core::{Epoch, Fenced, Health};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep_until, timeout};
+
+/// The leader of a replicated log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderInfo {
+    /// The name of the leader's node.
+    pub node: String,
+    /// The leader's term. Terms increase with each election, and each has at most one leader.
+    pub term: u64,
+}
 
 /// A handle to one term of this node's leadership. While its lease is valid, no other node can be
 /// the leader.
@@ -27,8 +37,8 @@ pub struct Leadership {
     lease: Arc<LeaderLease>,
 }
 
-/// The epoch and expiry time of a node's leadership. A
-/// [`ConsensusBackend`](super::ConsensusBackend) updates it, and [`Leadership`] reads it.
+/// The epoch and expiry time of a node's leadership. The built-in Raft or an
+/// [`Election`](super::external::Election) updates it, and [`Leadership`] reads it.
 #[derive(Debug)]
 pub struct LeaderLease {
     /// The instant from which the lease's expiry time is measured.

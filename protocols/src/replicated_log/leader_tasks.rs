@@ -11,11 +11,10 @@ use futures::future::{BoxFuture, Either, select};
 use greenroom::{Actor, ActorRef, SpawnError, System};
 use tokio::time::sleep;
 
-use super::backend::LeaderInfo;
 use super::error::ProposeError;
 use super::external::Election;
 use super::handle::ReplicatedLog;
-use super::leader_lease::{LeaderLease, Leadership};
+use super::leader_lease::{LeaderInfo, LeaderLease, Leadership};
 use super::state_machine::StateMachine;
 
 type LeaderQuery = BoxFuture<'static, Result<Option<LeaderInfo>, ProposeError>>;

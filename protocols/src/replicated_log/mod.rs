@@ -4,7 +4,6 @@
 
 mod any_backend;
 mod any_state;
-mod backend;
 mod bootstrap;
 mod builder;
 mod damage;
@@ -50,7 +49,6 @@ pub(crate) mod stats;
 mod transport;
 mod verification;
 
-pub use backend::{ConsensusBackend, LeaderInfo, ReadFn};
 pub use builder::ReplicatedLogBuilder;
 pub(crate) use damage::Damage;
 pub use error::{ProposeError, StartError};
@@ -64,7 +62,7 @@ pub use handle::ReplicatedLog;
 pub use heartbeats::SharedHeartbeats;
 pub use journal::{has_replica, has_stored_replica};
 pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
-pub use leader_lease::{LeaderLease, Leadership};
+pub use leader_lease::{LeaderInfo, LeaderLease, Leadership};
 pub(crate) use leader_tasks::KillOnDrop;
 pub use leader_tasks::LeaderElection;
 pub use proxy::LogProxy;

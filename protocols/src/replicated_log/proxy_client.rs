@@ -25,9 +25,9 @@ use greenroom_resilience::Deadline;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::backend::LeaderInfo;
 use super::error::ProposeError;
 use super::handle::LEADER_WAIT_TIMEOUT;
+use super::leader_lease::LeaderInfo;
 use super::proxy_server::{Call, Payload, Request};
 use crate::host::{Retry, WarningLimiter};
 

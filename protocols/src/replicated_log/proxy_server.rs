@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::any_backend::AnyBackend;
-use super::backend::LeaderInfo;
 use super::error::ProposeError;
+use super::leader_lease::LeaderInfo;
 use super::rpc::MAX_COMMAND_SIZE;
 
 /// The most requests that a voter serves at a time. A request is a batch, and a node has few of

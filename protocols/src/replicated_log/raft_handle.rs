@@ -21,9 +21,8 @@ use tokio::time::sleep;
 
 use super::any_backend::{AnyBackend, POLL_INTERVAL};
 use super::any_state::{AnyRead, AnyValue};
-use super::backend::LeaderInfo;
 use super::error::ProposeError;
-use super::leader_lease::LeaderLease;
+use super::leader_lease::{LeaderInfo, LeaderLease};
 use super::replica_clients::check_size;
 use super::replica_io::{ReplicaHost, ReplicaMsg};
 use super::shared_raft::SharedRaft;

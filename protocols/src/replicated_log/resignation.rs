@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 impl<A: StateMachine> ReplicatedLog<A> {
     /// Sets the health with which this node stands for election. A leader hands over to a node that
     /// it [yields to](Health::yields_to), and stays if there is none. A `Cluster` calls this for
-    /// all its logs. It has no effect on a [custom backend](Self::from_backend).
+    /// all its logs.
     ///
     /// ```
     /// use greenroom::Health;

@@ -1,6 +1,5 @@
 //! Consistency levels and session tokens.
 
-mod custom_backend;
 pub(crate) mod external;
 mod levels;
 mod random_faults;
