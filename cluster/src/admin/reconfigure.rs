@@ -261,9 +261,7 @@ fn check_quorum(
     members: &Members,
     problem: &str,
 ) -> Result<(), ApiError> {
-    let voters = members
-        .iter()
-        .filter(|(_, role)| matches!(role, Role::Voter | Role::Witness));
+    let voters = members.iter().filter(|(_, role)| **role == Role::Voter);
     let (running, down): (Vec<_>, Vec<_>) = voters
         .map(|(name, _)| name.as_str())
         .partition(|name| survey.runs(name, log));
@@ -343,7 +341,6 @@ impl Step {
                 let members = status.members.members().filter_map(|(member, _)| {
                     let kind = match to.get(member.node.as_str())? {
                         Role::Voter => MemberKind::Voter,
-                        Role::Witness => MemberKind::Witness,
                         Role::Staging => MemberKind::Staging,
                         Role::Learner => MemberKind::Learner,
                     };

@@ -67,8 +67,6 @@ pub struct LogStatus {
 pub enum Role {
     /// Counts toward the quorum, and can become the leader.
     Voter,
-    /// Counts toward the quorum, but has no state machine.
-    Witness,
     /// Becomes a voter once it has caught up.
     Staging,
     /// Has a copy of the log, but does not vote.
@@ -233,7 +231,6 @@ impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Voter => "voter",
-            Self::Witness => "witness",
             Self::Staging => "staging",
             Self::Learner => "learner",
         })

@@ -93,7 +93,6 @@ impl LogStatus {
         for (replica, kind) in status.members.members() {
             let role = match kind {
                 MemberKind::Voter => Role::Voter,
-                MemberKind::Witness => Role::Witness,
                 MemberKind::Staging => Role::Staging,
                 MemberKind::Learner => Role::Learner,
             };

@@ -45,7 +45,7 @@ pub struct BackupInfo {
     /// `log "orders" on node ann`, by journal name. The backup also contains unclaimed journals.
     pub journals: BTreeMap<String, String>,
     /// The journal names of the logs that have every write acknowledged before the backup began.
-    /// Any other log was not running or was a witness, and was copied as it was.
+    /// Any other log was not running, and was copied as it was.
     pub current_logs: BTreeSet<String>,
 }
 

@@ -32,11 +32,10 @@ impl<'a> Chunks<'a> {
         let mut current_logs = BTreeSet::new();
         for (journal, barrier) in journals.barriers() {
             let journal = journal.to_string();
-            match barrier().await {
-                Ok(true) => drop(current_logs.insert(journal)),
-                Ok(false) => tracing::warn!(journal, "a witness's log is backed up without state"),
-                Err(source) => return Err(BackupError::LogUnavailable { journal, source }),
+            if let Err(source) = barrier().await {
+                return Err(BackupError::LogUnavailable { journal, source });
             }
+            current_logs.insert(journal);
         }
         Ok(Self {
             journals,

@@ -139,7 +139,7 @@ impl Restore {
             invalid("a node is listed twice as a member")
         } else if !members.contains_key(&self.node) {
             invalid(format!("node {} is not a member; add it", self.node))
-        } else if !members.values().any(|kind| *kind == MemberKind::Voter) {
+        } else if voters == 0 {
             Err(ConfigurationError::NoVoter.into())
         } else if voters.is_multiple_of(2) {
             invalid(format!("the voter count must be odd, got {voters}"))
@@ -214,8 +214,8 @@ impl Restore {
 /// # Errors
 ///
 /// Returns [`BackupError::StaleClusterId`], or an error if the storage has no log, or has one that
-/// is damaged, empty or a witness's. The storage is then unchanged. After an error of the storage
-/// itself, either all logs or none were changed.
+/// is damaged or empty. The storage is then unchanged. After an error of the storage itself,
+/// either all logs or none were changed.
 #[doc(alias = "force-new-cluster", alias = "unsafe recovery")]
 pub fn force_new_cluster(
     cluster_id: u8,
@@ -257,10 +257,10 @@ fn read_replica(
         tracing::warn!(journal, "skipping a log that never started on this node");
         return Ok(None);
     };
-    if replica.lacks_state() {
+    if replica.last_index() == 0 {
         return invalid(format!(
-            "journal {journal:?} does not have the state of its log, because the node was a \
-             witness or had not joined yet; recover from another node"
+            "journal {journal:?} does not have the state of its log, because the node had not \
+             joined yet; recover from another node"
         ));
     }
     check_cluster_id(cluster_id, replica.cluster_id())?;

@@ -62,8 +62,7 @@ pub struct JournalStore {
 type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
 
 /// A function that waits until a replica's journal has every write that its log has acknowledged.
-/// It returns `false` if the replica never has them all.
-pub(crate) type Barrier = Arc<dyn Fn() -> BoxFuture<'static, Result<bool, Failure>> + Send + Sync>;
+pub(crate) type Barrier = Arc<dyn Fn() -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
 
 /// The barriers of the replicas that were started in this process, by journal name.
 type Barriers = Arc<Mutex<BTreeMap<Arc<str>, Barrier>>>;

@@ -231,8 +231,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
     }
 
     /// Calls `observer` with the index, the term and the encoded command of each entry that this
-    /// replica applies, unless it is a witness. The command is empty for Raft's own entries. A test
-    /// can compare them across replicas and restarts, to check that no committed entry is lost.
+    /// replica applies. The command is empty for Raft's own entries. A test can compare them
+    /// across replicas and restarts, to check that no committed entry is lost.
     #[cfg(feature = "testkit")]
     pub fn on_apply(mut self, observer: impl Fn(u64, u64, &[u8]) + Send + Sync + 'static) -> Self {
         self.options.on_apply = Some(ApplyObserver(Box::new(observer)));

@@ -30,7 +30,7 @@ pub enum JournalItem<'a> {
     Snapshot {
         /// The index of the last entry that the snapshot includes.
         index: u64,
-        /// The data as a [`codec`](greenroom::codec) record. Empty on a witness.
+        /// The data as a [`codec`](greenroom::codec) record. Empty if the snapshot has none.
         state: &'a [u8],
     },
     /// An entry of a replicated log. The last entries may not have been committed.

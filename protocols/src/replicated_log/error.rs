@@ -49,10 +49,6 @@ pub enum ProposeError {
     /// The requested membership is invalid, or cannot be adopted yet. The membership is unchanged.
     #[error("membership change rejected: {0}")]
     MembershipChange(String),
-    /// The local replica is a witness, which votes but has no state machine. Read from another
-    /// replica.
-    #[error("cannot read from a witness replica: it has no state machine")]
-    Witness,
     /// Too many requests are queued or uncommitted, or wait while the replica takes a snapshot or
     /// rebuilds its state. The request had no effect; retry later.
     #[error("the replicated log is overloaded: too many pending requests; retry later")]
@@ -100,9 +96,9 @@ impl From<RequestError> for ProposeError {
             },
             RequestError::UncommittedLimit { .. } => Self::Overloaded,
             RequestError::NotLeader(_) | RequestError::TransferInProgress(_) => Self::NoLeader,
-            RequestError::MembershipChangeInProgress
-            | RequestError::LearnerNotCaughtUp(_)
-            | RequestError::WitnessKindChange(_) => Self::MembershipChange(error.to_string()),
+            RequestError::MembershipChangeInProgress | RequestError::LearnerNotCaughtUp(_) => {
+                Self::MembershipChange(error.to_string())
+            }
         }
     }
 }

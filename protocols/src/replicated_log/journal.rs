@@ -143,7 +143,7 @@ pub(super) const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
 /// Returns the latest snapshot according to the record `header`, if it is valid and has one.
 pub(super) fn snapshot_in_header(header: &[u8]) -> Option<SnapshotId> {
     let state: PersistentState<Bytes> = decode(header).ok()?;
-    SnapshotId::of(&*state.snapshot?)
+    state.snapshot.as_deref().map(SnapshotId::of)
 }
 
 /// Evicts the commands in `state` after `evicted_index` and up to `index`, and advances the former.
@@ -271,7 +271,7 @@ impl StoredReplica {
             let reason = format!("entries before entry {last} are missing");
             return Err(StartError::JournalIncomplete(reason));
         }
-        if let Some(expected) = snapshot.and_then(|snapshot| snapshot.digest) {
+        if let Some(expected) = snapshot.map(|snapshot| snapshot.digest) {
             let mut actual = SnapshotDigest::default();
             let mut extend = |bytes: &[u8]| extend_digest(&mut actual, bytes);
             match this.snapshot_directory(store, name)? {
@@ -291,7 +291,7 @@ impl StoredReplica {
         store: &OfflineStore<'_>,
         name: &str,
     ) -> Result<Option<SnapshotDirectory>, StartError> {
-        let Some(id) = self.state.snapshot.as_deref().and_then(SnapshotId::of) else {
+        let Some(id) = self.state.snapshot.as_deref().map(SnapshotId::of) else {
             return Ok(None);
         };
         SnapshotDirectory::open(store.directory(name).as_deref(), id).map_err(file_error)

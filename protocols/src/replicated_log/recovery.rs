@@ -24,7 +24,7 @@ use greenroom_protocols_core::raft::{
 };
 use greenroom_protocols_core::sharding::stable_hash;
 
-use super::error::{ProposeError, StartError};
+use super::error::StartError;
 use super::handle::read_with_retry;
 use super::journal::{StoredReplica, describe_replica};
 use super::raft_handle::RaftHandle;
@@ -39,11 +39,9 @@ pub(super) fn set_backup_barrier(journal: &Journal, log: Arc<RaftHandle>) {
         let log = Arc::clone(&log);
         async move {
             let read = read_with_retry(&*log, Box::new(|| Box::new(|_| Box::new(()))));
-            match read.await.map(drop) {
-                Ok(()) => Ok(log.wait_until_persisted().await.map(|()| true)?),
-                Err(ProposeError::Witness) => Ok(false),
-                Err(error) => Err(Failure::from(error)),
-            }
+            read.await?;
+            log.wait_until_persisted().await?;
+            Ok::<_, Failure>(())
         }
         .boxed()
     }));
@@ -96,13 +94,6 @@ impl StoppedReplica {
 
     pub(crate) fn cluster_id(&self) -> u8 {
         cluster_id_of(self.0.state.hard_state.term)
-    }
-
-    /// Returns whether the replica has not received its first entry, or entries were compacted into
-    /// a snapshot without data, as on a witness.
-    pub(crate) fn lacks_state(&self) -> bool {
-        let snapshot = self.0.state.snapshot.as_ref();
-        self.last_index() == 0 || snapshot.is_some_and(|snapshot| snapshot.digest.is_none())
     }
 
     /// Returns the write that makes this the replica on `node` of a new group of `members`.

@@ -14,7 +14,6 @@ use super::damage::Damage;
 use super::entry_loader::LoaderStep;
 use super::error::StartError;
 use super::replica_io::{Background, ReplicaContext, ReplicaHost};
-use super::snapshot_directory::SnapshotId;
 use super::snapshot_store::Saved;
 use crate::host::DriverMsg;
 
@@ -130,9 +129,9 @@ impl ReplicaHost {
             && !snapshots.is_restoring
             // Otherwise, Raft has adopted a snapshot that it has not begun to persist.
             && self.journal.snapshot_index() == raft.snapshot_index();
-        // A witness has snapshots without data, and Raft may have ignored the last one saved.
+        // Raft may have ignored the last snapshot that was saved.
         let latest = self.journal.state().snapshot.as_deref();
-        let latest = latest.and_then(SnapshotId::of).map_or(0, |it| it.index);
+        let latest = latest.map_or(0, |it| it.last_included.index);
         let last = latest.max(snapshots.saved_index);
         let is_due = |index: &mut u64| is_unused && *index < last;
         if let Some(cleaned) = snapshots.cleaned_index.take_if(is_due) {

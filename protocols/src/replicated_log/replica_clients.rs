@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
-use greenroom_protocols_core::raft::{Input, MemberKind, Raft};
+use greenroom_protocols_core::raft::{Input, Raft};
 
 use super::error::ProposeError;
 use super::pending_requests::{PendingRequest, ProposeReply, ReadCallback};
@@ -101,10 +101,6 @@ impl ReplicaHost {
                 self.pending.add(PendingRequest::Read(read)),
             )));
         }
-        if raft.configuration().kind_of(raft.id()) == Some(MemberKind::Witness) {
-            read(Err(ProposeError::Witness));
-            return Ok(None);
-        }
         self.queued_reads.push(read);
         if !self.read_index_in_flight {
             self.request_read_index(raft, ctx)?;
@@ -114,9 +110,6 @@ impl ReplicaHost {
 
     /// Runs `read` on the state as it is, once no snapshot task holds the state machine.
     pub(super) fn read_local(&mut self, read: ReadCallback) {
-        if self.join_as.0 == MemberKind::Witness {
-            return read(Err(ProposeError::Witness));
-        }
         let overload = (self.snapshots.is_backlog_full()).then_some(ProposeError::Overloaded);
         if let Some(error) = self.repair.refusal().or(overload) {
             return read(Err(error));

@@ -117,7 +117,7 @@ pub(super) struct ReplicaHost {
     /// The recipient of journal write results. Set when the actor starts.
     pub(super) write_completions: Option<ActorRef<WriteCompleted>>,
     pub(super) publish: PublishFn,
-    /// The role, such as voter or witness, that this replica requests when it joins the Raft group,
+    /// The role, such as voter or learner, that this replica requests when it joins the Raft group,
     /// and the peers that it sends the request to.
     pub(super) join_as: (MemberKind, Vec<NodeName>),
     pub(super) peers: Peers,
@@ -316,7 +316,7 @@ impl ReplicaHost {
             let proposal = proposals.next_if(|(proposal_index, _)| *proposal_index == index);
             let request = proposal.and_then(|(_, id)| self.pending.take(id));
             let response = match &entry.payload {
-                Payload::Command(command) if self.join_as.0 != MemberKind::Witness => {
+                Payload::Command(command) => {
                     let response = match state_machine.apply(command, request.is_some()) {
                         Ok(response) => response,
                         Err(error) => {
@@ -347,7 +347,6 @@ impl ReplicaHost {
             #[cfg(feature = "testkit")]
             if let Some(observer) = &self.on_apply {
                 match &entry.payload {
-                    _ if self.join_as.0 == MemberKind::Witness => {}
                     Payload::Command(command) => observer.0(index, entry.id.term, command),
                     _ => observer.0(index, entry.id.term, &[]),
                 }
@@ -430,8 +429,6 @@ impl ReplicaHost {
                 self.lease.extend(*expires_at);
                 return Ok(());
             }
-            // A witness has no state, so it gets no lease. It leads only to hand over leadership.
-            Event::BecameLeader(_) if self.join_as.0 == MemberKind::Witness => {}
             Event::BecameLeader(epoch) => self.lease.on_elected(*epoch),
             Event::SteppedDown(_) | Event::Halted(_) => self.lease.revoke(),
             _ => {}

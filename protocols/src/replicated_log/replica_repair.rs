@@ -161,10 +161,7 @@ impl ReplicaHost {
         let list = |state: Result<&dyn AnyState, _>| drop(sender.send(state.map(AnyState::files)));
         self.read_at(0, Box::new(list));
         let snapshot = self.journal.state().snapshot.as_deref();
-        let (store, snapshot) = (
-            self.snapshots.store.clone(),
-            snapshot.and_then(SnapshotId::of),
-        );
+        let (store, snapshot) = (self.snapshots.store.clone(), snapshot.map(SnapshotId::of));
         let rate = reply
             .is_none()
             .then_some(self.repair.config.bytes_per_second);

@@ -42,10 +42,9 @@ pub(super) struct SnapshotId {
 }
 
 impl SnapshotId {
-    /// Returns `None` if `snapshot` has no data, as on a witness.
-    pub(super) fn of(snapshot: &SnapshotMeta) -> Option<Self> {
-        let (index, digest) = (snapshot.last_included.index, snapshot.digest?);
-        Some(Self { index, digest })
+    pub(super) const fn of(snapshot: &SnapshotMeta) -> Self {
+        let (index, digest) = (snapshot.last_included.index, snapshot.digest);
+        Self { index, digest }
     }
 
     /// Returns the directory of this snapshot, in the directory `root` of a journal.

@@ -194,7 +194,7 @@ impl SnapshotStore {
         &self,
         snapshot: Option<Arc<SnapshotMeta>>,
     ) -> Result<(Loaded, Option<Damage>), StartError> {
-        let latest = snapshot.as_deref().and_then(SnapshotId::of);
+        let latest = snapshot.as_deref().map(SnapshotId::of);
         let loaded = match self.clone().load(snapshot, None).await {
             Ok(loaded) => loaded,
             Err(error) => {
@@ -223,14 +223,13 @@ impl SnapshotStore {
         self.load(Some(snapshot), Some(previous)).await
     }
 
-    /// Drops `previous`, and then decodes `snapshot`. Returns a new state if there is no snapshot
-    /// or, as on a witness, it has no data.
+    /// Drops `previous`, and then decodes `snapshot`. Returns a new state if there is no snapshot.
     async fn load(
         self,
         snapshot: Option<Arc<SnapshotMeta>>,
         previous: Option<Box<dyn AnyState>>,
     ) -> Result<Loaded, StartError> {
-        let Some(id @ SnapshotId { index, digest }) = snapshot.as_deref().and_then(SnapshotId::of)
+        let Some(id @ SnapshotId { index, digest }) = snapshot.as_deref().map(SnapshotId::of)
         else {
             return Ok(Loaded {
                 state: (self.state_type.create)(&self.scratch_directory),
@@ -324,9 +323,8 @@ impl SnapshotStore {
         self,
         request: SnapshotChunkRequest,
     ) -> Result<Option<Arc<[u8]>>, StartError> {
-        if let Some(id) = SnapshotId::of(&request.snapshot)
-            && let Some(snapshot) = self.open(id).await?
-        {
+        let id = SnapshotId::of(&request.snapshot);
+        if let Some(snapshot) = self.open(id).await? {
             // Whole chunks, which the follower stores as records.
             let length = (request.length / CHUNK_SIZE).max(1) * CHUNK_SIZE;
             let read = move || snapshot.read(request.offset..request.offset + length as u64);

@@ -14,7 +14,7 @@ use super::entry::EntryId;
 use super::id::ReplicaId;
 use super::log::RaftLog;
 use super::machine::Raft;
-use super::membership_config::{Configuration, MemberKind};
+use super::membership_config::Configuration;
 use super::message::{ImmediateMessage, PersistedMessage};
 use super::output::{Event, FatalError, SnapshotChunkRequest};
 use super::role::Role;
@@ -60,7 +60,7 @@ impl<C> Raft<C> {
         let snapshot = Arc::new(SnapshotMeta {
             last_included,
             configuration: Configuration::clone(self.log.configuration_at(index)),
-            digest: (!self.lacks_state_machine()).then_some(digest),
+            digest,
         });
         // Snapshots of a large state can be frequent, but are far more to send than these entries.
         let retained = self.config.max_uncommitted_size;
@@ -102,18 +102,15 @@ impl<C> Raft<C> {
         let (Some(progress), Some(latest)) = (leader.peers.get_mut(to), &self.snapshot) else {
             return;
         };
-        let mut latest = Arc::clone(latest);
-        if self.log.configuration().kind_of(to) == Some(MemberKind::Witness) {
-            Arc::make_mut(&mut latest).digest = None;
-        } else if latest.digest.is_none() || self.repair_index.is_some() {
-            // This leader is a witness or damaged, and has no snapshot data to send.
+        if self.repair_index.is_some() {
+            // This leader is damaged, and has no snapshot data to send.
             return;
         }
         let max_inflight_bytes = self
             .config
             .max_size_per_msg
             .saturating_mul(self.config.max_inflight_msgs);
-        let Some((snapshot, offset)) = progress.next_chunk(&latest, max_inflight_bytes) else {
+        let Some((snapshot, offset)) = progress.next_chunk(latest, max_inflight_bytes) else {
             return;
         };
         let length = snapshot.length();
@@ -211,7 +208,7 @@ impl<C> Raft<C> {
                 .outputs
                 .send_after_persist(term, from, response(length, offset > length));
         }
-        if partial.digest == partial.snapshot.digest.unwrap_or_default() {
+        if partial.digest == partial.snapshot.digest {
             self.install_snapshot(partial.snapshot);
             self.outputs.send_after_persist(
                 term,

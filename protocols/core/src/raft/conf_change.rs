@@ -63,15 +63,6 @@ impl<C> Raft<C> {
         {
             return Err(RequestError::MembershipChangeInProgress);
         }
-        // A witness has no state machine and cannot acquire one; other members keep theirs.
-        let is_witness = |kind| kind == MemberKind::Witness;
-        let changes_witness_kind = |(replica, kind): &(&ReplicaId, MemberKind)| {
-            let old_kind = current.kind_of(replica);
-            old_kind.is_some_and(|old_kind| is_witness(old_kind) != is_witness(*kind))
-        };
-        if let Some((replica, _)) = next.members().find(changes_witness_kind) {
-            return Err(RequestError::WitnessKindChange(replica.clone()));
-        }
         let mut voters = next
             .members()
             .filter(|(_, kind)| *kind == MemberKind::Voter);
@@ -114,15 +105,15 @@ impl<C> Raft<C> {
     }
 
     /// Starts a leadership transfer once this leader's removal or demotion is committed (thesis,
-    /// 4.2.2). A witness or a damaged replica starts one immediately, because it has no snapshot
-    /// data to send. Any other leader starts one if a follower is healthier, or has a faster disk.
+    /// 4.2.2). A damaged replica starts one immediately, because it has no snapshot data to send.
+    /// Any other leader starts one if a follower is healthier, or has a faster disk.
     pub(super) fn maybe_transfer_leader(&mut self, now: Duration) {
         let configuration = self.log.configuration();
         let is_committed =
             !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
         let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
-        let lacks_state = self.is_witness() || self.repair_index.is_some();
-        let transferee = match lacks_state || is_committed && !is_voter {
+        let is_damaged = self.repair_index.is_some();
+        let transferee = match is_damaged || is_committed && !is_voter {
             true => self.best_transferee(),
             false => self.healthier_transferee(now),
         };
@@ -143,7 +134,7 @@ impl<C> Raft<C> {
             _ => None,
         };
         peers.into_iter().flatten().filter(move |(peer, progress)| {
-            progress.is_preferred_to(health) && self.log.configuration().can_lead(peer)
+            progress.is_preferred_to(health) && self.log.configuration().is_voting(peer)
         })
     }
 
@@ -175,7 +166,7 @@ impl<C> Raft<C> {
     /// Returns the best transfer target among the intact voters that have this term's first entry,
     /// preferring responsive ones and then the highest match index.
     ///
-    /// Outgoing voters are eligible: if this leader is a witness, they may be the only replicas
+    /// Outgoing voters are eligible: if this leader is damaged, they may be the only replicas
     /// that can bring the remaining members up to date.
     fn best_transferee(&self) -> Option<ReplicaId> {
         let Role::Leader(leader) = &self.role else {
@@ -183,7 +174,7 @@ impl<C> Raft<C> {
         };
         let configuration = self.log.configuration();
         let voters = leader.peers.iter().filter(|(peer, progress)| {
-            configuration.can_lead(peer)
+            configuration.is_voting(peer)
                 && progress.repair_index.is_none()
                 && progress.match_index >= leader.term_start_index
         });
@@ -197,10 +188,10 @@ impl<C> Raft<C> {
     /// Starts a leadership transfer to `to`. The leader refuses new proposals while the target
     /// catches up (thesis, 3.10).
     pub(super) fn transfer_leader(&mut self, now: Duration, to: ReplicaId) {
-        let can_lead = self.log.configuration().can_lead(&to);
+        let is_voter = self.log.configuration().is_voting(&to);
         match &mut self.role {
             Role::Leader(leader)
-                if leader.transfer.is_none() && to != self.local_id && can_lead =>
+                if leader.transfer.is_none() && to != self.local_id && is_voter =>
             {
                 let timeout_now_sent = false;
                 leader.transfer = Some(LeaderTransfer {

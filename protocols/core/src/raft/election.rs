@@ -2,9 +2,9 @@
 //!
 //! # Design
 //!
-//! A witness can campaign as a last resort. In a group of three, it may be the only live replica
-//! with the last committed entry, and no other replica could then be elected. It remains the leader
-//! only until it has replicated that entry and transferred leadership.
+//! A damaged replica can campaign as a last resort. In a group of three, it may be the only live
+//! replica with the last committed entry, and no other replica could then be elected. It remains
+//! the leader only until it has replicated that entry and transferred leadership.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl<C> Raft<C> {
             self.config.election_timeout_max,
         );
         let mut delay = self.rng.duration_up_to(max_timeout - min_timeout);
-        let is_voter = self.log.configuration().can_lead(&self.local_id);
+        let is_voter = self.log.configuration().is_voting(&self.local_id);
         let is_last_resort = !is_voter || self.repair_index.is_some();
         if is_last_resort && !matches!(self.role, Role::Candidate { .. }) {
             delay = delay.saturating_add(max_timeout);

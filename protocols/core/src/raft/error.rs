@@ -28,10 +28,6 @@ pub enum RequestError {
     /// 4.2.1).
     #[error("cannot make replica {0} a voter: it has not caught up with the leader's log")]
     LearnerNotCaughtUp(ReplicaId),
-    /// The change would turn a witness into another kind of member, or the reverse. A witness has
-    /// no state machine, so the replica must be removed and rejoin with an empty journal instead.
-    #[error("cannot change replica {0} to or from a witness: remove it and add a new replica")]
-    WitnessKindChange(ReplicaId),
     /// The proposal would bring the uncommitted entries above `max_uncommitted_size`.
     #[error("proposal rejected: {size} bytes are uncommitted, `max_uncommitted_size` is {limit}")]
     UncommittedLimit {

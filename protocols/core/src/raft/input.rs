@@ -58,8 +58,7 @@ pub enum Input<C> {
     SnapshotTaken {
         /// The index of the last entry included in the snapshot.
         index: u64,
-        /// The length and checksum of the snapshot data. A [witness](super::MemberKind::Witness)
-        /// passes an empty digest.
+        /// The length and checksum of the snapshot data.
         digest: SnapshotDigest,
     },
     /// The state machine or the files of its snapshot are damaged, while the journal is intact. The

@@ -40,10 +40,7 @@ impl<C> Raft<C> {
     /// Takes over after winning an election: appends a no-op entry and starts sending heartbeats.
     pub(super) fn become_leader(&mut self, now: Duration) {
         let term_start_index = self.log.last_entry_id().index + 1;
-        self.role = Role::Leader(Box::new(LeaderState::new(
-            term_start_index,
-            self.lacks_state_machine() || self.repair_index.is_some(),
-        )));
+        self.role = Role::Leader(Box::new(LeaderState::new(term_start_index)));
         self.revoked_transfer = Some(0);
         self.sync_progress();
         self.leader = Some(self.local_id.clone());
@@ -108,7 +105,7 @@ impl<C> Raft<C> {
     /// Returns whether this replica can append a proposal. Otherwise, refuses request `id`.
     pub(super) fn accepts_proposal(&mut self, id: u64) -> bool {
         match &self.role {
-            Role::Leader(leader) if !leader.lacks_state_machine => {
+            Role::Leader(leader) if self.repair_index.is_none() => {
                 let Some(transfer) = &leader.transfer else {
                     return true;
                 };
@@ -213,7 +210,7 @@ impl<C> Raft<C> {
     /// lease (thesis, 6.4.1).
     pub(super) fn handle_read(&mut self, now: Duration, id: u64) {
         if let Role::Leader(leader) = &mut self.role
-            && !leader.lacks_state_machine
+            && self.repair_index.is_none()
         {
             let read_index = self.commit_index.max(leader.term_start_index);
             let lease_expiry = self.timers.get(&Timer::LeaseExpiry);
@@ -226,8 +223,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Refuses request `id` with a leader hint. A witness that is temporarily the leader does not
-    /// name itself.
+    /// Refuses request `id` with a leader hint. A damaged leader does not name itself.
     fn refuse_not_leader(&mut self, id: u64) {
         let leader = self
             .leader

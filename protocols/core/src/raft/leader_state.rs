@@ -14,8 +14,6 @@ pub(super) struct LeaderState {
     /// The index of this term's first entry. Once it commits, the leader's commit index covers
     /// everything that earlier leaders committed.
     pub(super) term_start_index: u64,
-    /// Whether this leader is or was a witness, or is damaged. That lasts until the term ends.
-    pub(super) lacks_state_machine: bool,
     /// The last heartbeat round sent.
     pub(super) heartbeat_round: u64,
     /// The last heartbeat round that a quorum has acknowledged.
@@ -44,11 +42,10 @@ pub(super) struct LeaderTransfer {
 
 impl LeaderState {
     /// Creates the state for a term whose first entry is at `term_start_index`.
-    pub(super) fn new(term_start_index: u64, lacks_state_machine: bool) -> Self {
+    pub(super) fn new(term_start_index: u64) -> Self {
         Self {
             peers: BTreeMap::new(),
             term_start_index,
-            lacks_state_machine,
             heartbeat_round: 0,
             confirmed_round: 0,
             batch_end: 0,

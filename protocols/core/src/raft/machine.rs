@@ -13,7 +13,7 @@ use super::follower_progress::FollowerState;
 use super::id::{GroupId, ReplicaId};
 use super::input::Input;
 use super::log::RaftLog;
-use super::membership_config::{Configuration, MemberKind};
+use super::membership_config::Configuration;
 use super::message::{Body, ImmediateMessage, Message, PersistedMessage};
 use super::output::{CommittedEntries, Event, FatalError, Output, OutputQueue, StepDownReason};
 use super::persistent_state::{HardState, LogGapError, PersistentState};
@@ -274,20 +274,6 @@ impl<C> Raft<C> {
         self.log.configuration()
     }
 
-    pub(super) fn is_witness(&self) -> bool {
-        self.log.configuration().kind_of(&self.local_id) == Some(MemberKind::Witness)
-    }
-
-    /// Returns whether this replica is or was a witness, and therefore has no state machine.
-    pub(super) fn lacks_state_machine(&self) -> bool {
-        let snapshot = self.snapshot.as_ref();
-        let mut configurations = self.log.configurations();
-        snapshot.is_some_and(|snapshot| snapshot.digest.is_none())
-            || configurations.any(|configuration| {
-                configuration.kind_of(&self.local_id) == Some(MemberKind::Witness)
-            })
-    }
-
     pub(super) fn send(&mut self, to: &ReplicaId, message: ImmediateMessage<C>) {
         self.outputs.send(self.hard_state.term, to, message);
     }
@@ -440,13 +426,6 @@ impl<C> Raft<C> {
             self.outputs.restore_snapshot(Arc::clone(snapshot));
         }
         if applicable_index > self.applied_index {
-            let kind = self
-                .log
-                .configuration_at(applicable_index)
-                .kind_of(&self.local_id);
-            if kind.is_some_and(|kind| kind != MemberKind::Witness) && self.lacks_state_machine() {
-                return self.halt(FatalError::WitnessPromoted);
-            }
             let entries = self
                 .log
                 .range(self.applied_index + 1, applicable_index, usize::MAX);

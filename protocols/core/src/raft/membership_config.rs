@@ -7,17 +7,12 @@ use thiserror::Error;
 
 use super::id::ReplicaId;
 
-/// The kind of a member, which determines whether it votes and whether it applies entries.
+/// The kind of a member, which determines whether it votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(into = "EncodedKind", try_from = "EncodedKind")]
 pub enum MemberKind {
     /// A full member, which stores and applies the log, votes, and can become leader.
     Voter,
-    /// A member that stores the log and votes, but applies nothing. Typically a tiebreaker between
-    /// two sites, placed in a third location.
-    ///
-    /// If only the witness has the latest committed entries, it becomes leader just long enough to
-    /// replicate them and transfer leadership. A member cannot change to or from this kind.
-    Witness,
     /// A non-voting member that stores and applies the log, for example as a read replica.
     ///
     /// A learner that the latest change demoted from voter may briefly become leader to complete
@@ -31,7 +26,39 @@ impl MemberKind {
     /// Returns whether members of this kind count toward a quorum.
     #[must_use]
     pub const fn is_voting(self) -> bool {
-        matches!(self, Self::Voter | Self::Witness)
+        matches!(self, Self::Voter)
+    }
+}
+
+/// A [`MemberKind`] in journals and messages, which identify a variant by its position.
+#[derive(Serialize, Deserialize)]
+enum EncodedKind {
+    Voter,
+    Reserved,
+    Learner,
+    Staging,
+}
+
+impl From<MemberKind> for EncodedKind {
+    fn from(kind: MemberKind) -> Self {
+        match kind {
+            MemberKind::Voter => Self::Voter,
+            MemberKind::Learner => Self::Learner,
+            MemberKind::Staging => Self::Staging,
+        }
+    }
+}
+
+impl TryFrom<EncodedKind> for MemberKind {
+    type Error = &'static str;
+
+    fn try_from(kind: EncodedKind) -> Result<Self, Self::Error> {
+        match kind {
+            EncodedKind::Voter => Ok(Self::Voter),
+            EncodedKind::Reserved => Err("a member that votes without a state is not supported"),
+            EncodedKind::Learner => Ok(Self::Learner),
+            EncodedKind::Staging => Ok(Self::Staging),
+        }
     }
 }
 
@@ -51,7 +78,7 @@ pub struct Configuration {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum ConfigurationError {
-    /// No member is a [`MemberKind::Voter`], so the group could not have a lasting leader.
+    /// No member is a [`MemberKind::Voter`], so the group could not elect a leader.
     #[error("invalid membership: at least one member must be a voter")]
     NoVoter,
     /// Two replicas are on the same node, which would vote twice and lose both in one failure.
@@ -134,13 +161,6 @@ impl Configuration {
         kinds.any(|kind| kind.is_voting())
     }
 
-    /// Returns whether `replica` is a [`MemberKind::Voter`] in either the old or the new member
-    /// set.
-    pub(super) fn can_lead(&self, replica: &ReplicaId) -> bool {
-        let mut members = self.members();
-        members.any(|(member, kind)| member == replica && kind == MemberKind::Voter)
-    }
-
     /// Returns the joint configuration for a change from this configuration to `next`.
     pub(super) fn enter_joint(&self, next: Self) -> Self {
         Self {
@@ -195,6 +215,7 @@ fn majority_value<V: Ord + Copy + Default>(
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use serde::de::value::{self, U32Deserializer};
 
     use super::*;
     use crate::Quorum;
@@ -213,14 +234,28 @@ mod tests {
     }
 
     fn any_member_kinds() -> impl Strategy<Value = Vec<MemberKind>> {
-        let kind = [
-            MemberKind::Voter,
-            MemberKind::Witness,
-            MemberKind::Learner,
-            MemberKind::Staging,
-        ];
+        let kind = [MemberKind::Voter, MemberKind::Learner, MemberKind::Staging];
         let kind = proptest::sample::select(kind.to_vec());
         proptest::collection::vec(kind, 1..8)
+    }
+
+    #[test]
+    fn member_kinds_have_a_stable_encoding() {
+        for (kind, byte) in [
+            (MemberKind::Voter, 0_u8),
+            (MemberKind::Learner, 2),
+            (MemberKind::Staging, 3),
+        ] {
+            assert_eq!(postcard::to_allocvec(&kind).unwrap(), [byte]);
+            assert_eq!(postcard::from_bytes::<MemberKind>(&[byte]).unwrap(), kind);
+        }
+    }
+
+    #[test]
+    fn reserved_member_kind_is_refused() {
+        assert!(postcard::from_bytes::<MemberKind>(&[1]).is_err());
+        let error = MemberKind::deserialize(U32Deserializer::<value::Error>::new(1)).unwrap_err();
+        assert!(error.to_string().contains("votes without a state"));
     }
 
     proptest! {

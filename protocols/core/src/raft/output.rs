@@ -132,10 +132,6 @@ pub enum FatalError {
     /// The latest snapshot cannot be read, so the replica could not recover after a restart.
     #[error("failed to read the replica's latest snapshot")]
     SnapshotUnreadable,
-    /// A committed configuration turned this witness into another kind of member. A witness cannot
-    /// rebuild the state machine from a compacted log, so it must rejoin with an empty journal.
-    #[error("a witness cannot become a voter or learner: restart it with an empty journal")]
-    WitnessPromoted,
     /// The given replica acted as a second leader in one term, or tried to overwrite a committed
     /// entry. This means that some replica has lost a persisted vote or entry.
     #[error(

@@ -30,9 +30,6 @@ impl<C> Raft<C> {
     pub(super) fn request_repair(&mut self) {
         let index = self.applied_index.max(self.snapshot_index()) + 1;
         self.repair_index.get_or_insert(index);
-        if let Role::Leader(leader) = &mut self.role {
-            leader.lacks_state_machine = true;
-        }
     }
 
     /// Appends the entry at which a follower needs a snapshot, which an idle log does not have.

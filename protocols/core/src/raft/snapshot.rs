@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use crc32c::{crc32c, crc32c_append};
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::entry::EntryId;
 use super::membership_config::Configuration;
@@ -16,9 +17,19 @@ pub struct SnapshotMeta {
     pub last_included: EntryId,
     /// The membership as of `last_included`.
     pub configuration: Configuration,
-    /// The length and checksum of the data, or `None` for a [witness](super::MemberKind::Witness),
-    /// which stores no data.
-    pub digest: Option<SnapshotDigest>,
+    /// The length and checksum of the data.
+    #[serde(serialize_with = "encode_digest", deserialize_with = "decode_digest")]
+    pub digest: SnapshotDigest,
+}
+
+/// Journals and messages have the digest as an `Option` that is always `Some`.
+fn encode_digest<S: Serializer>(digest: &SnapshotDigest, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_some(digest)
+}
+
+fn decode_digest<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SnapshotDigest, D::Error> {
+    let digest = Option::<SnapshotDigest>::deserialize(deserializer)?;
+    digest.ok_or_else(|| D::Error::custom("a snapshot without data is not supported"))
 }
 
 /// The length and checksum of a snapshot's data, or of the prefix received so far.
@@ -55,8 +66,8 @@ pub struct PartialSnapshot {
 impl SnapshotMeta {
     /// Returns the length of the snapshot data, in bytes.
     #[must_use]
-    pub fn length(&self) -> u64 {
-        self.digest.map_or(0, |digest| digest.length)
+    pub const fn length(&self) -> u64 {
+        self.digest.length
     }
 }
 
@@ -96,5 +107,36 @@ impl PartialSnapshot {
             *checksum = crc32c_append(*checksum, &chunk.bytes);
         }
         is_next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::value::{self, UnitDeserializer};
+
+    use super::*;
+
+    #[test]
+    fn digest_is_encoded_as_an_option_and_none_is_refused() {
+        let snapshot = SnapshotMeta {
+            last_included: EntryId { term: 1, index: 9 },
+            configuration: Configuration::empty(),
+            digest: SnapshotDigest {
+                length: 6,
+                checksum: 7,
+            },
+        };
+        let encode = |digest: Option<SnapshotDigest>| {
+            let fields = (snapshot.last_included, &snapshot.configuration, digest);
+            postcard::to_allocvec(&fields).unwrap()
+        };
+        let decode = |bytes: &[u8]| postcard::from_bytes::<SnapshotMeta>(bytes);
+        let bytes = encode(Some(snapshot.digest));
+        assert_eq!(postcard::to_allocvec(&snapshot).unwrap(), bytes);
+        assert_eq!(decode(&bytes).unwrap(), snapshot);
+
+        assert!(decode(&encode(None)).is_err());
+        let error = decode_digest(UnitDeserializer::<value::Error>::new()).unwrap_err();
+        assert!(error.to_string().contains("without data"));
     }
 }

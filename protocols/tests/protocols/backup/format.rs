@@ -111,13 +111,13 @@ fn invalid_restores_are_refused_before_anything_is_written() {
         let add = |restore: Restore, node: &&str| restore.member(name(node), MemberKind::Voter);
         voters.iter().fold(Restore::new(1, name("ann")), add)
     };
-    let witness = with_voters(&[]).member(name("ann"), MemberKind::Witness);
+    let learner = with_voters(&[]).member(name("ann"), MemberKind::Learner);
     for (restore, expected) in [
         (Restore::new(0, name("ann")), "cluster ID 0 is too low"),
         (with_voters(&["bea"]), "ann is not a member"),
         (with_voters(&["ann", "bea"]), "must be odd"),
         (with_voters(&["ann", "ann"]), "listed twice"),
-        (witness, "must be a voter"),
+        (learner, "must be a voter"),
     ] {
         let error = restore.run(&bytes[..], &mut storage).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");

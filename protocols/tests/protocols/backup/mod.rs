@@ -5,4 +5,3 @@ mod local_journals;
 mod online;
 mod runbook;
 mod service;
-mod witness;

@@ -1,4 +1,4 @@
-//! What each level does on a replica that lags, has stopped or has no state.
+//! What each level does on a replica that lags or has stopped.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use greenroom::testkit::run_cluster;
 use greenroom_protocols::consistency::Consistency::{Causal, Eventual, Linearizable, Sequential};
 use greenroom_protocols::consistency::{ConsistencyError, SessionToken};
 use greenroom_protocols::inspect::Statistics;
-use greenroom_protocols::replicated_log::{MemberKind, ProposeError};
+use greenroom_protocols::replicated_log::ProposeError;
 use tokio::time::sleep;
 
 use super::support::{NODES, Nodes, read};
@@ -14,7 +14,7 @@ use super::support::{NODES, Nodes, read};
 #[test]
 fn partitioned_replica_serves_only_what_the_level_allows() {
     run_cluster(1, async |cluster| {
-        let nodes = Nodes::start(cluster, MemberKind::Voter).await;
+        let nodes = Nodes::start(cluster).await;
         cluster.isolate(&[NODES[2]]);
         nodes.catch_up(0).await;
         let limit = Duration::from_secs(1);
@@ -50,14 +50,12 @@ fn partitioned_replica_serves_only_what_the_level_allows() {
 }
 
 #[test]
-fn witness_panic_and_shutdown_are_reported_at_every_level() {
+fn panic_and_shutdown_are_reported_at_every_level() {
     run_cluster(2, async |cluster| {
-        let nodes = Nodes::start(cluster, MemberKind::Witness).await;
+        let nodes = Nodes::start(cluster).await;
         let (levels, mut token) = ([Sequential, Causal, Eventual], SessionToken::default());
-        let (voter, witness) = (nodes.log(0, 0), nodes.log(2, 0));
+        let voter = nodes.log(0, 0);
         for level in levels {
-            let refused = read(&witness, level, &mut token).await;
-            assert_eq!(refused, Err(ProposeError::Witness.into()));
             let panicked = voter.read(level, &mut token, |it| it.0.unwrap()).await;
             assert_eq!(panicked, Err(ProposeError::QueryPanicked.into()));
         }

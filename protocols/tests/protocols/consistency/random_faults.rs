@@ -10,7 +10,6 @@ use greenroom_protocols::consistency::Consistency::{
     self, Causal, Eventual, Linearizable, Sequential,
 };
 use greenroom_protocols::consistency::{ConsistencyError, SessionToken};
-use greenroom_protocols::replicated_log::MemberKind;
 use greenroom_sim::Coverage;
 use greenroom_sim::check::{self, CallId, History, KeyValue, RegisterOp, RegisterRet, Violation};
 use rand_chacha::ChaCha8Rng;
@@ -166,7 +165,7 @@ async fn converge(nodes: &Nodes, log: usize) {
 
 async fn simulate(cluster: &TestCluster, seed: u64, level: Consistency) -> Run {
     let run = Run {
-        nodes: Nodes::start(cluster, MemberKind::Voter).await,
+        nodes: Nodes::start(cluster).await,
         level,
         started_at: Instant::now(),
         rng: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),

@@ -48,10 +48,9 @@ pub(crate) async fn read(
 pub(super) struct Nodes(Rc<RefCell<BTreeMap<usize, Vec<Log>>>>);
 
 impl Nodes {
-    /// Starts the nodes. The last one is a member of the given kind, and the others are voters.
-    pub(super) async fn start(cluster: &TestCluster, last: MemberKind) -> Self {
+    /// Starts the nodes, which are all voters.
+    pub(super) async fn start(cluster: &TestCluster) -> Self {
         let nodes = Self::default();
-        let kinds = [MemberKind::Voter, MemberKind::Voter, last];
         let start = |index: usize| {
             let (nodes, disk) = (nodes.clone(), MemoryDisk::default());
             let setup = async move |system: System, node: NodeBuilder| {
@@ -62,8 +61,9 @@ impl Nodes {
                 let (set, mut logs) = (LogSet::new(&system), Vec::new());
                 for name in LOGS {
                     let mut log = ReplicatedLog::builder(&node, name).snapshot_every(5);
-                    for (member, kind) in NODES.into_iter().zip(kinds) {
-                        log = log.initial_member(member.parse().expect("a name"), kind, member);
+                    for member in NODES {
+                        let node_name = member.parse().expect("a name");
+                        log = log.initial_member(node_name, MemberKind::Voter, member);
                     }
                     let log = log.start(&system, store.journal(name)).await;
                     let log = set.add(name, log.expect("the log starts"));

@@ -5,7 +5,6 @@ use std::time::Duration;
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::consistency::Consistency::{Causal, Linearizable, Sequential};
 use greenroom_protocols::consistency::{ConsistencyError, SessionToken};
-use greenroom_protocols::replicated_log::MemberKind;
 use tokio::time::Instant;
 
 use super::support::{Nodes, read};
@@ -51,10 +50,10 @@ fn forged_tokens_fail_promptly_and_do_not_affect_other_sessions() {
         token.to_string()
     };
     let foreign = run_cluster(3, async |cluster| {
-        write_first(&Nodes::start(cluster, MemberKind::Voter).await).await
+        write_first(&Nodes::start(cluster).await).await
     });
     run_cluster(4, async |cluster| {
-        let nodes = Nodes::start(cluster, MemberKind::Voter).await;
+        let nodes = Nodes::start(cluster).await;
         let genuine = write_first(&nodes).await;
         let (posts, replies) = (nodes.log(1, 0), nodes.log(1, 1));
         let ahead = ConsistencyError::UnknownPosition("posts".to_owned());

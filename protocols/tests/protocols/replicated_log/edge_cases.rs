@@ -105,29 +105,6 @@ fn replica_survives_panicking_read_and_read_flood() {
     });
 }
 
-#[test]
-fn witness_restarts_after_a_snapshot() {
-    run_cluster(5, async |cluster| {
-        let kinds = [MemberKind::Voter, MemberKind::Voter, MemberKind::Witness];
-        let replicas: TestReplicas<Registers> =
-            TestReplicas::start_with_kinds(cluster, kinds).await;
-        for _ in 0..50 {
-            let result = replicas.log("ann").propose(&Command::Add(1, 1)).await;
-            result.expect("the proposal commits");
-        }
-        cluster.restart("cal").await;
-        let result = replicas.log("cal").read(|state| state.value(1)).await;
-        assert_eq!(result, Err(ProposeError::Witness));
-        // Without bea, the quorum depends on the witness.
-        cluster.kill("bea");
-        sleep(ms(3_000)).await;
-        assert_eq!(
-            replicas.log("ann").propose(&Command::Add(1, 1)).await,
-            Ok(51)
-        );
-    });
-}
-
 /// Starts a single-node log on `disk` and proposes `commands` commands.
 fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
     testkit::run(7, async |system| {

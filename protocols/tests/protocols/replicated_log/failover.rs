@@ -212,36 +212,6 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
     });
 }
 
-/// The witness has entries that the only surviving voter lacks, so it acts as the leader until that
-/// voter has caught up.
-#[test]
-fn witness_as_interim_leader_never_reports_leadership() {
-    for_seeds(0..5, |seed| {
-        run_cluster(seed, async |cluster| {
-            let kinds = [MemberKind::Witness, MemberKind::Voter, MemberKind::Voter];
-            let replicas: TestReplicas<Registers> =
-                TestReplicas::start_with_kinds(cluster, kinds).await;
-            let leader = replicas.wait_for_leader().await;
-            let other = if leader == "bea" { "cal" } else { "bea" };
-            cluster.partition(leader, other);
-            for sum in 1..=3 {
-                let result = replicas.log(leader).propose(&Command::Add(1, 1)).await;
-                assert_eq!(result, Ok(sum));
-            }
-            cluster.kill(leader);
-            cluster.heal_all();
-            while replicas.log(other).leadership().is_none() {
-                assert!(replicas.log("ann").leadership().is_none());
-                sleep(Duration::from_millis(1)).await;
-            }
-            assert_eq!(
-                replicas.log(other).read(|state| state.value(1)).await,
-                Ok(3)
-            );
-        });
-    });
-}
-
 /// Followers exchange no messages, so the first message to a restarted follower could find no
 /// working connection.
 #[test]

@@ -80,12 +80,8 @@ impl<A: StateMachine, D> Default for TestReplicas<A, D> {
 
 impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
     pub(crate) async fn start(cluster: &TestCluster) -> Self {
-        Self::start_with_kinds(cluster, [MemberKind::Voter; 3]).await
-    }
-
-    pub(crate) async fn start_with_kinds(cluster: &TestCluster, kinds: [MemberKind; 3]) -> Self {
         let replicas = Self::default();
-        let kinds: Vec<_> = NODES.into_iter().zip(kinds).collect();
+        let kinds: Vec<_> = NODES.map(|name| (name, MemberKind::Voter)).into();
         let start = NODES.map(|name| replicas.add(cluster, name, kinds.clone()));
         futures::future::join_all(start).await;
         replicas

@@ -40,14 +40,14 @@ fn any_entries() -> impl Strategy<Value = Vec<Arc<Entry<char>>>> {
 }
 
 fn any_chunk() -> impl Strategy<Value = SnapshotChunk> {
-    let digest = prop::option::of((any_number(), 0_u32..2));
+    let digest = (any_number(), 0_u32..2);
     let meta = (any_entry_id(), digest);
     (meta, any_number(), vec(any::<u8>(), 0..4)).prop_map(
-        |((last_included, digest), offset, bytes)| {
+        |((last_included, (length, checksum)), offset, bytes)| {
             let snapshot = SnapshotMeta {
                 last_included,
                 configuration: voters(3),
-                digest: digest.map(|(length, checksum)| SnapshotDigest { length, checksum }),
+                digest: SnapshotDigest { length, checksum },
             };
             SnapshotChunk::new(Arc::new(snapshot), offset, bytes.into())
         },

@@ -90,9 +90,6 @@ impl DiskContents {
     pub(super) fn state_machine(&self) -> KvStateMachine {
         match &self.state.snapshot {
             None => KvStateMachine::default(),
-            Some(snapshot) if snapshot.digest.is_none() => {
-                KvStateMachine::for_witness(snapshot.last_included.index)
-            }
             Some(snapshot) => {
                 KvStateMachine::from_snapshot(&self.snapshots[&snapshot.last_included.index])
             }

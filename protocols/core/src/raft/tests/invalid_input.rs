@@ -1,7 +1,5 @@
 //! Handling of invalid configurations, journals, requests and messages.
 
-use std::sync::Arc;
-
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
@@ -124,7 +122,7 @@ fn invalid_and_concurrent_membership_changes_are_refused() {
         error,
         "invalid membership: replicas n1/1 and n1/2 are on the same node"
     );
-    let error = Configuration::new([(replica(1, 1), MemberKind::Witness)]);
+    let error = Configuration::new([(replica(1, 1), MemberKind::Learner)]);
     assert_eq!(error, Err(ConfigurationError::NoVoter));
 
     let change = |count| Input::ChangeMembership {
@@ -180,49 +178,6 @@ fn leader_refuses_proposals_until_transfer_times_out() {
     assert!(leader.take_outputs().contains(&transfer_failed(1)));
     leader.input(propose(2));
     assert_eq!(leader.raft.last_entry_id().index, 2, "must accept again");
-}
-
-#[test]
-fn member_cannot_change_to_or_from_witness() {
-    let configuration_with = |kind| {
-        let second = (replica(1, 1), kind);
-        let others = [0, 2].map(|node| (replica(node, 1), MemberKind::Voter));
-        Configuration::new(others.into_iter().chain([second])).expect("valid membership")
-    };
-    let mut leader = TestNode::leader(3);
-    leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
-    let (id, members) = (1, configuration_with(MemberKind::Witness));
-    let error = leader.expect_refused(Input::ChangeMembership { id, members });
-    assert_eq!(error, RequestError::WitnessKindChange(replica(1, 1)));
-
-    // A witness that a leader promotes anyway must halt, because it has no state machine.
-    let members = [
-        (0, MemberKind::Witness),
-        (1, MemberKind::Voter),
-        (2, MemberKind::Voter),
-    ];
-    let members = members.map(|(node, kind)| (replica(node, 1), kind));
-    let members = Configuration::new(members).expect("valid membership");
-    let mut witness =
-        TestNode::from_state(PersistentState::bootstrap(GROUP, replica(0, 1), members));
-    let entry = Entry {
-        id: entry_id(1, 1),
-        command_size: 0,
-        payload: Payload::Configuration(voters(3)),
-    };
-    let (prev, entries) = (entry_id(0, 0), vec![Arc::new(entry)]);
-    let leader_commit = 1;
-    witness.receive_immediate(
-        1,
-        1,
-        ImmediateMessage::AppendEntries {
-            prev,
-            entries,
-            leader_commit,
-        },
-    );
-    let halted = Output::Event(Event::Halted(FatalError::WitnessPromoted));
-    assert!(witness.take_outputs().contains(&halted));
 }
 
 #[test]

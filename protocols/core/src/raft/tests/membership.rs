@@ -40,8 +40,6 @@ impl Cluster {
                 let leader = self.leader().expect("a leader was found above");
                 return self.input(leader, Input::TransferLeader(replica));
             }
-            // Node 4 always joins as a witness, because a witness cannot change its kind.
-            (None, _) if node == NodeId(4) => drop(members.insert(replica, MemberKind::Witness)),
             (None, 1) => drop(members.insert(replica, MemberKind::Staging)),
             (None, _) => drop(members.insert(replica, MemberKind::Learner)),
             (Some(MemberKind::Learner), _) => drop(members.insert(replica, MemberKind::Voter)),
@@ -61,8 +59,8 @@ impl Cluster {
     }
 }
 
-/// Creates a witness that is the leader of two voters during a joint change to `incoming`.
-fn witness_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
+/// Creates a damaged leader of two other voters during a joint change to `incoming`.
+fn damaged_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
     let members = |members: &[(u32, MemberKind)]| {
         let members = members
             .iter()
@@ -70,7 +68,7 @@ fn witness_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
         Configuration::new(members).expect("valid membership")
     };
     let outgoing = members(&[
-        (0, MemberKind::Witness),
+        (0, MemberKind::Voter),
         (1, MemberKind::Voter),
         (2, MemberKind::Voter),
     ]);
@@ -82,28 +80,32 @@ fn witness_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
         payload: Payload::Configuration(outgoing.enter_joint(members(&incoming))),
     })];
     let mut leader = TestNode::from_state(state);
+    leader.input(Input::StateDamaged);
     leader.run_until_pre_candidate();
     (1..3).for_each(|from| leader.receive_immediate(from, 1, ImmediateMessage::PreVoteGranted(1)));
     (1..3).for_each(|from| leader.receive_persisted(from, 2, PersistedMessage::VoteGranted));
     leader
 }
 
-/// A witness has applied nothing, so it would answer as if the log were empty.
+/// A damaged replica applies no entries, so it could never answer.
 #[test]
-fn removed_witness_leader_refuses_reads() {
-    let mut leader = witness_leader([(1, MemberKind::Voter), (2, MemberKind::Voter)]);
+fn removed_damaged_leader_refuses_reads_and_proposals() {
+    let mut leader = damaged_leader([(1, MemberKind::Voter), (2, MemberKind::Voter)]);
     (1..3).for_each(|from| leader.receive_persisted(from, 2, PersistedMessage::AppendAccepted(2)));
     assert_eq!(leader.raft.configuration().kind_of(&replica(0, 1)), None);
     assert_eq!(
         leader.expect_refused(Input::Read(1)),
         RequestError::NotLeader(None)
     );
+    let (id, size, command) = (2, 1, 'a');
+    let error = leader.expect_refused(Input::Propose { id, size, command });
+    assert_eq!(error, RequestError::NotLeader(None));
 }
 
-/// The remaining voter may need compacted entries, and a witness has no snapshot data to send.
+/// The remaining voter may need compacted entries, and a damaged leader has no snapshot to send.
 #[test]
-fn witness_transfers_leadership_to_caught_up_outgoing_voter() {
-    let mut leader = witness_leader([(1, MemberKind::Learner), (2, MemberKind::Voter)]);
+fn damaged_leader_transfers_leadership_to_caught_up_outgoing_voter() {
+    let mut leader = damaged_leader([(1, MemberKind::Learner), (2, MemberKind::Voter)]);
     leader.take_outputs();
     leader.receive_persisted(1, 2, PersistedMessage::AppendAccepted(2));
     let timeout_now = Body::Immediate(ImmediateMessage::TimeoutNow(1));

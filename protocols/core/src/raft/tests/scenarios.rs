@@ -82,7 +82,7 @@ fn follower_behind_compaction_point_gets_snapshot() {
     assert_eq!(requested, Some(entry_id(1, 4)));
 }
 
-/// Such a follower used to be sent a snapshot. A witness leader had none, so the group stalled.
+/// Such a follower used to be sent a snapshot. A damaged leader has none to send.
 #[test]
 fn follower_at_compaction_point_gets_entries_not_snapshot() {
     let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(3));

@@ -10,10 +10,10 @@ fn snapshot(checksum: u32) -> Arc<SnapshotMeta> {
     Arc::new(SnapshotMeta {
         last_included: entry_id(1, 9),
         configuration: voters(3),
-        digest: Some(SnapshotDigest {
+        digest: SnapshotDigest {
             length: 6,
             checksum,
-        }),
+        },
     })
 }
 

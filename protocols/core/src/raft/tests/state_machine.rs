@@ -29,14 +29,6 @@ impl KvStateMachine {
         postcard::to_allocvec(&(self.applied_index, values, padding)).expect("integers serialize")
     }
 
-    /// Creates the state of a witness, which tracks only the applied index.
-    pub(super) fn for_witness(applied_index: u64) -> Self {
-        Self {
-            applied_index,
-            ..Self::default()
-        }
-    }
-
     /// Deserializes the output of [`snapshot`](Self::snapshot).
     pub(super) fn from_snapshot(snapshot: &[u8]) -> Self {
         let (applied_index, values, _): (u64, Vec<Option<u64>>, Vec<u64>) =
