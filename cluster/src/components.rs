@@ -237,8 +237,6 @@ impl Cluster {
     {
         let start = async {
             let runtime = self.entity_runtime().await?;
-            #[cfg(feature = "postgres")]
-            self.backend().refuse_old_sagas(name).await?;
             let sagas = Sagas::open(&runtime, name, definition).await?;
             self.host_shards(self.services().await?.sharding, sagas.entity_type());
             self.registry()

@@ -152,44 +152,6 @@ impl Backend {
         Ok(Arc::new(self.services().await?.events))
     }
 
-    /// Refuses the sagas `name` if an earlier release has stored them in journals in PostgreSQL.
-    ///
-    /// A node must be able to start while the first of several databases is down. The check then
-    /// continues in the background, and fails the node.
-    #[cfg(feature = "postgres")]
-    pub(crate) async fn refuse_old_sagas(&self, name: &str) -> Result<(), ClusterError> {
-        const PATIENCE: Duration = Duration::from_secs(2);
-        let Data::Postgres(database) = &self.providers.data else {
-            return Ok(());
-        };
-        let journal = database
-            .journals
-            .journal(format!("greenroom/sagas/{name}/0"));
-        let refusal = ClusterError::config(database.key, super::storage::OLD_SAGAS);
-        let retry = greenroom_protocols::host::Retry::fixed(PATIENCE, &self.providers.local.system);
-        let mut check = Box::pin(async move {
-            let read = || journal.read(super::storage::OWNER_KEYSPACE, 1..=1);
-            match retry.run(read, |_| true).await {
-                Ok(owner) if !owner.is_empty() => Err(refusal),
-                _ => Ok(()),
-            }
-        });
-        if let Ok(result) = tokio::time::timeout(PATIENCE, &mut check).await {
-            return result;
-        }
-        let system = self.providers.local.system.clone();
-        let background = async move {
-            if let Err(refusal) = check.await {
-                system.fail(refusal);
-            }
-        };
-        self.providers
-            .local
-            .tasks
-            .spawn("the check for old sagas", background);
-        Ok(())
-    }
-
     /// Checks that this node has a place for events and sagas, and that it is the cluster's.
     async fn check_data(&self) -> Result<(), ClusterError> {
         #[cfg(feature = "etcd")]

@@ -64,9 +64,7 @@ impl Database {
         let (databases, storage) = open.await.map_err(|error: PostgresError| {
             let is_refused = matches!(&error, PostgresError::Database { source, .. } if matches!(
                 **source,
-                PostgresError::IncompatibleSchema { .. }
-                    | PostgresError::Mismatch(_)
-                    | PostgresError::Config { .. }
+                PostgresError::Mismatch(_) | PostgresError::Config { .. }
             ));
             if is_refused {
                 return ClusterError::config(key, error.to_string());

@@ -24,9 +24,6 @@ use crate::bootstrap::BOOTSTRAP_JOURNAL;
 use crate::config::Config;
 use crate::error::ClusterError;
 
-pub(super) const OLD_SAGAS: &str = "an earlier release has stored sagas in a format that this one \
-    cannot read; the data is unchanged, so run that release, or start a new cluster";
-
 const DATA_DIR: &str = "node.data_dir";
 
 pub(crate) const REPLICATED_DIR: &str = "replicated";
@@ -40,7 +37,7 @@ const NODE_NAME: &str = "greenroom/node-name";
 const CLUSTER_NAME: &str = "greenroom/cluster-name";
 
 /// The keyspace in which a journal records its owner.
-pub(super) const OWNER_KEYSPACE: u8 = u8::MAX;
+const OWNER_KEYSPACE: u8 = u8::MAX;
 
 /// How long to wait for a previous process, which may still be exiting, to release a file.
 const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -207,12 +204,6 @@ impl Stores {
     /// Records the settings that must never change, or checks them against the recorded ones.
     pub(crate) async fn claim(&self, node: &str, config: &Config) -> Result<(), ClusterError> {
         let cluster = config.cluster_name.as_str();
-        if recorded_owner(&self.replicated, "greenroom.sagas")
-            .await
-            .is_some()
-        {
-            return Err(ClusterError::config(DATA_DIR, OLD_SAGAS));
-        }
         // A store with an owner goes first, so that a refused node does not claim the other one.
         let mut stores = vec![&self.local, &self.replicated];
         let local_owner = self.local.journal(NODE_NAME).read(OWNER_KEYSPACE, ..).await;

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join, join_all, join3};
-use greenroom::System;
 use greenroom::testkit::ClusterFault::{Crash, Pause, Stop};
 use greenroom::testkit::SimulatedCluster;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::backup::force_new_cluster;
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
+use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::saga::{
     Aborted, HistoryEventKind, SagaDefinition, SagaError, SagaOutcome, SagaState, Sagas,
     StepContext, StepError,
@@ -22,8 +21,7 @@ use tokio::time::{Instant, advance, sleep, timeout};
 
 use crate::orders::{Services, check_shipments, expected_outcome, run_order, start_all};
 use crate::shop::{
-    Deployment, VOTERS, assert_contains, eventually, refusal, simulation, start, stop,
-    three_slow_voters,
+    Deployment, VOTERS, assert_contains, eventually, simulation, start, stop, three_slow_voters,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -389,21 +387,6 @@ async fn large_results_take_several_commits_and_larger_values_are_refused() {
         assert_contains(&error.to_string(), &["ID", "1 to 1024 bytes"]);
         stop(&node).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn log_of_sagas_in_the_former_format_is_refused() {
-    let (mut deployment, system) = (Deployment::default(), System::new("former"));
-    let builder = deployment.builder("n1");
-    let storage = MemoryStorage::with_disk(&deployment.disks["n1"].0);
-    let journals = JournalStore::open(&system, "journals", storage).await;
-    let journal = journals.unwrap().journal("greenroom.sagas");
-    journal.claim("log \"greenroom.sagas\"").await.unwrap();
-    system.shutdown().await.unwrap();
-    assert_contains(
-        &refusal(builder).await,
-        &["an earlier release", "unchanged"],
-    );
 }
 
 #[tokio::test(start_paused = true)]

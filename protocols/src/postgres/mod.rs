@@ -91,15 +91,6 @@ pub enum PostgresError {
          start them with a higher cluster ID"
     )]
     DataLost(String),
-    /// The schema has data in a format that this release cannot read. It is left untouched.
-    #[error(
-        "the table {table:?} has data in a format that this release cannot read; use the release \
-         that wrote it, or another schema"
-    )]
-    IncompatibleSchema {
-        /// The name of the table.
-        table: String,
-    },
     /// The database is not the one that a list of [`Databases`] or a [move](move_shards) needs. The
     /// text says how to correct that.
     #[error("{0}")]
@@ -146,7 +137,7 @@ impl PostgresError {
         // a primary that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "53", "57", "55P03", "25006", "25P03"];
         match self {
-            Self::Config { .. } | Self::DataLost(_) | Self::IncompatibleSchema { .. } => false,
+            Self::Config { .. } | Self::DataLost(_) => false,
             Self::Mismatch(_) | Self::Moved(_) => false,
             Self::Database { source, .. } => source.is_transient(),
             Self::Request(error) => error.code().is_none_or(|state| {

@@ -26,9 +26,6 @@ const SELECT_RECORD: &str = "
     SELECT store_id, database_id, shard_count, first_shard, end_shard, unfenced_end, state,
         moving_to FROM greenroom_database";
 
-/// Tables of formats that are not read.
-const DROPPED_TABLES: [&str; 2] = ["greenroom_events", "greenroom_schema_id"];
-
 /// The state of a database whose first start is not complete.
 pub(super) const CREATED: &str = "created";
 /// The state of the target of a move that is not complete.
@@ -54,17 +51,9 @@ pub(super) struct Record {
 impl Record {
     /// Returns the record, or `None` if the schema is empty or missing.
     pub(super) async fn find(client: &Client) -> Result<Option<Self>, PostgresError> {
-        let exists = async |table: &str| {
-            let query = format!("SELECT to_regclass('{table}') IS NOT NULL");
-            client.query_typed_one(&query, &[]).await?.try_get(0)
-        };
-        for table in DROPPED_TABLES {
-            if exists(table).await? {
-                let table = table.to_owned();
-                return Err(PostgresError::IncompatibleSchema { table });
-            }
-        }
-        match exists("greenroom_database").await? {
+        let query = "SELECT to_regclass('greenroom_database') IS NOT NULL";
+        let exists: bool = client.query_typed_one(query, &[]).await?.try_get(0)?;
+        match exists {
             true => Self::select(client, SELECT_RECORD).await,
             false => check_schema_privilege(client).await.map(|()| None),
         }

@@ -5,11 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use greenroom::System;
 use greenroom::cluster::{Cluster, ClusterBuilder};
-use greenroom::journal::{JournalStore, PostgresStorage, WriteBatch};
-use greenroom::postgres::Postgres;
-use greenroom::saga::SagaDefinition;
+use greenroom::journal::WriteBatch;
 use greenroom_support::postgres::Server;
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -118,50 +115,6 @@ async fn three_nodes_deliver_messages_and_outlast_a_database_restart() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn journals_of_sagas_in_the_former_format_are_refused() {
-    for has_several in [false, true] {
-        let (server, dir) = (server(), TempDir::new().unwrap());
-        let url = server.connection_string();
-        let postgres = Postgres::new(&url).unwrap().schema("greenroom_shop");
-        let (system, storage) = (
-            System::new("former"),
-            PostgresStorage::open(&postgres).await,
-        );
-        let journals = JournalStore::open(&system, "journals", storage.unwrap()).await;
-        let journal = journals.unwrap().journal("greenroom/sagas/orders/0");
-        journal.claim("sagas").await.unwrap();
-        system.shutdown().await.unwrap();
-
-        let second = self::server();
-        let several = format!(
-            "postgres.databases = [{{ url = {url:?}, shards = '0-127' }}, \
-         {{ url = {:?}, shards = '128-255' }}]",
-            second.connection_string()
-        );
-        let builder = node(dir.path(), "shop");
-        let cluster = start(if has_several {
-            builder.toml(&several)
-        } else {
-            builder.postgres(&url)
-        })
-        .await;
-        let order = SagaDefinition::<u32>::builder("order").retriable("ship", [], async |_| Ok(()));
-        let error = cluster.sagas("orders", order.build().unwrap()).await;
-        // A slow database answers only after the start.
-        let error = match error {
-            Ok(_) => timeout(Duration::from_secs(60), cluster.system().failed())
-                .await
-                .unwrap()
-                .to_string(),
-            Err(error) => error.to_string(),
-        };
-        assert_contains(&error, &["an earlier release", "unchanged"]);
-        drop(cluster.system().shutdown().await);
-    }
-}
-
-#[tokio::test]
-#[ignore = "requires PostgreSQL"]
 async fn changing_the_storage_is_refused() {
     let (server, dir) = (server(), TempDir::new().unwrap());
     let url = server.connection_string();
@@ -181,12 +134,6 @@ async fn changing_the_storage_is_refused() {
     let error = refusal(shop().postgres(empty_database)).await;
     assert_contains(&error, &["`postgres.url`", "it is empty"]);
     stop(&start(shop().postgres(&url)).await).await;
-
-    let incompatible = "CREATE TABLE greenroom_shop.greenroom_events ()";
-    let client = connect(&server).await;
-    client.batch_execute(incompatible).await.unwrap();
-    let error = refusal(shop().postgres(&url)).await;
-    assert_contains(&error, &["`postgres.url`", "greenroom_events"]);
 }
 
 #[tokio::test]

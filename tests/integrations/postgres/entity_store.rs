@@ -289,22 +289,3 @@ async fn role_without_create_privilege_uses_existing_tables() -> ActorResult {
     assert_eq!(read(&store, None).await?.records.len(), 1);
     Ok(())
 }
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "requires PostgreSQL"]
-async fn incompatible_schema_is_refused_and_left_untouched() -> ActorResult {
-    let (server, admin) = start().await?;
-    let create = "CREATE TABLE greenroom_events AS SELECT 7::bigint AS event";
-    admin.batch_execute(create).await?;
-    let error = open(&server).await.unwrap_err();
-    let PostgresError::IncompatibleSchema { table } = &error else {
-        panic!("expected an incompatible schema: {error}");
-    };
-    assert_eq!(table, "greenroom_events");
-    assert!(error.to_string().contains("greenroom_events"), "{error}");
-    assert_eq!(count(&admin, "SELECT * FROM greenroom_events").await, 7);
-
-    admin.batch_execute("DROP TABLE greenroom_events").await?;
-    assert_eq!(claim(&open(&server).await?, FIRST).await?, Ok(0));
-    Ok(())
-}

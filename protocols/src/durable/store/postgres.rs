@@ -105,8 +105,7 @@ impl PostgresEntityStore {
     ///
     /// # Errors
     ///
-    /// Fails if the database cannot be reached, the tables cannot be created, or the schema is
-    /// [incompatible](PostgresError::IncompatibleSchema).
+    /// Fails if the database cannot be reached, or the tables cannot be created.
     ///
     /// # Cancel safety
     ///
@@ -136,25 +135,9 @@ impl PostgresEntityStore {
         &self.partitions[shard.map_or(0, |it| self.partition_of(it))]
     }
 
-    /// Creates the missing tables, unless the schema has events in a format that is not read.
+    /// Creates the missing tables.
     async fn create_tables(pool: &Pool, postgres: &Postgres) -> Result<(), PostgresError> {
         pool.create_schema(postgres).await?;
-        let table = "greenroom_events";
-        let transaction = pool.begin().await?;
-        let (query, name) = (
-            "SELECT to_regclass($1) IS NOT NULL",
-            (&table as _, Type::TEXT),
-        );
-        let exists = transaction
-            .query_typed_one(query, &[name])
-            .await?
-            .try_get(0)?;
-        transaction.finish("ROLLBACK").await?;
-        if exists {
-            return Err(PostgresError::IncompatibleSchema {
-                table: table.to_owned(),
-            });
-        }
         for table in TABLES {
             pool.create_table(table, SCHEMA_SQL).await?;
         }
