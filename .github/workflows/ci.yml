@@ -42,7 +42,7 @@ jobs:
           printf '#!/bin/sh\nexit 101\n' | sudo install /dev/stdin /usr/sbin/policy-rc.d
           sudo apt-get update -q
           sudo apt-get install -y -q --no-install-recommends dnsmasq-base libprotobuf-dev \
-            nats-server pgbouncer postgresql prometheus protobuf-compiler python3-venv redis-server
+            nats-server pgbouncer postgresql prometheus protobuf-compiler python3-venv
 
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -11,24 +11,11 @@ use crate::check::BoxError;
 ///
 /// Fails if the file cannot be read or has no valid `VmRSS` line.
 pub fn bytes() -> Result<u64, BoxError> {
-    read("VmRSS:")
-}
-
-/// Returns the largest resident set size that this process has had, in bytes.
-///
-/// # Errors
-///
-/// Fails if `/proc/self/status` cannot be read or has no valid `VmHWM` line.
-pub fn peak_bytes() -> Result<u64, BoxError> {
-    read("VmHWM:")
-}
-
-fn read(field: &str) -> Result<u64, BoxError> {
     let status = fs::read_to_string("/proc/self/status")?;
     let kilobytes = status
         .lines()
-        .find_map(|line| line.strip_prefix(field))
+        .find_map(|line| line.strip_prefix("VmRSS:"))
         .and_then(|rest| rest.trim().strip_suffix("kB"))
-        .ok_or_else(|| format!("/proc/self/status has no {field}"))?;
+        .ok_or("/proc/self/status has no VmRSS")?;
     Ok(kilobytes.trim().parse::<u64>()? * 1_024)
 }

@@ -52,13 +52,12 @@ impl Args {
         self.rounds
     }
 
-    /// Runs the selected `cases` and prints a Markdown table of the results. Returns the medians of
-    /// its rows.
+    /// Runs the selected `cases` and prints a Markdown table of the results.
     ///
     /// # Panics
     ///
     /// Panics if a case fails.
-    pub fn measure(&self, cases: &[Case]) -> Vec<Summary> {
+    pub fn measure(&self, cases: &[Case]) {
         let duration = self.duration();
         let cases = cases.iter().filter(|case| self.is_selected(case.name));
         let cases: Vec<_> = cases
@@ -81,6 +80,5 @@ impl Args {
             let name = case.name;
             println!("| {name} | {tasks} | {rate:.0} | {p50_ms:.3} ms | {p99_ms:.3} ms |");
         }
-        rounds.iter().map(|row| Summary::median(row)).collect()
     }
 }

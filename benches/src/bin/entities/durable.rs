@@ -1,19 +1,15 @@
 //! Benchmarks of durable entities. Each command is stored before it is answered.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use greenroom::durable::{DurableConfig, EntityRef};
+use greenroom::durable::EntityRef;
 use greenroom_benches::cases::{Summary, measure};
-use greenroom_benches::{BenchRuntime, BoxError, check_eq, clock, rss};
+use greenroom_benches::{BoxError, check_eq, clock};
 use greenroom_support::postgres::Server;
-use tokio::time::sleep;
 
 use crate::ledgers::{CALLERS, Ledger, LedgerCalls as _, Ledgers};
-
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The commands that callers send.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +115,7 @@ pub async fn on_one_node(tasks: usize, duration: Duration) -> Result<Summary, Bo
 pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let server = Server::start().ok_or("this benchmark requires PostgreSQL")?;
     let url = Some(server.connection_string());
-    let ledgers = Ledgers::start_with(1, DurableConfig::default(), url).await?;
+    let ledgers = Ledgers::start_with(1, url).await?;
     let (summary, _) = measure_commands(ledgers, Workload::Spread, tasks, duration).await?;
     Ok(summary)
 }
@@ -128,84 +124,4 @@ pub async fn on_three_nodes(workload: Workload, duration: Duration) -> Result<Co
     let ledgers = Ledgers::start(3).await?;
     let (_, cost) = measure_commands(ledgers, workload, CALLERS, duration).await?;
     Ok(cost)
-}
-
-/// Measures the ticks of `count` timers that are due at once on one node.
-pub fn ticks(count: u64) -> Cost {
-    let mut delay = Duration::from_micros(500_000 + 100 * count);
-    loop {
-        match BenchRuntime::new().run(ticks_after(delay, count)) {
-            Some(cost) => return cost,
-            None => delay *= 2,
-        }
-    }
-}
-
-/// Returns `None` if setting the timers takes longer than their `delay`.
-async fn ticks_after(delay: Duration, count: u64) -> Result<Option<Cost>, BoxError> {
-    let ledgers = Ledgers::start(1).await?;
-    let due = ledgers.wall_time() + delay;
-    set_timers(&ledgers, count, due).await?;
-    let Ok(remaining) = due.duration_since(ledgers.wall_time()) else {
-        return Ok(None);
-    };
-    sleep(remaining).await;
-    let cpu_before = clock::cpu_time()?;
-    ledgers.wait_for_deliveries(count).await?;
-    let elapsed = ledgers.wall_time().duration_since(due)?;
-    let cost = Cost::new(count, elapsed, clock::cpu_time()? - cpu_before);
-    check_timers(&ledgers, count, 0).await?;
-    Ok(Some(cost))
-}
-
-async fn set_timers(ledgers: &Ledgers, count: u64, due: SystemTime) -> Result<(), BoxError> {
-    let arm = move |ledger: EntityRef<Ledger>, _| async move {
-        ledger.arm(due).await.map_err(BoxError::from)
-    };
-    ledgers.for_each(0..count, arm).await
-}
-
-async fn check_timers(ledgers: &Ledgers, count: u64, expected: u64) -> Result<(), BoxError> {
-    let check = move |ledger: EntityRef<Ledger>, _| async move {
-        check_eq("pending timers", ledger.timers().await?, expected)
-    };
-    ledgers.for_each(0..count, check).await
-}
-
-async fn append_first_entries(ledgers: &Ledgers, indexes: Range<u64>) -> Result<(), BoxError> {
-    let append = |ledger: EntityRef<Ledger>, index: u64| async move {
-        check_eq("entries", ledger.append(entry(index)).await?, 1)
-    };
-    ledgers.for_each(indexes, append).await
-}
-
-/// Returns the bytes per active entity, including what the store keeps in memory for its event.
-pub async fn memory(count: u64) -> Result<u64, BoxError> {
-    // Their commands allocate the buffers that do not grow with the number of entities.
-    const WARM_UP: u64 = 1_000;
-    let config = DurableConfig {
-        passivate_after: DAY,
-        max_active: (WARM_UP + count) as usize,
-        ..DurableConfig::default()
-    };
-    let ledgers = Ledgers::start_with(1, config, None).await?;
-    append_first_entries(&ledgers, 0..WARM_UP).await?;
-    let before = rss::bytes()?;
-    append_first_entries(&ledgers, WARM_UP..WARM_UP + count).await?;
-    Ok(rss::bytes()?.saturating_sub(before) / count)
-}
-
-/// Returns the peak RSS of three nodes, of which one sends a command to each of `count` entities.
-pub async fn many_keys(count: u64) -> Result<u64, BoxError> {
-    let ledgers = Ledgers::start(3).await?;
-    append_first_entries(&ledgers, 0..count).await?;
-    rss::peak_bytes()
-}
-
-/// Returns the peak RSS of a node with `count` pending timers.
-pub async fn many_timers(count: u64) -> Result<u64, BoxError> {
-    let ledgers = Ledgers::start(1).await?;
-    set_timers(&ledgers, count, ledgers.wall_time() + DAY).await?;
-    check_timers(&ledgers, count, 1).await?;
-    rss::peak_bytes()
 }

@@ -4,11 +4,11 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::cluster::ClusterBuilder;
-use greenroom::durable::{DurableConfig, DurableEntity, EntityRef, Schedule};
+use greenroom::durable::{DurableEntity, EntityRef};
 use greenroom::prelude::*;
 use greenroom_benches::{BoxError, check_eq, clock};
 use tempfile::TempDir;
@@ -20,11 +20,9 @@ pub const CALLERS: usize = 64;
 /// The time limit for what is not measured, generous enough for a debug build.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
-const TIMER: &str = "timer";
-
 /// An entity that stores each entry as an event, and counts them.
 pub struct Ledger {
-    /// The number of messages and ticks that all ledgers have handled.
+    /// The number of messages that all ledgers have handled.
     deliveries: Arc<AtomicU64>,
 }
 
@@ -56,21 +54,6 @@ impl Ledger {
     fn entries(&self, ctx: &mut EntityContext<Self>) -> u64 {
         *ctx.state()
     }
-
-    #[message]
-    fn arm(&self, due: SystemTime, ctx: &mut EntityContext<Self>) {
-        ctx.set_timer(TIMER, Schedule::at(due)).tick();
-    }
-
-    #[message]
-    fn tick(&self) {
-        self.deliveries.fetch_add(1, Ordering::Relaxed);
-    }
-
-    #[message]
-    fn timers(&self, ctx: &mut EntityContext<Self>) -> u64 {
-        ctx.has_timer(TIMER).into()
-    }
 }
 
 /// Returns the key of the ledger `index`. Consecutive keys would be unrealistically cheap to store.
@@ -86,17 +69,13 @@ pub struct Ledgers {
 }
 
 impl Ledgers {
-    /// Starts `count` nodes with the default settings.
+    /// Starts `count` nodes on the embedded store.
     pub async fn start(count: usize) -> Result<Self, BoxError> {
-        Self::start_with(count, DurableConfig::default(), None).await
+        Self::start_with(count, None).await
     }
 
     /// Starts `count` nodes, and waits until each serves its share of the shards.
-    pub async fn start_with(
-        count: usize,
-        config: DurableConfig,
-        postgres: Option<String>,
-    ) -> Result<Self, BoxError> {
+    pub async fn start_with(count: usize, postgres: Option<String>) -> Result<Self, BoxError> {
         let (dir, voters) = (tempfile::tempdir()?, voters(count)?);
         let (deliveries, mut starts) = (Arc::new(AtomicU64::new(0)), Vec::new());
         for (name, _) in &voters {
@@ -105,7 +84,7 @@ impl Ledgers {
             if let Some(url) = &postgres {
                 builder = builder.postgres(url);
             }
-            starts.push(start_node(builder, config.clone(), Arc::clone(&deliveries)));
+            starts.push(start_node(builder, Arc::clone(&deliveries)));
         }
         let ledgers = Self {
             nodes: try_join_all(starts).await?,
@@ -146,10 +125,6 @@ impl Ledgers {
         self.nodes[caller % self.nodes.len()].1.get(&key(index))
     }
 
-    pub fn wall_time(&self) -> SystemTime {
-        self.nodes[0].0.system().wall_time()
-    }
-
     /// Runs `operation` on the first node for each ledger and its index, [`CALLERS`] at a time.
     pub async fn for_each<F>(
         &self,
@@ -177,8 +152,7 @@ impl Ledgers {
         Ok(())
     }
 
-    /// Waits until the ledgers have handled `count` messages and ticks, and fails if they handle
-    /// more.
+    /// Waits until the ledgers have handled `count` messages, and fails if they handle more.
     pub async fn wait_for_deliveries(&self, count: u64) -> Result<(), BoxError> {
         let started = clock::now();
         while self.deliveries.load(Ordering::Relaxed) < count && started.elapsed() < WAIT_TIMEOUT {
@@ -206,7 +180,6 @@ fn voters(count: usize) -> Result<Vec<(String, String)>, BoxError> {
 
 async fn start_node(
     builder: ClusterBuilder,
-    config: DurableConfig,
     deliveries: Arc<AtomicU64>,
 ) -> Result<(Cluster, DurableEntities<Ledger>), BoxError> {
     let system = System::new("bench");
@@ -214,6 +187,6 @@ async fn start_node(
     let ledger = move |_: &u64| Ledger {
         deliveries: Arc::clone(&deliveries),
     };
-    let ledgers = cluster.durable_with(config, ledger).await?;
+    let ledgers = cluster.durable(ledger).await?;
     Ok((cluster, ledgers))
 }

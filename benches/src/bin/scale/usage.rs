@@ -1,6 +1,4 @@
 //! [`Usage`]: the CPU time and the writes of this process, and the disk space of a directory.
-//!
-//! The `engines` comparison includes this file, so it must not depend on greenroom.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,9 +1,8 @@
-//! Benchmarks sagas and two-phase commit against steno and plain PostgreSQL.
+//! Benchmarks sagas, and two-phase commit against plain PostgreSQL.
 //!
 //! `benches/services.md` has the method and results.
 
 mod sagas;
-mod steno;
 mod two_phase;
 
 use clap::Parser;
@@ -14,11 +13,6 @@ const CASES: &[Case] = &[
         name: "saga steps, in memory",
         in_flight: &[1, 16, 256],
         run: |tasks, duration| Box::pin(sagas::in_memory(tasks, duration)),
-    },
-    Case {
-        name: "saga steps, steno in memory",
-        in_flight: &[1, 16, 256],
-        run: |tasks, duration| Box::pin(steno::in_memory(tasks, duration)),
     },
     Case {
         name: "saga steps, on disk",

@@ -11,7 +11,7 @@ use greenroom_benches::{BoxError, check_eq};
 use greenroom_benches::cases::{Summary, measure};
 
 /// The step names, in execution order.
-pub const STEPS: [&str; 4] = ["hotel", "flight", "car", "payment"];
+const STEPS: [&str; 4] = ["hotel", "flight", "car", "payment"];
 
 pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     run(tasks, duration, MemoryStorage::default()).await
