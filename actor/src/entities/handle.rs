@@ -3,9 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::sync::Arc;
-use std::time::Duration;
 
-use greenroom_resilience::deadline;
 use thiserror::Error;
 
 use super::supervisor::EntitySupervisorMsg;
@@ -168,22 +166,6 @@ impl<K, M> Entities<K, M> {
             .count()
     }
 
-    /// Stops the entities whose key text matches `predicate`, and waits until they have terminated.
-    ///
-    /// Each entity stops once it is idle, or is killed when its stop grace period expires. This is
-    /// intended for handing entities off to another node. The caller must prevent new messages from
-    /// being sent to them in the meantime. Its deadline does not end the wait.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the entities still stop.
-    pub async fn drain_where(&self, predicate: impl Fn(&str) -> bool + Send + 'static) {
-        let supervisor = ActorRef::new(Arc::clone(&self.supervisor) as _);
-        let drain = supervisor.ask(|reply| EntitySupervisorMsg::Drain(Box::new(predicate), reply));
-        // If the supervisor has terminated, so have all its entities.
-        let _ = deadline::none(drain.timeout(Duration::from_secs(3_600))).await;
-    }
-
     /// Kills all current entities. A later [`get`](Self::get) creates a new entity for its key.
     pub fn kill_all(&self) {
         let entities = (self.supervisor.header).with_children(|it| it.in_start_order());
@@ -227,6 +209,7 @@ pub(crate) fn escape(text: &str) -> Cow<'_, str> {
 }
 
 /// Reverses [`escape`].
+#[cfg(feature = "remote")]
 pub(crate) fn unescape_key(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use greenroom::prelude::*;
 use greenroom::testkit::ClusterFault::SlowDisk;
 use greenroom_cluster::Cluster;
 use greenroom_protocols::journal::{JournalStore, MemoryStorage, WriteBatch};
@@ -73,27 +72,6 @@ fn commit_is_written_after_the_deadline_of_its_command() {
         Deadline::after(SECOND / 20).scope(call).await.unwrap_err();
         assert_eq!(add(&counters, "ann", 4).await, 7);
     });
-}
-
-struct Slow;
-
-#[actor]
-impl Slow {
-    #[message]
-    async fn work(&mut self) {
-        sleep(3 * SECOND).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn drain_waits_for_entities_after_the_deadline() {
-    let system = System::new("shop");
-    let entities = system.entities("slow", |_: &u32| Slow).await.unwrap();
-    let entity = entities.get(&1).unwrap();
-    entity.work().await.unwrap();
-    let drain = entities.drain_where(|_| true);
-    Deadline::after(SECOND).scope(drain).await;
-    assert!(entity.is_stopped());
 }
 
 #[tokio::test(start_paused = true)]

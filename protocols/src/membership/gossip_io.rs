@@ -202,8 +202,7 @@ impl Host for GossipHost {
         self.node
             .publish_control(published_name_at(&self.address), &inbox);
         self.node.publish_control(PUBLISHED_NAME, &inbox);
-        // Leave after a fatal error: gossip-placed entities stay on a node as long as it is a
-        // member.
+        // Leave after a fatal error: the other nodes keep using a node as long as it is a member.
         ctx.pipe_to_self(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
         Ok(())
     }

@@ -241,7 +241,7 @@ impl Sharding {
             factory(key, lease)
         };
         let entities = configure(self.system.entities(name, factory));
-        let (entities, router) = self.routing.route(entities, true).await?;
+        let (entities, router) = self.routing.route(entities).await?;
         let host = host_shards(self.region.clone(), name.to_owned(), router);
         self.system.spawn_task(host);
         Ok(entities)
@@ -278,7 +278,7 @@ impl Sharding {
         M: RemoteMessage,
     {
         let entities = self.system.entities(name, |_: &K| NotHosted(PhantomData));
-        Ok(self.routing.route(entities, true).await?.0)
+        Ok(self.routing.route(entities).await?.0)
     }
 }
 

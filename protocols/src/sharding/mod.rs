@@ -3,7 +3,6 @@
 #![doc = include_str!("../../docs/sharding.md")]
 
 mod coordinator;
-mod gossip_placement;
 mod handle;
 mod health;
 mod lease;

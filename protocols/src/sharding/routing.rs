@@ -80,7 +80,6 @@ impl RoutingTable {
     pub(super) async fn route<K, A>(
         &self,
         entities: SpawnEntities<'_, K, A>,
-        has_shared_epochs: bool,
     ) -> Result<(Entities<K, A::Msg>, Arc<dyn ShardRouter>), SpawnError>
     where
         K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
@@ -91,7 +90,6 @@ impl RoutingTable {
             shard_of,
             buffer_size: self.config.buffer_size.max(1),
             handoff_timeout: self.config.handoff_timeout,
-            has_shared_epochs,
         };
         let (entities, router) = route_entities(&self.node, entities, config).await?;
         self.add_router(entities.name(), &router);

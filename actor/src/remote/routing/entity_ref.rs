@@ -27,8 +27,8 @@ pub(super) struct RoutedRef<M: Send + 'static> {
 /// The reference through which another node sends to a shard.
 struct Endpoint {
     id: ActorId,
-    /// The epoch in which the sender takes this node to be the owner, if epochs are shared.
-    epoch: Option<u64>,
+    /// The epoch in which the sender takes this node to be the owner.
+    epoch: u64,
     is_closed: AtomicBool,
 }
 
@@ -42,11 +42,7 @@ impl<M: RemoteMessage> RoutedRef<M> {
         }))
     }
 
-    pub(super) fn endpoint(
-        router: &Arc<Router<M>>,
-        shard: u32,
-        epoch: Option<u64>,
-    ) -> ActorRef<Routed<M>> {
+    pub(super) fn endpoint(router: &Arc<Router<M>>, shard: u32, epoch: u64) -> ActorRef<Routed<M>> {
         router.endpoints[shard as usize].fetch_add(1, Ordering::AcqRel);
         let id = router.environment().next_id();
         ActorRef::new(Arc::new(Self {
@@ -164,13 +160,17 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
             let reason = RefusalReason::ClosurePanicked;
             return Err(Refused { envelope, reason }.into());
         }
-        let epoch = self.endpoint.as_ref().and_then(|endpoint| endpoint.epoch);
+        // Only endpoints are handed out as references to `Routed` messages.
+        let Some(endpoint) = &self.endpoint else {
+            let reason = RefusalReason::Stopped;
+            return Err(Refused { envelope, reason }.into());
+        };
         let mut shard = self.router.shards[self.shard as usize].lock();
         if let Routed::Close(reply) = envelope.message {
             envelope.message = Routed::Flush(reply);
             self.close();
         }
-        Ok(shard.receive(&self.router, epoch, envelope)?)
+        Ok(shard.receive(&self.router, endpoint.epoch, envelope)?)
     }
 
     fn poll_reserve(

@@ -227,7 +227,7 @@ impl<M: RemoteMessage> Router<M> {
             is_needed = false;
             // The earlier messages may wait at this node and move again, so keep a way to it.
             let limit = self.live_nodes.lock().get(peer.name()).copied();
-            if let Some(limit) = limit.filter(|_| self.config.has_shared_epochs)
+            if let Some(limit) = limit
                 && let Some((node, epoch)) = self
                     .flush(peer.clone(), endpoint, Routed::Close, limit)
                     .await
@@ -298,10 +298,7 @@ impl<M: RemoteMessage> Router<M> {
         let Some(peer) = peer.filter(|peer| peer.state() == PeerState::Connected) else {
             return Ok(None);
         };
-        let name = match self.config.has_shared_epochs {
-            true => format!("{}/{shard}/{epoch}", self.name()),
-            false => format!("{}/{shard}/", self.name()),
-        };
+        let name = format!("{}/{shard}/{epoch}", self.name());
         match timeout(LOOKUP_TIMEOUT, peer.lookup(&name)).await {
             Ok(Ok(endpoint)) => {
                 let outlet = Outlet::new(endpoint);

@@ -47,8 +47,6 @@ pub struct RouterConfig {
     pub buffer_size: usize,
     /// How long a moving shard waits for one handler.
     pub handoff_timeout: Duration,
-    /// Whether all nodes agree on the epochs. If not, the order of messages is lost in a move.
-    pub has_shared_epochs: bool,
 }
 
 /// The owner of a shard.
@@ -227,10 +225,10 @@ impl<M: RemoteMessage> Router<M> {
         router
     }
 
-    /// Answers a lookup of `shard/epoch`, or of `shard/` if epochs are not shared.
+    /// Answers a lookup of `shard/epoch`.
     fn resolve(self: Arc<Self>, name: &str) -> Option<ActorRef<Routed<M>>> {
         let (shard, epoch) = name.split_once('/')?;
-        let (shard, epoch) = (shard.parse::<u32>().ok()?, epoch.parse::<u64>().ok());
+        let (shard, epoch) = (shard.parse::<u32>().ok()?, epoch.parse::<u64>().ok()?);
         let owner = self
             .shards
             .get(shard as usize)?
@@ -239,7 +237,7 @@ impl<M: RemoteMessage> Router<M> {
             .owner
             .clone()?;
         // A node that knew less than the sender would forward messages back to an earlier owner.
-        let is_known = epoch.map_or(owner.is_local, |epoch| epoch <= owner.epoch);
+        let is_known = epoch <= owner.epoch;
         (is_known && !self.is_closed()).then(|| RoutedRef::endpoint(&self, shard, epoch))
     }
 

@@ -102,11 +102,10 @@ impl<M: RemoteMessage> Shard<M> {
         }
         // A shard that was released gets no new host in the same epoch.
         if route.owner != self.route.owner {
-            if let Some(host) = self.host.take_if(|_| router.config.has_shared_epochs) {
+            if let Some(host) = self.host.take() {
                 self.lost_epoch = host.epoch;
                 self.discarded.extend(host.into_messages());
             }
-            self.release();
             let local = route.owner.as_ref().filter(|owner| owner.is_local);
             self.host = local.map(|owner| Host::new(owner.epoch));
         }
@@ -172,9 +171,9 @@ impl<M: RemoteMessage> Shard<M> {
 
     /// Returns the host, unless the sender has addressed an earlier ownership by this node. Its
     /// messages must then follow those that were forwarded.
-    fn host_in(&mut self, epoch: Option<u64>) -> Option<&mut Host<M>> {
+    fn host_in(&mut self, epoch: u64) -> Option<&mut Host<M>> {
         let host = self.host.as_mut();
-        host.filter(|host| epoch.is_none_or(|epoch| epoch == host.epoch))
+        host.filter(|host| host.epoch == epoch)
     }
 
     fn usable_link(&mut self, router: &Router<M>) -> Option<&mut Link<M>> {
@@ -190,7 +189,7 @@ impl<M: RemoteMessage> Shard<M> {
         }
     }
 
-    pub(super) fn can_receive(&mut self, router: &Router<M>, epoch: Option<u64>) -> bool {
+    pub(super) fn can_receive(&mut self, router: &Router<M>, epoch: u64) -> bool {
         match self.host_in(epoch) {
             Some(host) => host.len < router.config.buffer_size,
             None => self.queue.len() < router.config.buffer_size,
@@ -261,10 +260,10 @@ impl<M: RemoteMessage> Shard<M> {
     pub(super) fn receive(
         &mut self,
         router: &Arc<Router<M>>,
-        epoch: Option<u64>,
+        epoch: u64,
         envelope: Envelope<Routed<M>>,
     ) -> Result<(), Refused<Routed<M>>> {
-        if router.is_closed() || epoch.is_some_and(|epoch| epoch <= self.lost_epoch) {
+        if router.is_closed() || epoch <= self.lost_epoch {
             let reason = RefusalReason::Stopped;
             return Err(Refused { envelope, reason });
         }
@@ -342,7 +341,7 @@ impl<M: RemoteMessage> Shard<M> {
                 link.outlet.stop_waiting();
                 continue;
             }
-            if queued.is_relayed && Self::needs_reply(router, &queued.envelope) {
+            if queued.is_relayed && Self::needs_reply(&queued.envelope) {
                 self.relayed_asks.extend(queued.envelope.attachment.clone());
             }
             refused.extend(link.outlet.send(queued));
@@ -356,10 +355,8 @@ impl<M: RemoteMessage> Shard<M> {
     ///
     /// A sender that tolerates loss asks the next owner again. Its first ask, such as a long poll,
     /// may never be answered, and nothing tells this node that the sender has given up on it.
-    fn needs_reply(router: &Router<M>, envelope: &Envelope<Routed<M>>) -> bool {
-        let is_resent = M::IS_LOSS_TOLERANT
-            && router.config.has_shared_epochs
-            && matches!(envelope.message, Routed::Message(..));
+    fn needs_reply(envelope: &Envelope<Routed<M>>) -> bool {
+        let is_resent = M::IS_LOSS_TOLERANT && matches!(envelope.message, Routed::Message(..));
         is_ask(envelope) && !is_resent
     }
 

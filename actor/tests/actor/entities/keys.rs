@@ -1,11 +1,8 @@
 //! Each key maps to one actor, under concurrent lookups and after any kind of termination.
 
-use std::time::Duration;
-
 use futures::future::join_all;
 use greenroom::EntityError;
 use greenroom::prelude::*;
-use tokio::time::Instant;
 
 use crate::entities::{AccountCalls, AccountMsg, Bank, spawn_accounts};
 
@@ -40,20 +37,6 @@ async fn entity_does_not_start_before_first_message() {
     tokio::task::yield_now().await;
     assert!(bank.log().is_empty());
     assert_eq!(accounts.active_count(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn entity_that_fails_while_draining_terminates() {
-    let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = spawn_accounts(&system, &bank).await;
-    let ann = accounts.get(&"ann".to_owned()).unwrap();
-    ann.try_tell(AccountMsg::Fail).unwrap();
-    let start = Instant::now();
-    let deposits = join_all((0..10).map(|_| ann.deposit(1)));
-    tokio::join!(biased; deposits, accounts.drain_where(|key| key == "ann"));
-    assert!(start.elapsed() < Duration::from_secs(1), "{start:?}");
-    assert_eq!(bank.balance("ann"), 10);
-    assert!(ann.is_stopped());
 }
 
 #[tokio::test(start_paused = true)]

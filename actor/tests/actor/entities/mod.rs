@@ -154,22 +154,17 @@ impl Drop for Dropped {
 
 /// The order of a hash table would make a seeded run differ from its replay.
 #[test]
-fn entities_are_killed_and_drained_in_start_order() {
-    for is_killed in [true, false] {
-        greenroom::testkit::run(0, async |system| {
-            let dropped = Arc::<Mutex<Vec<u32>>>::default();
-            let log = Arc::clone(&dropped);
-            let entities = system.entities("all", move |key: &u32| Dropped(*key, Arc::clone(&log)));
-            let entities = entities.await.unwrap();
-            for key in 0..20 {
-                entities.get(&key).unwrap().ping().await.unwrap();
-            }
-            match is_killed {
-                true => entities.kill_all(),
-                false => entities.drain_where(|_| true).await,
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(*dropped.lock(), Vec::from_iter(0..20), "{is_killed}");
-        });
-    }
+fn entities_are_killed_in_start_order() {
+    greenroom::testkit::run(0, async |system| {
+        let dropped = Arc::<Mutex<Vec<u32>>>::default();
+        let log = Arc::clone(&dropped);
+        let entities = system.entities("all", move |key: &u32| Dropped(*key, Arc::clone(&log)));
+        let entities = entities.await.unwrap();
+        for key in 0..20 {
+            entities.get(&key).unwrap().ping().await.unwrap();
+        }
+        entities.kill_all();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(*dropped.lock(), Vec::from_iter(0..20));
+    });
 }

@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 
 use siphasher::sip::SipHasher13;
 
-use super::rebalance::{Assignment, WeightedNode};
+use super::rebalance::WeightedNode;
 
 /// The algorithm that ranks the nodes for each shard. With either one, most shards keep their
 /// preferred node when a node joins or leaves.
@@ -73,35 +73,6 @@ impl Hashing {
             }
         }
     }
-}
-
-/// Assigns each of `shard_count` shards to its preferred node by [rendezvous
-/// hashing](Hashing::Rendezvous), ignoring current owners.
-///
-/// Nodes with the same `members` compute the same assignment without communicating, and shards move
-/// only to joining nodes or from leaving ones. Loads deviate randomly from the fair share. The
-/// result is empty if no node has a positive weight.
-///
-/// ```
-/// use greenroom_protocols_core::sharding::{WeightedNode, rendezvous_assignment};
-///
-/// let member = |node| WeightedNode { node, weight: 1 };
-/// let two = rendezvous_assignment(&[member("ann"), member("bea")], 1_000);
-/// let three = rendezvous_assignment(&[member("cal"), member("bea"), member("ann")], 1_000);
-/// assert!(three.iter().zip(&two).all(|(now, before)| now == before || *now == "cal"));
-/// ```
-#[must_use]
-pub fn rendezvous_assignment<N: Hash + Clone>(
-    members: &[WeightedNode<N>],
-    shard_count: u32,
-) -> Assignment<N> {
-    let owner = |shard| {
-        let eligible = members.iter().filter(|member| member.weight > 0);
-        let best = eligible
-            .max_by(|a, b| rendezvous_score(shard, a).total_cmp(&rendezvous_score(shard, b)));
-        best.map(|member| member.node.clone())
-    };
-    (0..shard_count).filter_map(owner).collect()
 }
 
 /// Returns the sorted tokens of all virtual nodes, each with its index in `members`.

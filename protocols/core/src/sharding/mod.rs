@@ -12,7 +12,7 @@ mod shard_map;
 
 pub use config::ShardingConfig;
 pub use coordinator::{Input, Output, ShardCoordinator};
-pub use hashing::{Hashing, rendezvous_assignment, shard_of, stable_hash};
+pub use hashing::{Hashing, shard_of, stable_hash};
 pub use message::{LeaseGrant, LeaseRenewal};
 pub use rebalance::{Assignment, WeightedNode, rebalance};
 pub use region::{RegionInput, RegionOutput, ShardRegion};

@@ -2,7 +2,6 @@
 
 pub(crate) mod bank;
 mod errors;
-mod gossip_placement;
 mod handoff;
 mod random_faults;
 mod storage_failure;
