@@ -49,11 +49,41 @@ async fn start_with_register(builder: ClusterBuilder) -> (Cluster, PaxosRegister
     (cluster, register)
 }
 
-/// Returns the metrics of the register: joined, is acceptor, chosen and proposals.
-async fn metrics(cluster: &Cluster) -> Vec<u64> {
+/// The metrics of the register on a node that has joined.
+#[derive(Debug, PartialEq)]
+struct Metrics {
+    is_acceptor: u64,
+    chosen: u64,
+    proposals: u64,
+}
+
+const IDLE_ACCEPTOR: Metrics = Metrics {
+    is_acceptor: 1,
+    chosen: 0,
+    proposals: 0,
+};
+
+/// A node that does not vote, and whose only proposal has timed out.
+const WAITING_PROPOSER: Metrics = Metrics {
+    is_acceptor: 0,
+    chosen: 0,
+    proposals: 1,
+};
+
+/// Returns the metrics of the register, and checks that they show it as joined.
+async fn metrics(cluster: &Cluster) -> Metrics {
     let info = cluster.inspect().await;
     let samples = &info.statistics["paxos_registers"]["plan"];
-    samples.iter().map(|sample| sample.value).collect()
+    let value = |name: &str| {
+        let sample = samples.iter().find(|sample| sample.name == name);
+        sample.expect("the register has the metric").value
+    };
+    assert_eq!(value("greenroom_paxos_joined"), 1);
+    Metrics {
+        is_acceptor: value("greenroom_paxos_is_acceptor"),
+        chosen: value("greenroom_paxos_chosen"),
+        proposals: value("greenroom_paxos_proposals_total"),
+    }
 }
 
 /// Returns stopped nodes of which n1 and n2 have chosen `plan("first")`. n3 is an acceptor, but has
@@ -63,7 +93,7 @@ async fn chosen_without_n3() -> Deployment {
     let nodes = join_all(VOTERS.map(|name| start_with_register(deployment.builder(name)))).await;
     for (cluster, register) in &nodes {
         register.wait_until_joined().await.expect("join");
-        assert_eq!(metrics(cluster).await, [1, 1, 0, 0]);
+        assert_eq!(metrics(cluster).await, IDLE_ACCEPTOR);
     }
     stop(&nodes[2].0).await;
     let first = plan("first");
@@ -103,13 +133,18 @@ async fn acceptor_that_lost_its_disk_does_not_vote() {
     let _n3 = start_with_register(deployment.builder("n3")).await;
     let result = register.propose(&plan("second"), SHORT).await;
     assert_eq!(result, Err(PaxosError::Timeout));
-    assert_eq!(metrics(&n2).await, [1, 0, 0, 1]);
+    assert_eq!(metrics(&n2).await, WAITING_PROPOSER);
 
     let (_n1, recovered) = start_with_register(deployment.builder("n1")).await;
     assert_eq!(recovered.wait_for_value().await, Ok(plan("first")));
     let result = register.propose(&plan("second"), LONG).await;
     assert_eq!(result, Ok(plan("first")));
-    assert_eq!(metrics(&n2).await, [1, 0, 1, 2]);
+    let expected = Metrics {
+        is_acceptor: 0,
+        chosen: 1,
+        proposals: 2,
+    };
+    assert_eq!(metrics(&n2).await, expected);
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,7 +156,7 @@ async fn majority_of_changed_voters_cannot_choose_again() {
     let (n4, register) = start_with_register(builder("n4")).await;
     let result = register.propose(&plan("second"), SHORT).await;
     assert_eq!(result, Err(PaxosError::Timeout));
-    assert_eq!(metrics(&n4).await, [1, 0, 0, 1]);
+    assert_eq!(metrics(&n4).await, WAITING_PROPOSER);
 
     let _n1 = start_with_register(builder("n1")).await;
     let result = register.propose(&plan("second"), LONG).await;
@@ -232,7 +267,7 @@ async fn voters_from_discovery_are_the_acceptors() {
     let nodes = join_all(nodes).await;
     for (cluster, register) in &nodes {
         register.wait_until_joined().await.unwrap();
-        assert_eq!(metrics(cluster).await, [1, 1, 0, 0]);
+        assert_eq!(metrics(cluster).await, IDLE_ACCEPTOR);
     }
     let first = plan("first");
     assert_eq!(nodes[0].1.propose(&first, LONG).await, Ok(first.clone()));

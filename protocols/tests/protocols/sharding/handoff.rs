@@ -273,21 +273,20 @@ fn coordinator_survives_a_brief_leader_lease_lapse() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
         nodes.deposit("ann", 7).await;
-        let coordinator_on = |name| {
-            let mut actors = nodes.node(name).system.inspect().actors.into_iter();
-            let coordinator = actors.find(|actor| actor.path.name().contains("-coordinator-"))?;
-            Some((name, coordinator.path))
+        let is_coordinator = |name: &str| nodes.node(name).sharding.is_coordinator();
+        let leader = NODES.into_iter().find(|name| is_coordinator(name));
+        let leader = leader.expect("a coordinator is running");
+        let keeps_running_for = async |millis: u32| {
+            for _ in 0..millis {
+                sleep(Duration::from_millis(1)).await;
+                assert!(is_coordinator(leader), "the coordinator has stopped");
+            }
         };
-        let before = NODES
-            .into_iter()
-            .find_map(coordinator_on)
-            .expect("a coordinator is running");
-        let others = NODES.into_iter().filter(|name| *name != before.0);
-        others.for_each(|name| cluster.block(name, before.0));
+        let others = NODES.into_iter().filter(|name| *name != leader);
+        others.for_each(|name| cluster.block(name, leader));
         // Longer than the leader lease, but too short for the leader to step down.
-        sleep(Duration::from_millis(600)).await;
+        keeps_running_for(600).await;
         cluster.heal_all();
-        sleep(Duration::from_secs(2)).await;
-        assert_eq!(coordinator_on(before.0), Some(before));
+        keeps_running_for(2_000).await;
     });
 }
