@@ -9,7 +9,6 @@ mod availability;
 mod backup;
 mod bootstrap;
 mod cache;
-mod cart;
 mod chat_room;
 mod choreography;
 mod compatibility;

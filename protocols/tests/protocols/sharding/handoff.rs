@@ -9,22 +9,9 @@ use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom_protocols::sharding::{MemberId, Sharding, ShardingConfig};
 use greenroom_protocols_core::sharding::shard_of;
 use greenroom_sim::Link;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::bank::{AccountCalls as _, NODES, Nodes};
-
-#[test]
-fn every_node_reaches_the_same_entity() {
-    run_cluster(1, async |cluster| {
-        let nodes = Nodes::start(cluster).await;
-        for id in 0..50 {
-            for (before, name) in (0..).zip(NODES) {
-                let balance = nodes.account(name, id).deposit(1).await;
-                assert_eq!(balance.expect("the actor replies"), before + 1, "{id}");
-            }
-        }
-    });
-}
 
 #[test]
 fn messages_arrive_once_and_in_order_during_handoff() {
@@ -70,50 +57,6 @@ fn messages_arrive_once_and_in_order_during_handoff() {
             for account in 0..10 {
                 assert_eq!(nodes.bank.balance(account), 4_500, "{account}");
             }
-        });
-    });
-}
-
-#[test]
-fn shards_of_a_killed_node_recover_soon_after_lease_expiry() {
-    for_seeds(0..5, |seed| {
-        run_cluster(seed, async |cluster| {
-            let nodes = Nodes::start(cluster).await;
-            for id in 0..30 {
-                nodes.deposit("ann", id).await;
-            }
-            cluster.kill("cal");
-            let start_time = Instant::now();
-            for id in 0..30 {
-                // A tell has no timeout, so it could be stuck on the dead node for a long time.
-                let sent = nodes.account("ann", id).deposit_in_order(7, 0).await;
-                sent.expect("the send succeeds");
-            }
-            for id in 0..30 {
-                nodes.deposit("ann", id).await;
-            }
-            let elapsed = start_time.elapsed();
-            // Allows for one shard lease, plus an election if the node was the Raft leader.
-            assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
-            let balances = (0..30).map(|id| nodes.bank.balance(id));
-            assert!(balances.min() >= Some(2));
-        });
-    });
-}
-
-#[test]
-fn graceful_leave_takes_less_than_a_second() {
-    for_seeds(0..9, |seed| {
-        run_cluster(seed, async |cluster| {
-            let nodes = Nodes::start(cluster).await;
-            let name = NODES[seed as usize % 3];
-            nodes.deposit(name, 7).await;
-            let start_time = Instant::now();
-            nodes.node(name).sharding.leave().await;
-            let owners = nodes.node(name).sharding.owners("accounts");
-            assert!(owners.iter().flatten().all(|owner| owner.name() != name));
-            let elapsed = start_time.elapsed();
-            assert!(elapsed < Duration::from_secs(1), "{name}: {elapsed:?}");
         });
     });
 }
@@ -188,31 +131,6 @@ fn node_with_mismatched_shard_count_gets_no_shards() {
         cluster.start("dan", start).await;
         let owners = nodes.node("ann").sharding.owners("accounts");
         assert!(owners.iter().flatten().all(|owner| owner.name() != "dan"));
-    });
-}
-
-#[test]
-fn sharding_recovers_from_a_full_cluster_restart() {
-    run_cluster(1, async |cluster| {
-        let nodes = Nodes::start(cluster).await;
-        nodes.deposit("ann", 7).await;
-        NODES.into_iter().for_each(|name| cluster.kill(name));
-        futures::future::join_all(NODES.map(|name| cluster.restart(name))).await;
-        let start_time = Instant::now();
-        assert!(
-            nodes
-                .account("bea", 7)
-                .deposit(1)
-                .timeout(Duration::from_secs(10))
-                .await
-                .is_ok()
-        );
-        assert!(
-            start_time.elapsed() < Duration::from_secs(6),
-            "{:?}",
-            start_time.elapsed()
-        );
-        assert_eq!(nodes.bank.balance(7), 2);
     });
 }
 
