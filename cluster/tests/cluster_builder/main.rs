@@ -20,6 +20,7 @@ mod deadlines;
 mod durable_commands;
 mod durable_delivery;
 mod durable_history;
+mod entry_points;
 mod exactly_once;
 mod failover;
 mod health;
