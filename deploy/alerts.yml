@@ -144,13 +144,13 @@ groups:
       - alert: GreenroomDiskFilling
         expr: >-
           greenroom_disk_available_bytes - greenroom_disk_reserve_bytes
-            < 0.2 * (greenroom_disk_capacity_bytes - greenroom_disk_reserve_bytes)
+            < 0.5 * (greenroom_disk_capacity_bytes - greenroom_disk_reserve_bytes)
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} has used 80% of the space outside of its reserve."
-          description: Enlarge it, delete entities, or set a retention for events.
+          summary: "The disk of {{ $labels.instance }} has used half of the space outside of its reserve."
+          description: Repairing or replacing the node needs room for a second copy. Enlarge the disk, or delete entities.
 
       - alert: GreenroomDiskFull
         expr: greenroom_disk_available_bytes < greenroom_disk_reserve_bytes

@@ -11,7 +11,7 @@ tests:
       - { series: 'greenroom_entity_unwritten_age_seconds{job="shop"}', values: 1x30 }
       - { series: 'greenroom_disk_capacity_bytes{job="shop"}', values: 100x30 }
       - { series: 'greenroom_disk_reserve_bytes{job="shop"}', values: 10x30 }
-      - { series: 'greenroom_disk_available_bytes{job="shop"}', values: 50x30 }
+      - { series: 'greenroom_disk_available_bytes{job="shop"}', values: 60x30 }
       - { series: 'greenroom_raft_damaged{job="shop"}', values: 0x30 }
       - { series: 'greenroom_raft_repairs_total{job="shop"}', values: 1x30 }
       - { series: 'greenroom_entity_parked{job="shop"}', values: 0x30 }

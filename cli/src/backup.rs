@@ -115,7 +115,8 @@ async fn save(
     if let Some(warning) = response.headers().get(BACKUP_WARNING_HEADER) {
         bar.suspend(|| output.warn(&String::from_utf8_lossy(warning.as_bytes())));
     }
-    let interrupted = "the backup was interrupted; the node's log may have the cause";
+    let interrupted = "the backup was interrupted; the node's log may have the cause, and \
+                       `greenroom verify` finds damaged files";
     while let Some(chunk) = response.chunk().await.context(interrupted)? {
         file.write_all(&chunk).with_context(unwritable)?;
         bar.inc(chunk.len() as u64);

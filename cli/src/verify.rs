@@ -58,8 +58,8 @@ impl Verify {
         let failed = logs.iter().filter(|log| log.error.is_some()).count();
         ensure!(
             failed == 0,
-            "{failed} of {} replicas failed the verification; repeat the command to see whether \
-             they have repaired themselves",
+            "{failed} of {} replicas failed the verification; if another voter is intact, repeat \
+             the command to see the end of the repair, and otherwise restore a backup",
             logs.len()
         );
         Ok(())

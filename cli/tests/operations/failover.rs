@@ -95,10 +95,7 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
     let (rig, mut load) = start_under_load(primary.connection_string()).await;
     standby.kill();
     let reason = wait_for(&rig, "/readyz", "commits wait for a synchronous standby").await;
-    assert_contains(
-        &reason,
-        &["a write of \"counters\" has not been acknowledged"],
-    );
+    assert_contains(&reason, &["none is connected"]);
     let statistic = async |kind: &str, name: &str| {
         let info = rig.get("n1", "/cluster").await.1;
         let info: serde_json::Value = serde_json::from_str(&info).unwrap();
@@ -110,7 +107,8 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
         statistic("databases", "greenroom_postgres_up").await,
         Some(0)
     );
-    assert!(statistic("entities", "greenroom_entity_unwritten_age_seconds").await >= Some(3));
+    let age = || statistic("entities", "greenroom_entity_unwritten_age_seconds");
+    eventually("a write is old", async || age().await >= Some(3)).await;
     let commits = statistic("entities", "greenroom_entity_commits_total").await;
     assert_eq!(commits, Some(load.acknowledged().iter().sum()));
     standby.start_process();
@@ -125,7 +123,11 @@ async fn node_is_not_ready_while_writes_wait_or_fail() {
         CREATE TRIGGER full_disk BEFORE INSERT ON greenroom_greenroom.greenroom_records
             EXECUTE FUNCTION full_disk()",
     );
-    wait_for(&rig, "/readyz", "No space left on device").await;
+    let reason = wait_for(&rig, "/readyz", "No space left on device").await;
+    assert_contains(
+        &reason,
+        &["a write of \"counters\" has not been acknowledged"],
+    );
     primary.psql("SET lock_timeout = 0; DROP FUNCTION full_disk CASCADE");
     check_recovered(&rig, load).await;
 }

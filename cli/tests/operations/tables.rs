@@ -157,6 +157,29 @@ async fn damaged_voter_repairs_itself_however_the_damage_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn voters_that_are_all_damaged_serve_every_entity() {
+    let mut rig = rig_with_blobs(3);
+    rig.start(&NODES).await;
+    fill(&rig).await;
+    let mut tables = Vec::new();
+    for node in NODES {
+        tables.push(linked_table(&rig, node).await);
+    }
+    // The restart empties the caches.
+    for (node, (table, mib)) in NODES.into_iter().zip(tables.iter().zip(1..)) {
+        rig.kill(node).await;
+        flip_bit(table, mib << 20);
+    }
+    rig.start(&NODES).await;
+    rig.cli("n1").fails("verify", &["3 of 15 replicas"]).await;
+    let mut load = Load::start(&rig);
+    load.make_progress().await;
+    expect(&rig, Method::GET, BLOBS, "intact").await;
+    load.finish(&rig, "n1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_voter_names_the_damaged_file_and_serves_the_other_entities() {
     let mut rig = rig_with_blobs(1);
     rig.start(&["n1"]).await;
@@ -278,4 +301,32 @@ async fn full_disks_serve_reads_restarts_and_backups_until_deletions_make_room()
             assert!(!rig.log(node).contains("No space left"), "{node}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires user namespaces"]
+async fn repair_waits_until_the_disk_has_room_for_it() {
+    let mut rig = rig_with_blobs(3);
+    let _disk = mount_disk(&rig, "n3", "256m").await;
+    rig.settings.insert("disk.reserve", "40MiB".to_owned());
+    rig.start(&NODES).await;
+    fill(&rig).await;
+    let table = linked_table(&rig, "n3").await;
+    let (other, space) = (
+        rig.data_dir("n3").join("other"),
+        rustix::fs::statvfs(&table).unwrap(),
+    );
+    // Enough for the reserve, but not for a copy of the state next to it.
+    let length = space.f_bavail * space.f_frsize - (56 << 20);
+    fs::write(&other, vec![1; length as usize]).unwrap();
+    flip_bit(&table, 2 << 20);
+    rig.cli("n1").fails("verify", &["1 of 15 replicas"]).await;
+    let mut load = Load::start(&rig);
+    load.make_progress().await;
+    expect(&rig, Method::GET, BLOBS, "intact").await;
+    assert_contains(&rig.log("n3"), &["the repair waits for room"]);
+    assert!(!rig.log("n3").contains(REPAIRED) && !rig.log("n3").contains("refusing to store"));
+    fs::remove_file(other).unwrap();
+    wait_for_repairs(&rig, "n3", 1).await;
+    load.finish(&rig, "n1").await;
 }

@@ -22,6 +22,13 @@ use crate::durable::store::PostgresEntityStore;
 use crate::journal::PostgresStorage;
 use crate::replicated_log::external::PostgresLogStore;
 
+/// Without `pg_monitor`, a role sees that a standby is connected, but not which one it is.
+const SELECT_WRITABILITY: &str = "
+    SELECT current_setting('transaction_read_only') = 'on' AS is_read_only,
+        current_setting('synchronous_standby_names') <> ''
+            AND current_setting('synchronous_commit') <> 'local'
+            AND NOT EXISTS (SELECT FROM pg_stat_replication) AS lacks_standby";
+
 /// How long a start waits for a database that does not respond, or for the locks of other nodes.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -187,7 +194,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// Fails if the database is unavailable, is read-only or
+    /// Fails if the database is unavailable, is read-only, lacks its synchronous standby or
     /// [does not match](PostgresError::Mismatch), or if all its shards have
     /// [moved](PostgresError::Moved).
     ///
@@ -201,19 +208,24 @@ impl Database {
             false => Record::find(&transaction).await?,
         };
         // Sent together, to save a round trip.
-        let (read_only, _) = try_join(
-            transaction.query_typed_one("SHOW transaction_read_only", &[]),
+        let (status, _) = try_join(
+            transaction.query_typed_one(SELECT_WRITABILITY, &[]),
             transaction.batch_execute("ROLLBACK"),
         )
         .await?;
         // This closes the connection, which can stay read-only after the database is writable.
-        if read_only.try_get::<_, &str>(0)? == "on" {
+        if status.try_get("is_read_only")? {
             let reason = "the database is read-only; connect to the primary, or turn \
                           `default_transaction_read_only` off";
             return Err(PostgresError::Unavailable(reason.to_owned()));
         }
         transaction.release()?;
         self.placement.verify(record.as_ref())?;
+        if status.try_get("lacks_standby")? {
+            let reason = "commits wait for a synchronous standby, and none is connected; start \
+                          one, or change `synchronous_standby_names`";
+            return Err(PostgresError::Unavailable(reason.to_owned()));
+        }
         match record.filter(|record| record.unfenced.is_empty()) {
             Some(record) => Err(PostgresError::Moved(record.unfenced.end)),
             None => Ok(()),

@@ -80,6 +80,7 @@ struct ReplicaOptions {
     snapshot_every: u64,
     scratch_directory: Option<PathBuf>,
     verification: VerificationConfig,
+    disk_reserve: u64,
     learner_timeout: Option<Duration>,
     may_create: bool,
     #[cfg(feature = "testkit")]
@@ -112,6 +113,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             snapshot_every: 10_000,
             scratch_directory: None,
             verification: VerificationConfig::default(),
+            disk_reserve: 0,
             learner_timeout: None,
             may_create: true,
             #[cfg(feature = "testkit")]
@@ -199,6 +201,13 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             bytes_per_second,
             interval,
         };
+        self
+    }
+
+    /// Sets the `bytes` that a [repair](super#damaged-files) must leave free on the disk.
+    /// Default: 0.
+    pub fn disk_reserve(mut self, bytes: u64) -> Self {
+        self.options.disk_reserve = bytes;
         self
     }
 
@@ -483,7 +492,7 @@ impl ReplicaOptions {
             applied_index,
             committed_index: applied_index,
             snapshots: Snapshots::new(store, schedule),
-            repair: Repair::new(self.verification, damage),
+            repair: Repair::new(self.verification, self.disk_reserve, damage),
             entry_loader: EntryLoader::default(),
             pending: PendingRequests::new(),
             queued_reads: Vec::new(),

@@ -308,8 +308,9 @@ mod tests {
             round: u64::MAX,
             leader_commit: u64::MAX,
             match_index: u64::MAX,
-            match_term: Some(u64::MAX),
+            match_term: Some(std::num::NonZeroU64::MAX),
             revoked_transfer: u64::MAX,
+            is_damaged: false,
         };
         let message = Message {
             group: GroupId(u64::MAX),

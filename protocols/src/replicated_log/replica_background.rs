@@ -24,7 +24,7 @@ impl ReplicaHost {
         let is_due = snapshots.schedule.is_due()
             && snapshots.save.is_none()
             && !snapshots.is_postponed
-            && self.repair.refusal().is_none()
+            && !self.repair.is_state_lost()
             && index > snapshots.latest_index;
         let Some(state_machine) = self.state_machine.take_if(|_| is_due) else {
             return Ok(());
@@ -107,11 +107,11 @@ impl ReplicaHost {
                     return Ok(Some(Input::SnapshotChunkLoaded(request, None)));
                 }
                 self.repair.record(damage);
-                return self.request_repair(raft);
+                return self.report_damage(raft);
             }
             Background::Verified(verified) => {
                 self.on_verified(verified);
-                return self.request_repair(raft);
+                return self.report_damage(raft);
             }
             Background::Failed(failure) => return Err(failure),
         }

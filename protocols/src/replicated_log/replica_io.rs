@@ -306,7 +306,7 @@ impl ReplicaHost {
             return Ok(());
         };
         let mut proposals = committed.proposals.into_iter().peekable();
-        if self.repair.refusal().is_some() {
+        if self.repair.is_state_lost() {
             // The snapshot that repairs the state includes these entries.
             self.pending.abandon(proposals.map(|(_, id)| id));
             return Ok(());
@@ -325,7 +325,7 @@ impl ReplicaHost {
                         }
                     };
                     self.repair.check(state_machine)?;
-                    if self.repair.refusal().is_some() {
+                    if self.repair.is_state_lost() {
                         (request.into_iter()).for_each(|it| it.reject(ProposeError::Unknown));
                         self.pending.abandon(proposals.map(|(_, id)| id));
                         self.reject_waiting_reads();
@@ -468,7 +468,7 @@ impl ReplicaHost {
                         learners.has_received = true;
                     }
                 }
-                let is_accepted = self.snapshots.accepts(&message.0);
+                let is_accepted = self.snapshots.accepts(&message.0, self.repair.lacks_room);
                 is_accepted.then_some(Input::Received(*message.0))
             }
             ReplicaRpc::Propose(command, reply) => self.propose_forwarded(command, reply),
@@ -528,8 +528,8 @@ impl ReplicaHost {
         self.replacement.check(raft)?;
         if let Some(state_machine) = self.state_machine.as_deref() {
             self.repair.check(state_machine)?;
-            self.reject_waiting_reads();
         }
+        self.observe_repair(raft);
         self.verify_if_due(ctx)?;
         // Not after each entry, which would repeat a snapshot that fails without a pause.
         if raft.is_snapshot_requested() && self.snapshots.save.is_none() {
@@ -547,7 +547,7 @@ impl ReplicaHost {
         self.resolve_initial_members(ctx)?;
         self.request_join(raft, ctx)?;
         // `HealthChanged` is dropped if the mailbox is full.
-        let input = self.request_repair(raft)?;
+        let input = self.report_damage(raft)?;
         let input = input.or_else(|| self.update_health(raft));
         Ok(input.or_else(|| self.remove_expired_learners(raft)))
     }
@@ -583,7 +583,7 @@ impl ReplicaHost {
             }
             ReplicaMsg::Verify(reply) => self.verify(Some(reply), ctx)?,
             ReplicaMsg::TakeSnapshot => self.take_snapshot(ctx)?,
-            ReplicaMsg::Damaged => return self.request_repair(raft),
+            ReplicaMsg::Damaged => return self.report_damage(raft),
             ReplicaMsg::SystemFailed => ctx.stop(),
             ReplicaMsg::Background(result) => return self.handle_background(*result, raft, ctx),
             ReplicaMsg::HealthChanged => return Ok(self.update_health(raft)),
@@ -661,6 +661,7 @@ impl Host for ReplicaHost {
         self.logger.term = raft.term();
         self.stats.observe(raft);
         self.snapshots.observe(raft);
+        self.observe_repair(raft);
     }
 
     // Not an `async fn`: its large future would be moved for every message, although few outputs

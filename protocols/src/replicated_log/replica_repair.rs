@@ -2,16 +2,16 @@
 //!
 //! # Design
 //!
-//! With another voter, a replica gives up its state at the first damage, while the others still
-//! have an intact copy. Without one, it goes on as long as it can apply commands, so that one
-//! block does not stop all entities.
+//! A replica asks for a repair at the first damage, while the others still have an intact copy. If
+//! none has, or the disk has no room for a second copy, it goes on as long as it can apply
+//! commands, so that one block does not stop all entities.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::{ActorResult, Failure, Reply};
-use greenroom_protocols_core::raft::{Input, MemberKind, Raft};
+use greenroom_protocols_core::raft::{Input, Integrity, MemberKind, Raft};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -30,8 +30,12 @@ pub(super) type VerifyReply = Reply<Result<u64, ProposeError>>;
 /// The damage of a replica, and its search for more.
 pub(super) struct Repair {
     damage: Option<Damage>,
-    /// Whether Raft has been told of the damage.
-    is_requested: bool,
+    /// Whether Raft applies no entries to this state any more, because another will replace it.
+    is_replacing: bool,
+    /// Whether the disk is too full to receive a snapshot.
+    pub(super) lacks_room: bool,
+    /// The bytes that a repair must leave free on the disk.
+    disk_reserve: u64,
     /// The number of times that the state has been replaced, with or without damage.
     generation: u64,
     config: VerificationConfig,
@@ -52,10 +56,16 @@ pub(super) struct Verified {
 }
 
 impl Repair {
-    pub(super) fn new(config: VerificationConfig, damage: Option<Damage>) -> Self {
+    pub(super) fn new(
+        config: VerificationConfig,
+        disk_reserve: u64,
+        damage: Option<Damage>,
+    ) -> Self {
         Self {
             damage,
-            is_requested: false,
+            is_replacing: false,
+            lacks_room: false,
+            disk_reserve,
             generation: 0,
             config,
             idle_since: Some(Instant::now()),
@@ -69,9 +79,15 @@ impl Repair {
         self.damage.is_some()
     }
 
-    /// Returns the error for a read, if the state must be neither read nor changed.
+    /// Returns whether no command may be applied to the state.
+    pub(super) fn is_state_lost(&self) -> bool {
+        self.damage.as_ref().is_some_and(|it| !it.is_state_valid)
+    }
+
+    /// Returns the error for a read, if another replica must serve it.
     pub(super) fn refusal(&self) -> Option<ProposeError> {
-        let damage = self.damage.as_ref().filter(|it| !it.is_state_valid)?;
+        let damage = self.damage.as_ref();
+        let damage = damage.filter(|it| !it.is_state_valid || self.is_replacing)?;
         Some(ProposeError::Damaged(damage.to_string()))
     }
 
@@ -91,7 +107,9 @@ impl Repair {
     /// Returns whether the new state has replaced a damaged one.
     pub(super) fn on_restored(&mut self) -> bool {
         let was_damaged = self.damage.take().is_some();
-        (self.is_requested, self.generation) = (false, self.generation + 1);
+        self.is_replacing = false;
+        self.lacks_room = false;
+        self.generation += 1;
         self.reminders = WarningLimiter::new(REMINDER_INTERVAL);
         self.repairs += u64::from(was_damaged);
         was_damaged
@@ -105,33 +123,67 @@ pub(super) fn has_other_voter(raft: &Raft<Bytes>) -> bool {
 }
 
 impl ReplicaHost {
-    /// Returns the input that asks for a repair, if one is needed and possible.
-    pub(super) fn request_repair(
+    /// Returns whether Raft has installed a snapshot that has not replaced the state yet.
+    fn awaits_restore(&self, raft: &Raft<Bytes>) -> bool {
+        raft.snapshot_index() > self.applied_index
+    }
+
+    pub(super) fn observe_repair(&mut self, raft: &Raft<Bytes>) {
+        if self.repair.is_damaged() {
+            self.repair.is_replacing = raft.is_awaiting_repair() || self.awaits_restore(raft);
+            self.reject_waiting_reads();
+        }
+    }
+
+    /// Returns the input that tells Raft of the damage, if that has changed.
+    pub(super) fn report_damage(
         &mut self,
         raft: &Raft<Bytes>,
     ) -> Result<Option<Input<Bytes>>, Failure> {
-        let repair = &mut self.repair;
-        // A snapshot that is being restored replaces the state anyway.
-        let damage = repair.damage.as_mut();
-        let Some(damage) = damage.filter(|_| !self.snapshots.is_restoring) else {
+        if self.awaits_restore(raft) {
             return Ok(None);
+        }
+        let missing = self.repair.damage.as_ref().map(|_| self.missing_room());
+        let repair = &mut self.repair;
+        repair.lacks_room = missing > Some(0);
+        let integrity = match &repair.damage {
+            None => Integrity::Intact,
+            Some(damage) if damage.is_state_valid => Integrity::Damaged {
+                wants_repair: !repair.lacks_room,
+            },
+            Some(_) if has_other_voter(raft) => Integrity::Lost,
+            Some(damage) => return Err(damage.clone().into()),
         };
-        if repair.reminders.admit().is_some() {
+        if let Some(damage) = &repair.damage
+            && repair.reminders.admit().is_some()
+        {
             let log = &*self.logger.group;
             tracing::error!(log, %damage, "the state of the replica is damaged");
+            if repair.lacks_room && has_other_voter(raft) {
+                let missing_mib = missing.unwrap_or_default().div_ceil(1 << 20);
+                tracing::error!(
+                    log,
+                    missing_mib,
+                    "the repair waits for room; enlarge the disk"
+                );
+            }
         }
-        if repair.is_requested {
-            return Ok(None);
-        }
-        if !has_other_voter(raft) {
-            return match damage.is_state_valid {
-                true => Ok(None),
-                false => Err(damage.clone().into()),
-            };
-        }
-        (repair.is_requested, damage.is_state_valid) = (true, false);
-        self.reject_waiting_reads();
-        Ok(Some(Input::StateDamaged))
+        Ok((integrity != raft.integrity()).then_some(Input::SetIntegrity(integrity)))
+    }
+
+    /// Returns how many more bytes must be free to receive a snapshot next to the damaged state.
+    /// The journal could not survive a disk that fills up.
+    fn missing_room(&self) -> u64 {
+        let state = self.journal.state();
+        let own = state.snapshot.as_ref().map_or(0, |it| it.length());
+        let partial = state.partial_snapshot.as_ref();
+        let partial = partial.filter(|it| it.snapshot.last_included.index > self.applied_index);
+        let needed = partial.map_or(own, |it| {
+            it.snapshot.length().saturating_sub(it.digest.length)
+        });
+        let available = fs4::available_space(&self.snapshots.store.scratch_directory);
+        let needed = needed.saturating_add(self.repair.disk_reserve);
+        needed.saturating_sub(available.unwrap_or(u64::MAX))
     }
 
     pub(super) fn reject_waiting_reads(&mut self) {
@@ -192,10 +244,10 @@ impl ReplicaHost {
         let result = verified.result.and_then(|result| match result {
             Ok(bytes) => {
                 repair.verified_bytes += bytes;
-                // Without another voter, a later snapshot may have replaced the damaged file.
+                // A later snapshot may have replaced the damaged file.
                 repair
                     .damage
-                    .take_if(|it| it.is_state_valid && !repair.is_requested);
+                    .take_if(|it| it.is_state_valid && !repair.is_replacing);
                 Ok(bytes)
             }
             Err(damage) => {

@@ -65,11 +65,13 @@ impl Snapshots {
     }
 
     /// Returns whether Raft may handle `message` now. If not, the leader retransmits it.
-    pub(super) const fn accepts(&self, message: &Message<Bytes>) -> bool {
+    pub(super) const fn accepts(&self, message: &Message<Bytes>, lacks_room: bool) -> bool {
         match message.body {
             Body::Immediate(ImmediateMessage::AppendEntries { .. }) => !self.is_backlog_full(),
             // Installing another snapshot would delete the one that is being read.
-            Body::Immediate(ImmediateMessage::InstallSnapshot(_)) => !self.is_restoring,
+            Body::Immediate(ImmediateMessage::InstallSnapshot(_)) => {
+                !self.is_restoring && !lacks_room
+            }
             _ => true,
         }
     }

@@ -13,6 +13,7 @@ use greenroom_protocols::replicated_log::{
 };
 use tokio::sync::SetOnce;
 
+use crate::backend::storage::REPLICATED_DIR;
 use crate::bootstrap::VoterTracker;
 use crate::config::{Config, DiskConfig};
 use crate::discovery::Discovery;
@@ -28,6 +29,8 @@ pub(crate) struct Raft {
     store: JournalStore,
     config: RaftConfig,
     disk: DiskConfig,
+    /// In bytes.
+    disk_reserve: u64,
     heartbeats: SharedHeartbeats,
     #[cfg(feature = "testkit")]
     monitor: Option<crate::monitor::NodeMonitor>,
@@ -47,12 +50,15 @@ impl Raft {
         store: &JournalStore,
     ) -> Result<Self, ClusterError> {
         let heartbeats = SharedHeartbeats::start(&local.system, &local.node, &config.raft).await;
+        // With a custom storage, there may be no data directory.
+        let capacity = fs4::total_space(config.data_dir.join(REPLICATED_DIR));
         Ok(Self {
             heartbeats: heartbeats.map_err(|error| ClusterError::start("heartbeats", error))?,
             local: local.clone(),
             store: store.clone(),
             config: config.raft.clone(),
             disk: config.disk,
+            disk_reserve: capacity.map_or(0, |capacity| config.disk.reserve(capacity)),
             #[cfg(feature = "testkit")]
             monitor: config.monitor.clone(),
             discovery: None,
@@ -88,6 +94,7 @@ impl Raft {
         let builder = ReplicatedLog::builder(&self.local.node, id.name())
             .config(self.config.clone())
             .verification(self.disk.verify_rate, self.disk.verify_interval)
+            .disk_reserve(self.disk_reserve)
             .share_heartbeats(&self.heartbeats);
         #[cfg(feature = "testkit")]
         if let Some(monitor) = &self.monitor {

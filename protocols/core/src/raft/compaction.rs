@@ -17,6 +17,7 @@ use super::machine::Raft;
 use super::membership_config::Configuration;
 use super::message::{ImmediateMessage, PersistedMessage};
 use super::output::{Event, FatalError, SnapshotChunkRequest};
+use super::repair::Integrity;
 use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotChunk, SnapshotDigest, SnapshotMeta};
 
@@ -103,7 +104,7 @@ impl<C> Raft<C> {
             return;
         };
         if self.repair_index.is_some() {
-            // This leader is damaged, and has no snapshot data to send.
+            // This leader has lost its state, and has no snapshot data to send.
             return;
         }
         let max_inflight_bytes = self
@@ -236,6 +237,7 @@ impl<C> Raft<C> {
         self.commit_index = self.commit_index.max(last_included.index);
         let received_index = self.received_index.min(self.log.last_entry_id().index);
         self.received_index = received_index.max(last_included.index);
+        self.integrity = Integrity::Intact;
         self.repair_index = None;
         self.outputs.install_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);

@@ -105,15 +105,14 @@ impl<C> Raft<C> {
     }
 
     /// Starts a leadership transfer once this leader's removal or demotion is committed (thesis,
-    /// 4.2.2). A damaged replica starts one immediately, because it has no snapshot data to send.
-    /// Any other leader starts one if a follower is healthier, or has a faster disk.
+    /// 4.2.2). A replica that has lost its state starts one immediately. Any other leader starts
+    /// one if a follower is healthier, has a faster disk, or is intact while the leader is not.
     pub(super) fn maybe_transfer_leader(&mut self, now: Duration) {
         let configuration = self.log.configuration();
         let is_committed =
             !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
         let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
-        let is_damaged = self.repair_index.is_some();
-        let transferee = match is_damaged || is_committed && !is_voter {
+        let transferee = match self.is_awaiting_repair() || is_committed && !is_voter {
             true => self.best_transferee(),
             false => self.healthier_transferee(now),
         };
@@ -134,12 +133,14 @@ impl<C> Raft<C> {
             _ => None,
         };
         peers.into_iter().flatten().filter(move |(peer, progress)| {
-            progress.is_preferred_to(health) && self.log.configuration().is_voting(peer)
+            progress.is_preferred_to(health, self.is_damaged())
+                && self.log.configuration().is_voting(peer)
         })
     }
 
     /// Returns a healthier voter that can take over at once, because proposals wait meanwhile.
     fn healthier_transferee(&mut self, now: Duration) -> Option<ReplicaId> {
+        let is_damaged = self.is_damaged();
         let Role::Leader(leader) = &mut self.role else {
             return None;
         };
@@ -153,7 +154,7 @@ impl<C> Raft<C> {
             true => self.health.min(Health::Impaired),
             false => self.health,
         };
-        if health >= Health::Suspect || leader.transfer.is_some() {
+        if health >= Health::Suspect && !is_damaged || leader.transfer.is_some() {
             return None;
         }
         let (round, index) = (leader.confirmed_round, leader.term_start_index);
@@ -163,7 +164,7 @@ impl<C> Raft<C> {
         ready.next().map(|(peer, _)| peer.clone())
     }
 
-    /// Returns the best transfer target among the intact voters that have this term's first entry,
+    /// Returns the best transfer target among the voters with a state and this term's first entry,
     /// preferring responsive ones and then the highest match index.
     ///
     /// Outgoing voters are eligible: if this leader is damaged, they may be the only replicas

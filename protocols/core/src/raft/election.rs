@@ -44,7 +44,7 @@ impl<C> Raft<C> {
         );
         let mut delay = self.rng.duration_up_to(max_timeout - min_timeout);
         let is_voter = self.log.configuration().is_voting(&self.local_id);
-        let is_last_resort = !is_voter || self.repair_index.is_some();
+        let is_last_resort = !is_voter || self.is_damaged();
         if is_last_resort && !matches!(self.role, Role::Candidate { .. }) {
             delay = delay.saturating_add(max_timeout);
         }

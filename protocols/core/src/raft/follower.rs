@@ -83,7 +83,7 @@ impl<C> Raft<C> {
             .term(heartbeat.match_index)
             .zip(heartbeat.match_term);
         heartbeat.match_index > self.log.last_entry_id().index
-            || terms.is_some_and(|(local_term, leader_term)| local_term != leader_term)
+            || terms.is_some_and(|(local_term, leader_term)| local_term != leader_term.get())
     }
 
     /// Acknowledges a heartbeat, advances the commit index, and repeats `AppendAccepted` if the
@@ -104,6 +104,7 @@ impl<C> Raft<C> {
         if heartbeat.match_term.is_some() {
             self.received_index = self.received_index.max(heartbeat.match_index);
         }
+        self.update_repair(!heartbeat.is_damaged);
         let (round, received_index) = (heartbeat.round, self.received_index);
         self.revoked_transfer = self.revoked_transfer.max(Some(heartbeat.revoked_transfer));
         self.commit_index = self
@@ -114,12 +115,13 @@ impl<C> Raft<C> {
             ImmediateMessage::HeartbeatResponse {
                 round,
                 received_index,
-                // It would ignore a leadership transfer, or pass the leadership on.
-                health: match self.is_starting(now) || self.repair_index.is_some() {
+                // It would ignore a leadership transfer.
+                health: match self.is_starting(now) {
                     true => Health::Withdrawn,
                     false => self.health,
                 },
                 election_timeout: self.config.election_timeout_min,
+                is_damaged: self.is_damaged(),
                 repair_index: self.repair_index,
             },
         );

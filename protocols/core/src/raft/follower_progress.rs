@@ -33,6 +33,7 @@ const TRANSFER_BACKOFF_TICKS: u32 = 100;
 pub(super) struct FollowerState {
     pub(super) health: Health,
     pub(super) election_timeout: Duration,
+    pub(super) is_damaged: bool,
     pub(super) repair_index: Option<u64>,
 }
 
@@ -56,9 +57,11 @@ pub(super) struct Progress {
     pub(super) acked_round: u64,
     /// The follower's health as of that round.
     health: Health,
+    /// Whether its state was damaged in that round.
+    is_damaged: bool,
     /// The time for which the follower ignores vote requests after that round.
     pub(super) election_timeout: Duration,
-    /// The lowest index of a snapshot that can repair the follower, if it is damaged.
+    /// The lowest index of a snapshot that can repair the follower, if it wants one.
     pub(super) repair_index: Option<u64>,
     /// The number of heartbeat intervals until the follower can be chosen as a successor again.
     backoff_ticks: u32,
@@ -112,6 +115,7 @@ impl Progress {
             silent_ticks: INACTIVE_TICKS,
             acked_round: 0,
             health: Health::Withdrawn,
+            is_damaged: false,
             election_timeout: Duration::MAX,
             repair_index: None,
             backoff_ticks: 0,
@@ -267,9 +271,11 @@ impl Progress {
         }
     }
 
-    /// Returns whether a leader with `health` should hand over to this follower.
-    pub(super) fn is_preferred_to(&self, health: Health) -> bool {
-        health.yields_to(self.health)
+    /// Returns whether a leader with `health` should hand over to this follower. One that
+    /// `is_damaged` does so whatever their health, because only a leader can repair it.
+    pub(super) fn is_preferred_to(&self, health: Health, is_damaged: bool) -> bool {
+        (is_damaged || health.yields_to(self.health))
+            && !self.is_damaged
             && self.backoff_ticks == 0
             && self.silent_ticks < INACTIVE_TICKS
     }
@@ -290,6 +296,7 @@ impl Progress {
         if round >= self.acked_round {
             (self.acked_round, self.health) = (round, state.health);
             self.election_timeout = state.election_timeout;
+            self.is_damaged = state.is_damaged;
             self.repair_index = state.repair_index;
             self.end_useless_transfer();
         }

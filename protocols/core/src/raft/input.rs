@@ -8,6 +8,7 @@ use super::message::Message;
 #[cfg(doc)]
 use super::output::Output;
 use super::output::SnapshotChunkRequest;
+use super::repair::Integrity;
 use super::snapshot::SnapshotDigest;
 use crate::Health;
 
@@ -61,12 +62,10 @@ pub enum Input<C> {
         /// The length and checksum of the snapshot data.
         digest: SnapshotDigest,
     },
-    /// The state machine or the files of its snapshot are damaged, while the journal is intact. The
-    /// replica gives up the leadership and applies no more entries, but keeps voting and storing
-    /// them. It asks the leader for a snapshot, and then emits [`Output::RestoreSnapshot`].
-    ///
-    /// That needs another voter whose state is intact. A restart forgets the damage.
-    StateDamaged,
+    /// Reports damage to the state machine or its snapshot, while the journal is intact. The
+    /// replica keeps voting and storing entries. A repair ends with [`Output::RestoreSnapshot`],
+    /// and needs another voter whose state is intact. A restart forgets the damage.
+    SetIntegrity(Integrity),
     /// Drops applied commands from memory. A follower that needs one of them later gets it through
     /// [`Output::LoadAndSend`].
     EvictCommands {

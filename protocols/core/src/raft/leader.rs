@@ -1,5 +1,6 @@
 //! The leader: proposals, log replication, heartbeats and linearizable reads.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ impl<C> Raft<C> {
         let term_start_index = self.log.last_entry_id().index + 1;
         self.role = Role::Leader(Box::new(LeaderState::new(term_start_index)));
         self.revoked_transfer = Some(0);
+        self.update_repair(false);
         self.sync_progress();
         self.leader = Some(self.local_id.clone());
         self.timers.cancel(&Timer::Election);
@@ -152,6 +154,7 @@ impl<C> Raft<C> {
     /// Starts a heartbeat round. Responses to it can extend the lease or satisfy the quorum check
     /// only within `election_timeout_max`.
     pub(super) fn broadcast_heartbeat(&mut self, now: Duration) {
+        let is_damaged = self.is_damaged();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -162,8 +165,12 @@ impl<C> Raft<C> {
                 round,
                 leader_commit: self.commit_index,
                 match_index: progress.match_index,
-                match_term: self.log.term(progress.match_index),
+                match_term: self
+                    .log
+                    .term(progress.match_index)
+                    .and_then(NonZeroU64::new),
                 revoked_transfer: self.revoked_transfer.unwrap_or_default(),
+                is_damaged,
             });
             self.outputs.send(self.hard_state.term, peer, heartbeat);
         }
@@ -223,7 +230,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Refuses request `id` with a leader hint. A damaged leader does not name itself.
+    /// Refuses request `id` with a leader hint. A leader without a state does not name itself.
     fn refuse_not_leader(&mut self, id: u64) {
         let leader = self
             .leader

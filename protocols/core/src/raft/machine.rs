@@ -17,6 +17,7 @@ use super::membership_config::Configuration;
 use super::message::{Body, ImmediateMessage, Message, PersistedMessage};
 use super::output::{CommittedEntries, Event, FatalError, Output, OutputQueue, StepDownReason};
 use super::persistent_state::{HardState, LogGapError, PersistentState};
+use super::repair::Integrity;
 use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotMeta};
 use super::throttle::Throttle;
@@ -63,7 +64,8 @@ pub struct Raft<C> {
     pub(super) commit_index: u64,
     /// The highest index handed to the host to apply.
     pub(super) applied_index: u64,
-    /// While the state machine is damaged, the lowest index of a snapshot that can replace it.
+    pub(super) integrity: Integrity,
+    /// The lowest index of a snapshot that can repair the state, while the replica waits for one.
     pub(super) repair_index: Option<u64>,
     /// The leader of the current term, if known.
     pub(super) leader: Option<ReplicaId>,
@@ -146,6 +148,7 @@ impl<C> Raft<C> {
             log,
             snapshot: state.snapshot,
             partial_snapshot: state.partial_snapshot,
+            integrity: Integrity::Intact,
             repair_index: None,
             leader: None,
             received_index: 0,
@@ -370,11 +373,13 @@ impl<C> Raft<C> {
                 received_index,
                 health,
                 election_timeout,
+                is_damaged,
                 repair_index,
             } => {
                 let state = FollowerState {
                     health,
                     election_timeout,
+                    is_damaged,
                     repair_index,
                 };
                 self.handle_heartbeat_response(now, &from, round, received_index, state);
@@ -467,7 +472,7 @@ impl<C> Machine for Raft<C> {
             Input::TransferLeader(to) => self.transfer_leader(now, to),
             Input::SetHealth(health) => self.health = health,
             Input::SnapshotTaken { index, digest } => self.compact(index, digest),
-            Input::StateDamaged => self.request_repair(),
+            Input::SetIntegrity(integrity) => self.set_integrity(integrity),
             Input::EvictCommands { index, min_size } => {
                 let in_journal = self.applied_index.min(self.outputs.persisted_index());
                 self.log.evict(index.min(in_journal), min_size);

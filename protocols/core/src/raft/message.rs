@@ -1,5 +1,6 @@
 //! Messages exchanged between Raft replicas.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -122,8 +123,9 @@ pub enum ImmediateMessage<C> {
         /// The follower's [`election_timeout_min`](super::RaftConfig::election_timeout_min), for
         /// which it now ignores vote requests.
         election_timeout: Duration,
-        /// The lowest index of a snapshot that can replace the follower's state, if that is
-        /// [damaged](super::Input::StateDamaged).
+        /// Whether the follower's state is [damaged](super::Integrity).
+        is_damaged: bool,
+        /// The lowest index of a snapshot that can replace that state, if the follower wants one.
         repair_index: Option<u64>,
     },
     /// Sends a snapshot chunk to a follower that needs compacted entries (thesis, 5.3).
@@ -147,11 +149,13 @@ pub struct Heartbeat {
     /// The highest index that the recipient is known to have persisted. A recipient that has more
     /// entries acknowledges them again, in case the first acknowledgment was lost.
     pub match_index: u64,
-    /// The term of the entry at `match_index`, unless the leader has compacted it.
-    pub match_term: Option<u64>,
+    /// The term of the entry at `match_index`, unless that is 0 or the leader has compacted it.
+    pub match_term: Option<NonZeroU64>,
     /// The sequence number of the last aborted leadership transfer, or 0. Transfers up to this
     /// number must not trigger an election.
     pub revoked_transfer: u64,
+    /// Whether the leader's state is [damaged](super::Integrity), so that it can repair no other.
+    pub is_damaged: bool,
 }
 
 /// A message that is sent only after the hard state, entries or snapshot chunks that it depends on

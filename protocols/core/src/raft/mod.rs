@@ -39,6 +39,7 @@ pub use output::{
     CommittedEntries, Event, FatalError, Output, SnapshotChunkRequest, StepDownReason,
 };
 pub use persistent_state::{Compaction, HardState, LogGapError, PersistentState, StorageWrite};
+pub use repair::Integrity;
 pub use snapshot::{PartialSnapshot, SnapshotChunk, SnapshotDigest, SnapshotMeta};
 
 #[cfg(test)]

@@ -7,14 +7,49 @@
 //! has applied. Installing that keeps the entries after it, so no entry is applied twice and none
 //! that was acknowledged is lost. TiKV's `request_snapshot` is similar, but refuses all entries
 //! meanwhile, which costs the quorum if another voter is down.
+//!
+//! A state that can still apply entries stops only while an intact leader can replace it. So a log
+//! whose voters are all damaged, in different places, stays available.
 
 use super::entry::Payload;
 use super::machine::Raft;
 use super::role::Role;
 
+/// The condition of a replica's state machine, and of the files of its snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Integrity {
+    /// No damage is known.
+    Intact,
+    /// Some data cannot be read, but entries can be applied. A leader hands over to an intact
+    /// voter, if there is one.
+    Damaged {
+        /// Whether the replica asks an intact leader for a snapshot.
+        wants_repair: bool,
+    },
+    /// No entry can be applied until a snapshot has replaced the state.
+    Lost,
+}
+
 impl<C> Raft<C> {
+    /// Returns the integrity that was last [set](super::Input::SetIntegrity), or
+    /// [`Intact`](Integrity::Intact) if a snapshot has been installed since.
+    #[must_use]
+    pub const fn integrity(&self) -> Integrity {
+        self.integrity
+    }
+
+    /// Returns whether this replica applies no entries, because it waits for a snapshot.
+    #[must_use]
+    pub const fn is_awaiting_repair(&self) -> bool {
+        self.repair_index.is_some()
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        self.integrity != Integrity::Intact
+    }
+
     /// Returns whether this is a leader that must [take a snapshot](super::Input::SnapshotTaken),
-    /// because its latest one is too old to repair a [damaged](super::Input::StateDamaged)
+    /// because its latest one is too old to repair a [damaged](Integrity)
     /// follower.
     #[must_use]
     pub fn is_snapshot_requested(&self) -> bool {
@@ -27,9 +62,22 @@ impl<C> Raft<C> {
         self.repair_index.is_none() && requests.any(|index| possible.contains(&index))
     }
 
-    pub(super) fn request_repair(&mut self) {
+    pub(super) fn set_integrity(&mut self, integrity: Integrity) {
+        if self.integrity != Integrity::Lost {
+            self.integrity = integrity;
+        }
+        self.update_repair(self.is_awaiting_repair());
+    }
+
+    /// Starts or ends the wait for a snapshot.
+    pub(super) fn update_repair(&mut self, has_intact_leader: bool) {
+        let must_wait = match self.integrity {
+            Integrity::Intact => false,
+            Integrity::Damaged { wants_repair } => wants_repair && has_intact_leader,
+            Integrity::Lost => true,
+        };
         let index = self.applied_index.max(self.snapshot_index()) + 1;
-        self.repair_index.get_or_insert(index);
+        self.repair_index = must_wait.then(|| self.repair_index.unwrap_or(index));
     }
 
     /// Appends the entry at which a follower needs a snapshot, which an idle log does not have.

@@ -407,7 +407,10 @@ impl ReplicatedEntityStore {
         };
         let raise = Command::Alarm(AlarmChange::Raise(reason));
         self.propose(&raise).await?;
-        if let Some(raft) = replica.raft_handle() {
+        // A snapshot before this replica has applied the command would copy the full buffers.
+        if let Some(raft) = replica.raft_handle()
+            && replica.read(|_| ()).await.is_ok()
+        {
             raft.request_snapshot();
         }
         Ok(())

@@ -78,8 +78,9 @@ fn any_immediate_message() -> impl Strategy<Value = ImmediateMessage<char>> {
                     round,
                     leader_commit,
                     match_index,
-                    match_term,
+                    match_term: match_term.and_then(std::num::NonZeroU64::new),
                     revoked_transfer,
+                    is_damaged: false,
                 })
             }
         ),
@@ -89,6 +90,7 @@ fn any_immediate_message() -> impl Strategy<Value = ImmediateMessage<char>> {
                 received_index,
                 health: Health::Healthy,
                 election_timeout: Duration::from_secs(time),
+                is_damaged: false,
                 repair_index: (time % 2 == 0).then_some(received_index),
             }
         }),

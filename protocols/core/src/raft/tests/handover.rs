@@ -13,6 +13,7 @@ fn respond(leader: &mut TestNode, healths: [Health; 2]) {
             received_index: last_index,
             health,
             election_timeout: ms(500),
+            is_damaged: false,
             repair_index: None,
         };
         leader.receive_persisted(from, 1, PersistedMessage::AppendAccepted(last_index));

@@ -67,6 +67,7 @@ fn lease_and_heartbeats_follow_the_shortest_election_timeout() {
         received_index: 0,
         health: Health::Healthy,
         election_timeout: ms(100),
+        is_damaged: false,
         repair_index: None,
     };
     leader.receive_immediate(1, 1, response);

@@ -80,7 +80,7 @@ fn damaged_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
         payload: Payload::Configuration(outgoing.enter_joint(members(&incoming))),
     })];
     let mut leader = TestNode::from_state(state);
-    leader.input(Input::StateDamaged);
+    leader.input(Input::SetIntegrity(Integrity::Lost));
     leader.run_until_pre_candidate();
     (1..3).for_each(|from| leader.receive_immediate(from, 1, ImmediateMessage::PreVoteGranted(1)));
     (1..3).for_each(|from| leader.receive_persisted(from, 2, PersistedMessage::VoteGranted));

@@ -45,6 +45,7 @@ fn heartbeat_response<C>(round: u64, received_index: u64) -> ImmediateMessage<C>
         received_index,
         health: Health::Healthy,
         election_timeout: RaftConfig::default().election_timeout_min,
+        is_damaged: false,
         repair_index: None,
     }
 }

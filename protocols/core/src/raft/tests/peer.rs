@@ -38,7 +38,7 @@ pub(super) struct Peer {
     /// The number of times that the node has started.
     pub(super) boot_count: u32,
     state_machine: KvStateMachine,
-    /// Whether the state machine must be replaced before it is used again.
+    /// Whether the state machine has been damaged, and not replaced yet.
     pub(super) is_damaged: bool,
     /// The earliest time of the next snapshot for a damaged follower.
     next_repair_snapshot: Duration,
@@ -229,11 +229,11 @@ impl Machine for Peer {
             }
         };
         for input in inputs {
-            if input == Input::StateDamaged {
+            if input == Input::SetIntegrity(Integrity::Lost) {
                 // Applying an entry to this state fails the test.
                 self.state_machine.applied_index = u64::MAX / 2;
-                self.is_damaged = true;
             }
+            self.is_damaged |= matches!(input, Input::SetIntegrity(_));
             raft.handle(now, input);
         }
         self.drain_outputs(now);

@@ -4,6 +4,8 @@ use super::fault_injection::run_with_faults;
 use super::*;
 use crate::raft::follower_progress::{FollowerState, Progress};
 
+const DAMAGED: Integrity = Integrity::Damaged { wants_repair: true };
+
 impl Cluster {
     pub(super) fn damaged(&self) -> usize {
         let is_damaged = |node: &&NodeId| self.world.node(**node).is_damaged;
@@ -51,7 +53,8 @@ fn repairs_lose_no_entry_under_random_faults() {
                 if cluster.leader() == Some(node) {
                     cluster.coverage.add("damaged leader", 1);
                 }
-                cluster.input(node, Input::StateDamaged);
+                let integrity = [Integrity::Lost, DAMAGED][(seed / 8 + round / 33) as usize % 2];
+                cluster.input(node, Input::SetIntegrity(integrity));
             }
         })
     });
@@ -77,7 +80,8 @@ fn idle_log_is_repaired_while_the_third_voter_is_down() {
             .world
             .inject(Fault::Crash(NodeId((leader.0 + 2) % 3)));
         let damaged = NodeId((leader.0 + seed as u32 % 2) % 3);
-        cluster.input(damaged, Input::StateDamaged);
+        let integrity = [Integrity::Lost, DAMAGED][seed as usize / 2 % 2];
+        cluster.input(damaged, Input::SetIntegrity(integrity));
         assert_eq!(cluster.damaged(), 1);
         cluster.run(ms(5_000));
         assert_eq!(cluster.damaged(), 0);
@@ -89,10 +93,43 @@ fn idle_log_is_repaired_while_the_third_voter_is_down() {
 }
 
 #[test]
+fn log_stays_available_while_no_voter_can_be_repaired() {
+    for_seeds(0..20, |seed| {
+        let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
+        cluster.run(ms(5_000));
+        // Either no voter is intact, or the damaged ones have no room for a snapshot.
+        let wants_repair = seed % 2 == 0;
+        for node in cluster
+            .nodes
+            .clone()
+            .into_iter()
+            .skip(usize::from(!wants_repair))
+        {
+            cluster.input(
+                node,
+                Input::SetIntegrity(Integrity::Damaged { wants_repair }),
+            );
+        }
+        cluster.run(ms(5_000));
+        let (leader, completed) = (
+            cluster.leader().expect("there is a leader"),
+            cluster.completed,
+        );
+        cluster.generate_load(leader, 10);
+        cluster.run(ms(2_000));
+        assert_eq!(cluster.completed, completed + 10);
+        assert_eq!(cluster.damaged(), 2 + usize::from(wants_repair));
+        for raft in cluster.nodes.iter().filter_map(|node| cluster.raft(*node)) {
+            assert_eq!(raft.applied_index, raft.last_entry_id().index);
+        }
+    });
+}
+
+#[test]
 fn damaged_follower_keeps_a_bounded_log_in_memory() {
     let mut follower = test_node::TestNode::follower(3);
     follower.raft.config.max_uncommitted_size = 1_000;
-    follower.input(Input::StateDamaged);
+    follower.input(Input::SetIntegrity(Integrity::Lost));
     let append = |follower: &mut test_node::TestNode, leader_commit| {
         let prev = follower.raft.last_entry_id();
         let entries = test_node::entries(1, prev.index + 1, "a");
@@ -119,6 +156,7 @@ fn lost_probe_without_entries_is_repeated() {
     let state = FollowerState {
         health: Health::Healthy,
         election_timeout: ms(500),
+        is_damaged: false,
         repair_index: None,
     };
     assert!((0..20).any(|round| {

@@ -15,8 +15,9 @@ fn heartbeat_commits_only_entries_received_from_current_leader() {
             round: 1,
             leader_commit,
             match_index: 0,
-            match_term: Some(0),
+            match_term: None,
             revoked_transfer: 0,
+            is_damaged: false,
         })
     };
     let mut node = TestNode::follower(3);
@@ -244,8 +245,9 @@ fn restarted_node_ignores_vote_requests_until_election_timeout() {
         round: 1,
         leader_commit: 0,
         match_index: 0,
-        match_term: Some(0),
+        match_term: None,
         revoked_transfer: 0,
+        is_damaged: false,
     });
     let request_vote = |transfer_seq| PersistedMessage::RequestVote {
         last_entry: entry_id(0, 0),
@@ -280,8 +282,9 @@ fn aborted_transfer_does_not_trigger_election() {
             round: 1,
             leader_commit: 0,
             match_index: 0,
-            match_term: Some(0),
+            match_term: None,
             revoked_transfer,
+            is_damaged: false,
         })
     };
     let request_vote = |transfer_seq| PersistedMessage::RequestVote {
@@ -368,8 +371,9 @@ fn follower_halts_if_it_lacks_an_entry_that_it_acknowledged() {
             round: 1,
             leader_commit: match_index,
             match_index,
-            match_term,
+            match_term: match_term.and_then(std::num::NonZeroU64::new),
             revoked_transfer: 0,
+            is_damaged: false,
         };
         node.receive_immediate(2, 2, ImmediateMessage::Heartbeat(heartbeat));
         let halted = Output::Event(Event::Halted(FatalError::JournalRolledBack(match_index)));
