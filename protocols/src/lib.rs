@@ -46,8 +46,8 @@ pub mod consistency;
 pub mod crdt;
 mod deferred_flush;
 mod descriptors;
-mod disk_map;
 pub mod durable;
+mod error_chain;
 mod event_publisher;
 #[doc(hidden)]
 pub mod host;
@@ -63,11 +63,14 @@ pub mod paxos;
 pub mod pbft;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(feature = "postgres")]
+mod postgres_client;
 #[cfg(feature = "rate-limit")]
 pub mod rate_limit;
 pub mod replicated_log;
 pub mod saga;
 pub mod sharding;
+mod statistics;
 pub mod two_phase;
 
 pub use greenroom_protocols_core::{Epoch, FenceError, FenceGuard, Fenced, Health};

@@ -1,4 +1,4 @@
-//! Layering rules: each module in `actor/src` and `cluster/src` may import only from lower layers.
+//! Layering rules: a module of `actor`, `protocols` or `cluster` may import only from lower layers.
 
 use std::collections::BTreeSet;
 
@@ -58,6 +58,40 @@ const REMOTE_LAYERS: &[&str] = &[
     "fuzzing",
 ];
 
+/// The layers of `protocols/src`, lowest first.
+const PROTOCOLS_LAYERS: &[&str] = &[
+    "actor_factory",
+    "compact_encoding",
+    "deferred_flush",
+    "descriptors",
+    "error_chain",
+    "event_publisher",
+    "statistics",
+    "host",
+    "membership",
+    "postgres_client",
+    "journal",
+    "replicated_log",
+    "lock",
+    "sharding",
+    "two_phase",
+    "durable",
+    "saga",
+    "cache",
+    "consistency",
+    "crdt",
+    "paxos",
+    "pbft",
+    "rate_limit",
+    "http_status",
+    "postgres",
+    "inspect",
+    "backup",
+];
+
+/// The part of sagas that runs on the shards of `durable`, and so may import `saga`.
+const HOSTED_SAGAS_DIR: &str = "protocols/src/durable/sagas/";
+
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
     "error",
@@ -80,9 +114,14 @@ const CLUSTER_LAYERS: &[&str] = &[
 ];
 
 /// The source directory and the layers of each crate that is checked.
-const CRATES: [(&str, &[&str]); 2] = [(SRC_DIR, LAYERS), (CLUSTER_DIR, CLUSTER_LAYERS)];
+const CRATES: [(&str, &[&str]); 3] = [
+    (SRC_DIR, LAYERS),
+    (PROTOCOLS_DIR, PROTOCOLS_LAYERS),
+    (CLUSTER_DIR, CLUSTER_LAYERS),
+];
 
 const SRC_DIR: &str = "actor/src/";
+const PROTOCOLS_DIR: &str = "protocols/src/";
 const CLUSTER_DIR: &str = "cluster/src/";
 const REMOTE_DIR: &str = "actor/src/remote/";
 
@@ -94,7 +133,8 @@ pub(crate) fn check_imports(source: &Source) -> Vec<String> {
     let mut violations = check_super_paths(source, file);
     let targets = imports(source, file, &["crate::"])
         .into_iter()
-        .filter_map(|(line, path)| Some((line, path.into_iter().next()?)));
+        .filter_map(|(line, path)| Some((line, path.into_iter().next()?)))
+        .filter(|(_, to)| to != "saga" || !source.path.starts_with(HOSTED_SAGAS_DIR));
     violations.extend(check_order(source, layers, top_level_module(file), targets));
     violations
 }

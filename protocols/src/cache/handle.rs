@@ -25,9 +25,9 @@ use super::batcher::{Batchers, Lookup};
 use super::error::CacheError;
 use super::host::{CacheHost, HostMsg, Loaded, Loader, Node, Request, Shared, load_failed};
 use super::store::SharedStore;
-use crate::host::{Driver, DriverMsg, PeerGroup};
-use crate::inspect::{Sample, Statistics, samples};
-use crate::membership::{Membership, local_member_id};
+use crate::host::{Driver, DriverMsg};
+use crate::membership::{Membership, PeerGroup, local_member_id};
+use crate::statistics::{Sample, Statistics, samples};
 
 /// The schema version of all values. They are not durable, so they are never migrated.
 const VERSION: u32 = 0;

@@ -20,7 +20,8 @@ use tokio::time::{Instant, timeout};
 use super::batcher::{Batchers, MAX_BATCH_KEYS};
 use super::error::CacheError;
 use super::store::SharedStore;
-use crate::host::{Driver, DriverMsg, Host, MemberChange, PeerGroup};
+use crate::host::{Driver, DriverMsg, Host};
+use crate::membership::{MemberChange, PeerGroup};
 
 /// The maximum total size of the values in the reply to one [`Request::Lookup`], in bytes.
 const MAX_LOOKUP_BYTES: usize = 256 << 10;

@@ -13,8 +13,8 @@ use super::frontier::{Frontier, MAX_LOGS, Rejection};
 use super::log_set::LogSet;
 use super::token::SessionToken;
 use super::tracked::{SessionContext, Tracked, TrackedCommand};
-use crate::inspect::{Sample, Statistics, samples};
 use crate::replicated_log::{ReplicatedLog, StateMachine};
+use crate::statistics::{Sample, Statistics, samples};
 
 /// Equal to the time that a log waits for a leader, which is enough for several elections.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

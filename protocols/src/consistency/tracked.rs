@@ -12,8 +12,8 @@ use greenroom::codec::{CodecError, RawValue, Stored};
 use serde::{Deserialize, Serialize};
 
 use super::frontier::{Frontier, Position, Positions, Rejection};
-use crate::inspect::Sample;
 use crate::replicated_log::{SnapshotReader, SnapshotWriter, StateMachine};
+use crate::statistics::Sample;
 
 /// The state machine of a [`ConsistentLog`](super::ConsistentLog). It wraps `A`, and records how
 /// many commands were applied and what they depend on in other logs.

@@ -19,10 +19,10 @@ use super::error::StartError;
 use super::host::{Command, DriverRef, KEYSPACE, ReplicatorHost, Traffic, record_codec};
 use super::voter_source::{InitialNodes, VoterSource};
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg, member_names};
-use crate::inspect::{Sample, Statistics, samples};
+use crate::host::{Driver, DriverMsg};
 use crate::journal::Journal;
-use crate::membership::{Membership, local_member_id};
+use crate::membership::{Membership, local_member_id, member_names};
+use crate::statistics::{Sample, Statistics, samples};
 
 /// A map from keys `K` to CRDTs `T` that is replicated to every node. Cheap to clone. It runs until
 /// its system shuts down. See the [module](super) for an example and the guarantees.

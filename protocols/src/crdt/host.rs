@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::voter_source::VoterSource;
-use crate::host::{Driver, DriverMsg, Host, MemberChange, PeerGroup, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
-use crate::membership::Membership;
+use crate::membership::{MemberChange, Membership, PeerGroup};
 
 /// The keyspace of the journal that holds the records.
 pub(super) const KEYSPACE: u8 = 0;

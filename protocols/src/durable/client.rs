@@ -26,7 +26,6 @@ use super::runtime::{EntityRuntime, Unanswered};
 use super::schedule::millis;
 use super::wire::{Command, Identity, Refusal, Request, Response, StepAction, StepId};
 use crate::host::Retry;
-use crate::saga::StepError;
 
 /// The same as for an ask.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -144,12 +143,6 @@ impl From<Refusal> for CommandError {
             Refusal::Conflict => Self::Conflict,
             Refusal::Outdated(_) => Self::Unavailable(refusal.text().to_owned()),
         }
-    }
-}
-
-impl From<CommandError> for StepError {
-    fn from(error: CommandError) -> Self {
-        Self::Unknown(error.to_string())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The `TRACE` events for each command of an entity and each attempt of a saga step.
+//! The `TRACE` events for each command of an entity. Sagas log their steps with the same target.
 //!
 //! # Design
 //!
@@ -13,9 +13,8 @@ use super::entity::Output;
 use super::host::Host;
 use super::records::StepOutcome;
 use super::wire::{Command, Refusal};
-use crate::saga::StepError;
 
-const TARGET: &str = "greenroom::handlers";
+pub(super) const TARGET: &str = "greenroom::handlers";
 
 impl<'a> Origin<'a> {
     pub(super) fn of_call(command: &'a Command) -> Self {
@@ -96,26 +95,4 @@ impl Host {
             "an entity has received a command"
         );
     }
-}
-
-/// Logs the end of one attempt of a step. `action` names its handler.
-pub(super) fn log_step(
-    (sagas, saga): (&str, &str),
-    (step, action): (&str, &str),
-    result: &Result<Bytes, StepError>,
-) {
-    let outcome = match result {
-        Ok(_) => "succeeds",
-        Err(StepError::Refused(_)) => "is refused",
-        Err(_) => "has an unknown outcome",
-    };
-    tracing::trace!(
-        target: TARGET,
-        sagas,
-        saga,
-        step,
-        action,
-        outcome,
-        "an attempt of a saga step has ended"
-    );
 }

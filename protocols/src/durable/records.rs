@@ -32,7 +32,7 @@ use greenroom::trace::TraceParent;
 use serde::{Deserialize, Serialize};
 
 use super::schedule::Repeat;
-pub(super) use crate::disk_map::encode;
+pub(super) use super::store::encode;
 
 /// The version of this format.
 pub(super) const FORMAT: u32 = 3;

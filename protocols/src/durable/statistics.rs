@@ -10,7 +10,7 @@ use super::host::{Host, State};
 use super::projection::ProjectionRef;
 use super::runtime::EntityRuntime;
 use super::schedule::unix_millis;
-use crate::inspect::{Sample, Statistics, samples};
+use crate::statistics::{Sample, Statistics, samples};
 
 impl<E: DurableEntity> Statistics for DurableEntities<E> {
     const KIND: &'static str = "entities";

@@ -12,12 +12,12 @@ use greenroom_resilience::Pipeline;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::statistics::{Sample, Statistics, samples};
 use crate::membership::{MemberState, Membership};
 use crate::replicated_log::stats::ReplicaInfo;
 use crate::replicated_log::{LeaderElection, LeaderInfo, ReplicatedLog, StateMachine};
-use crate::saga::{AdmissionInfo, AnySagas, Sagas};
+use crate::saga::{AnySagas, Sagas, SagasInfo};
 use crate::sharding::Sharding;
+use crate::statistics::{Sample, Statistics, samples};
 use crate::two_phase::{Coordinator, Participant, ResourceManager, TransactionsInfo};
 
 /// How long to wait for each component. It is short because operators poll, and an overloaded
@@ -91,29 +91,6 @@ pub struct CertificateInfo {
     pub not_before: u64,
     /// The end of the period.
     pub not_after: u64,
-}
-
-/// The sagas of one name that a node runs.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct SagasInfo {
-    /// The number of unfinished sagas, except those that only wait.
-    pub in_flight: usize,
-    /// The number of sagas that only sleep or wait for signals.
-    pub waiting: u64,
-    /// The IDs of the sagas that need an operator: a compensation failed, or they are suspended.
-    pub stuck: Vec<String>,
-    /// The number of sagas that have completed since the node started.
-    pub completed: u64,
-    /// The number of sagas that have been compensated since the node started.
-    pub compensated: u64,
-    /// The number of requests and timers that were refused because of
-    /// [`max_running`](crate::saga::SagaConfig::max_running).
-    pub throttled: u64,
-    /// The number of attempts of steps and compensations that have failed or were refused.
-    pub failed_attempts: u64,
-    /// The admission control on this node.
-    pub admission: AdmissionInfo,
 }
 
 /// Queries one component. If it responds, returns a closure that adds the result to a

@@ -9,7 +9,8 @@ use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogr
 use metrics::{gauge, histogram};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{ClusterInfo, Inspector, ReplicaInfo, Sample, samples};
+use super::{ClusterInfo, Inspector, ReplicaInfo, Sample};
+use crate::statistics::samples;
 
 impl Inspector {
     /// Reports the state of the registered components to the installed `metrics` recorder every

@@ -27,12 +27,11 @@
 mod inspector;
 #[cfg(feature = "metrics")]
 mod metrics;
-mod statistics;
 
 pub use crate::replicated_log::dump::{
     DumpError, JournalInfo, JournalItem, dump_journal, list_journals,
 };
 pub use crate::replicated_log::stats::{LatencyBucket, ReplicaInfo};
-pub use inspector::{CertificateInfo, ClusterInfo, Inspector, SagasInfo};
-pub use statistics::{Sample, Statistics};
-pub(crate) use statistics::{sample_value, samples};
+pub use crate::saga::info::SagasInfo;
+pub use crate::statistics::{Sample, Statistics};
+pub use inspector::{CertificateInfo, ClusterInfo, Inspector};

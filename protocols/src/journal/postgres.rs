@@ -16,7 +16,7 @@ use tokio_postgres::{Client, Row};
 use super::record_format::verify_and_strip_trailer;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::OWNER_KEYSPACE;
-use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
+use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction, retry};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
@@ -94,6 +94,14 @@ pub struct PostgresStorage {
     /// The journals that this storage has read but never written. Their cached write sequence
     /// numbers are discarded when they are claimed.
     unwritten: BTreeSet<String>,
+}
+
+impl From<PostgresError> for StorageError {
+    fn from(error: PostgresError) -> Self {
+        let mut converted = Self::new(error.to_string());
+        converted.is_data_loss = matches!(error, PostgresError::DataLost(_));
+        converted.with_source(error)
+    }
 }
 
 impl PostgresStorage {

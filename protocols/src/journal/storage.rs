@@ -10,6 +10,8 @@ use std::time::Duration;
 use greenroom_protocols_core::sharding::stable_hash;
 use serde::{Deserialize, Serialize};
 
+use crate::error_chain::format_chain;
+
 /// The key of a record in a [`Storage`]. Keys are ordered by journal, keyspace and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RecordKey {
@@ -194,7 +196,7 @@ impl StorageError {
     /// Creates an error with `error` as its source. The message joins the messages of `error` and
     /// all of its sources.
     pub fn from_error(error: impl Error + Send + Sync + 'static) -> Self {
-        Self::new(Self::format_chain(&error)).with_source(error)
+        Self::new(format_chain(&error)).with_source(error)
     }
 
     /// Sets the source without changing the message.
@@ -209,17 +211,6 @@ impl StorageError {
     #[must_use]
     pub const fn is_data_loss(&self) -> bool {
         self.is_data_loss
-    }
-
-    /// Joins the messages of `error` and all of its sources.
-    pub(crate) fn format_chain(error: &(dyn Error + 'static)) -> String {
-        let mut text = error.to_string();
-        let mut cause = error.source();
-        while let Some(error) = cause {
-            text = format!("{text}: {error}");
-            cause = error.source();
-        }
-        text
     }
 }
 

@@ -4,6 +4,11 @@
 
 mod builder;
 mod gossip_io;
+#[cfg_attr(
+    not(all(feature = "cache", feature = "crdt")),
+    allow(dead_code, reason = "each optional protocol uses only a part of it")
+)]
+mod peer_group;
 mod peer_sender;
 mod split_brain;
 
@@ -15,13 +20,18 @@ use greenroom::remote::Node;
 use greenroom::{ActorRef, System, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::gossip::{self, Gossip, Input};
-#[doc(inline)]
 pub use greenroom_protocols_core::gossip::{
     BroadcastPayload, BroadcastTooLarge, GossipConfig, GossipConfigError, MemberId, MemberState,
     Metadata, MetadataTooLarge, Stats,
 };
 #[doc(inline)]
 pub use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
+#[doc(inline)]
+#[cfg_attr(
+    not(feature = "crdt"),
+    allow(unused_imports, reason = "only optional protocols use these")
+)]
+pub(crate) use peer_group::{MemberChange, PeerGroup, member_names};
 
 use thiserror::Error;
 use tokio::sync::Notify;

@@ -20,11 +20,11 @@ use super::error::{PbftError, StartError};
 use super::host::{Counters, Member, MemberHost, MemberInput};
 use super::service::{AnyApplication, Application, decode_result};
 use crate::actor_factory::once;
-use crate::host::{Driver, DriverMsg, PeerGroup, WarningLimiter};
-use crate::inspect::{Sample, Statistics, samples};
+use crate::host::{Driver, DriverMsg, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
-use crate::membership::Membership;
+use crate::membership::{Membership, PeerGroup};
 use crate::replicated_log::StateMachine;
+use crate::statistics::{Sample, Statistics, samples};
 
 /// The keyspace of the record that holds the member's identity and its last session.
 const IDENTITY_KEYSPACE: u8 = 128;

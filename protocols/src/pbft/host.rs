@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, error, info, warn};
 
 use super::service::AnyApplication;
-use crate::host::{Driver, DriverMsg, Host, PeerGroup, WarningLimiter};
+use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
+use crate::membership::PeerGroup;
 
 type Caller = Reply<Result<Arc<[u8]>, InvokeError>>;
 

@@ -13,8 +13,8 @@ use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use serde::{Deserialize, Serialize};
 
 use crate::compact_encoding::Opaque;
-use crate::host::{Driver, DriverMsg, Host, MemberChange, PeerGroup};
-use crate::membership::Membership;
+use crate::host::{Driver, DriverMsg, Host};
+use crate::membership::{MemberChange, Membership, PeerGroup};
 
 #[derive(Serialize, Deserialize)]
 struct Packet(Opaque<Message>);

@@ -16,9 +16,9 @@ use greenroom_resilience::rate_limit::LeasedRateLimiter;
 use thiserror::Error;
 
 use super::host::{RateLimitHost, Totals};
-use crate::host::{Driver, DriverMsg, member_names};
-use crate::inspect::{Sample, Statistics, samples};
-use crate::membership::{Membership, NotAMember, local_member_id};
+use crate::host::{Driver, DriverMsg};
+use crate::membership::{Membership, NotAMember, local_member_id, member_names};
+use crate::statistics::{Sample, Statistics, samples};
 
 /// A handle to this node's part in a cluster-wide rate limit. Cheap to clone. The limiter runs
 /// until its system shuts down, even without a handle. The [module](super) has an example.

@@ -28,8 +28,8 @@ use super::proxy_client::Client;
 use super::proxy_server::{Call, Load, Server};
 use super::replica_clients::check_size;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
-use crate::inspect::{Sample, Statistics, samples};
 use crate::journal::StorageError;
+use crate::statistics::{Sample, Statistics, samples};
 
 /// A log whose replicas are only on some nodes. Cheap to clone.
 ///

@@ -12,7 +12,7 @@ use super::handle::ReplicatedLog;
 use super::idle_tracker::{IDLE_TIMEOUT, IdleTracker};
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
 use super::state_machine::StateMachine;
-use crate::inspect::{Sample, samples};
+use crate::statistics::{Sample, samples};
 
 /// The default maximum number of sessions.
 const DEFAULT_LIMIT: u64 = 10_000;

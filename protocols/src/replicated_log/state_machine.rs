@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::error::ProposeError;
 use super::snapshot_file::SnapshotFile;
 use super::snapshot_format::{SnapshotReader, SnapshotWriter};
-use crate::inspect::Sample;
+use crate::statistics::Sample;
 
 /// A replicated state machine: state, and the commands that change it. Every replica applies the
 /// same commands in the same order, and so reaches the same state.

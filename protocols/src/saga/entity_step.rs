@@ -18,14 +18,20 @@ use serde::de::DeserializeOwned;
 use super::definition::{SagaDefinitionBuilder, StepFn, StepHandlers};
 use super::step_context::{StepContext, StepError};
 use crate::durable::{
-    Call, DurableEntities, DurableEntity, EntityRef, StepAction, StepCall, StepOutcome, StepReply,
-    migrate_reply,
+    Call, CommandError, DurableEntities, DurableEntity, EntityRef, StepAction, StepCall,
+    StepOutcome, StepReply, migrate_reply,
 };
 
 type EntityFn<I, E> = Arc<dyn Fn(&StepContext<I>) -> EntityRef<E> + Send + Sync>;
 
 /// Returns the call of a step. If the user's closure has failed, it has no command.
 type CallFn<I> = Arc<dyn Fn(&StepContext<I>) -> (StepCall, Option<StepError>) + Send + Sync>;
+
+impl From<CommandError> for StepError {
+    fn from(error: CommandError) -> Self {
+        Self::Unknown(error.to_string())
+    }
+}
 
 /// Lets the command of a [step on an entity](super#steps-on-entities) be a plain call.
 impl<R> From<Call<R>> for Result<Call<R>, StepError> {

@@ -21,6 +21,7 @@ use tokio::time::timeout_at;
 use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
 use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
+use super::info::SagasInfo;
 use super::input::MigrateFn;
 use super::status::{ActiveSaga, HistoryEvent, SagaState};
 use crate::durable::EntityRuntime;
@@ -28,7 +29,7 @@ use crate::durable::sagas::{
     Action, Answer, PARTITIONS, SagaClient, SagaResult, check_id, check_size, partition_of,
 };
 use crate::host::Retry;
-use crate::inspect::{SagasInfo, Sample, Statistics};
+use crate::statistics::{Sample, Statistics};
 
 /// The time after which a request is repeated, because it may have been lost.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,6 +12,7 @@ mod entity_step;
 mod error;
 mod handle;
 mod idempotency_keys;
+pub(crate) mod info;
 mod input;
 mod retention;
 mod status;
@@ -29,6 +30,7 @@ pub use greenroom_protocols_core::saga::{
 };
 pub use handle::{AnySagas, Sagas};
 pub(crate) use idempotency_keys::Executor;
+pub(crate) use info::SagasInfo;
 pub(crate) use input::SagaInput;
 pub use status::{ActiveSaga, FailedStep, HistoryEvent, HistoryEventKind, SagaState, WaitingStep};
 pub(crate) use step_context::{Outputs, StepWrites};

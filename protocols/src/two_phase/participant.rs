@@ -19,7 +19,7 @@ use super::recovery_supervisor::{Recover, RecoveryMsg, RecoverySupervisor};
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
 use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
-use crate::inspect::{Sample, samples};
+use crate::statistics::{Sample, samples};
 
 /// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to
 /// clone.

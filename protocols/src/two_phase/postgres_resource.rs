@@ -25,9 +25,9 @@ use tokio_postgres::{Client, Row};
 use super::discovery::EndpointName;
 use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
+use crate::error_chain::format_chain;
 use crate::host::WarningLimiter;
-use crate::journal::StorageError;
-use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
+use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
 
 /// The number of connections reserved for phase two (commit or rollback). They are separate because
 /// phase one (prepare) may wait for the locks that they release.
@@ -609,7 +609,7 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
         ) => NoVoteReason::LockConflict,
         // PostgreSQL reports this when `max_prepared_transactions` is reached.
         Some(&SqlState::OUT_OF_MEMORY) => NoVoteReason::Overloaded,
-        _ => NoVoteReason::Declined(StorageError::format_chain(error)),
+        _ => NoVoteReason::Declined(format_chain(error)),
     })
 }
 

@@ -20,7 +20,7 @@ use crate::durable::feed::{Content, Item};
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::system_time;
 #[cfg(feature = "postgres")]
-use crate::postgres::Postgres;
+use crate::postgres_client::Postgres;
 
 const MAX_NAME_LEN: usize = 64;
 

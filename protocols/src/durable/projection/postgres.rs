@@ -24,7 +24,7 @@ use super::definition::{Definition, Handler};
 use super::runner::Part;
 use crate::durable::host::Host;
 use crate::durable::wire::Refusal;
-use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
+use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
 
 const LOCK_TIMEOUT: &str = "10s";
 

@@ -26,7 +26,7 @@ use tracing::{Span, info_span};
 use super::host::SagaHost;
 use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult};
-use crate::durable::handler_log::log_step;
+use crate::durable::handler_log::TARGET;
 use crate::durable::wire::StepId;
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
@@ -516,4 +516,26 @@ async fn guard(
         span.record("otel.status_description", display(error));
     }
     result
+}
+
+/// Logs the end of one attempt of a step. `action` names its handler.
+fn log_step(
+    (sagas, saga): (&str, &str),
+    (step, action): (&str, &str),
+    result: &Result<Bytes, StepError>,
+) {
+    let outcome = match result {
+        Ok(_) => "succeeds",
+        Err(StepError::Refused(_)) => "is refused",
+        Err(_) => "has an unknown outcome",
+    };
+    tracing::trace!(
+        target: TARGET,
+        sagas,
+        saga,
+        step,
+        action,
+        outcome,
+        "an attempt of a saga step has ended"
+    );
 }

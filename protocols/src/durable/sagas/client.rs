@@ -14,8 +14,9 @@ use super::{key_of, max_value_size, shard_of_saga};
 use crate::durable::StepReply;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::wire::{Refusal, Request};
-use crate::inspect::{SagasInfo, Sample};
 use crate::saga::SagaError;
+use crate::saga::SagasInfo;
+use crate::statistics::Sample;
 
 /// The hint for a caller that a full partition has refused. Its sagas are probably in a backoff.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -29,7 +29,7 @@ use crate::durable::shard::Ownership;
 use crate::durable::wire::{Message, Messages, Receipt, Refusal, Request, Response};
 use crate::durable::writer::RETRY_DELAYS;
 use crate::host::Retry;
-use crate::inspect::SagasInfo;
+use crate::saga::SagasInfo;
 use crate::saga::{AnyDefinition, SagaError};
 
 /// The most requests between the actor of a partition and its task. Further ones wait in the

@@ -10,8 +10,13 @@
 #[cfg(feature = "testkit")]
 mod conformance;
 #[cfg(feature = "postgres")]
+pub(crate) mod databases;
+mod disk_map;
+#[cfg(feature = "postgres")]
 mod postgres;
 mod replicated;
+#[cfg(feature = "postgres")]
+pub(crate) mod shard_move;
 mod space_alarm;
 
 use std::collections::BTreeMap;
@@ -25,6 +30,7 @@ use thiserror::Error;
 
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
+pub(super) use disk_map::encode;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresEntityStore;
 pub use replicated::{EntityStoreCommand, EntityStoreState, ReplicatedEntityStore};

@@ -21,9 +21,10 @@ use parking_lot::Mutex;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
+use super::databases::Databases;
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
 use crate::journal::StorageError;
-use crate::postgres::{Databases, Pool, Postgres, PostgresError, Transaction, retry};
+use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction, retry};
 
 const CONNECTIONS: usize = 4;
 

@@ -13,7 +13,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 
 use super::store::{LogStore, Page, Position, StoreError};
-use crate::postgres::{Pool, PooledConnection, Postgres, PostgresError};
+use crate::postgres_client::{Pool, PooledConnection, Postgres, PostgresError};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_logs (log text PRIMARY KEY, last_index bigint NOT NULL);

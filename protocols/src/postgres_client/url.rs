@@ -7,7 +7,7 @@ use tokio_postgres::Config;
 
 use super::PostgresError;
 use super::tls::TlsOptions;
-use crate::journal::StorageError;
+use crate::error_chain::format_chain;
 
 #[derive(Debug)]
 pub(super) struct Parsed {
@@ -52,9 +52,9 @@ pub(super) fn parse(url: &str) -> Result<Parsed, PostgresError> {
         true => format!("{base}?{}", rest.join("&").replace('@', "%40")),
         false => rest.join(" "),
     };
-    let mut config = rest.parse::<Config>().map_err(|error| {
-        PostgresError::config_caused_by(StorageError::format_chain(&error), error)
-    })?;
+    let mut config = rest
+        .parse::<Config>()
+        .map_err(|error| PostgresError::config_caused_by(format_chain(&error), error))?;
     // tokio-postgres refuses TLS without a host name, even if the name is not checked.
     if config.get_hosts().is_empty() {
         let addresses = config.get_hostaddrs().to_vec();

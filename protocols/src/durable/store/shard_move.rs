@@ -15,9 +15,8 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::databases::Catalog;
-use super::placement::{ACTIVE, RECEIVING, Record};
-use super::shard_range::ShardRange;
-use super::{Postgres, PostgresError, retry};
+use crate::postgres_client::placement::{ACTIVE, RECEIVING, Record};
+use crate::postgres_client::{Postgres, PostgresError, ShardRange, retry};
 
 /// The most rows in one page.
 const PAGE_LEN: usize = 1_000;
@@ -51,7 +50,7 @@ pub enum MoveStep {
 /// Give both the cluster's [schema](Postgres::schema).
 ///
 /// The other shards keep serving. Those that move are unavailable until their nodes have restarted
-/// with the new list. The [module](super#moving-shards) describes the procedure.
+/// with the new list. The [module](crate::postgres#moving-shards) describes the procedure.
 ///
 /// # Errors
 ///

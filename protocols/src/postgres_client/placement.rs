@@ -11,7 +11,7 @@ use super::shard_range::ShardRange;
 
 /// `greenroom_database` has one row, which is a [`Record`]. `greenroom_journal_shards` has the
 /// shard that each journal moves with.
-pub(super) const SCHEMA_SQL: &str = "
+pub(crate) const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_database (
         store_id text NOT NULL, shard_count bigint NOT NULL, first_shard bigint NOT NULL,
         end_shard bigint NOT NULL, unfenced_end bigint NOT NULL, state text NOT NULL,
@@ -27,30 +27,30 @@ const SELECT_RECORD: &str = "
         moving_to FROM greenroom_database";
 
 /// The state of a database whose first start is not complete.
-pub(super) const CREATED: &str = "created";
+pub(crate) const CREATED: &str = "created";
 /// The state of the target of a move that is not complete.
-pub(super) const RECEIVING: &str = "receiving";
+pub(crate) const RECEIVING: &str = "receiving";
 /// The only state in which nodes use a database.
-pub(super) const ACTIVE: &str = "active";
+pub(crate) const ACTIVE: &str = "active";
 
 #[derive(Debug, Clone)]
-pub(super) struct Record {
+pub(crate) struct Record {
     /// The random ID that all databases of a cluster share.
-    pub(super) store_id: String,
-    pub(super) database_id: String,
-    pub(super) shard_count: u32,
+    pub(crate) store_id: String,
+    pub(crate) database_id: String,
+    pub(crate) shard_count: u32,
     /// Empty once all have moved away.
-    pub(super) shards: Range<u32>,
+    pub(crate) shards: Range<u32>,
     /// Those of `shards` that no move has fenced.
-    pub(super) unfenced: Range<u32>,
-    pub(super) state: String,
+    pub(crate) unfenced: Range<u32>,
+    pub(crate) state: String,
     /// The `database_id` of the target of an unfinished move.
-    pub(super) moving_to: Option<String>,
+    pub(crate) moving_to: Option<String>,
 }
 
 impl Record {
     /// Returns the record, or `None` if the schema is empty or missing.
-    pub(super) async fn find(client: &Client) -> Result<Option<Self>, PostgresError> {
+    pub(crate) async fn find(client: &Client) -> Result<Option<Self>, PostgresError> {
         let query = "SELECT to_regclass('greenroom_database') IS NOT NULL";
         let exists: bool = client.query_typed_one(query, &[]).await?.try_get(0)?;
         match exists {
@@ -60,12 +60,12 @@ impl Record {
     }
 
     /// Reads the record in one statement.
-    pub(super) async fn read(client: &Client) -> Result<Self, PostgresError> {
+    pub(crate) async fn read(client: &Client) -> Result<Self, PostgresError> {
         Self::select(client, SELECT_RECORD).await?.ok_or_else(empty)
     }
 
     /// Reads the record, and keeps it from changing until the transaction ends.
-    pub(super) async fn lock(client: &Client) -> Result<Self, PostgresError> {
+    pub(crate) async fn lock(client: &Client) -> Result<Self, PostgresError> {
         let query = format!("{SELECT_RECORD} FOR SHARE");
         Self::select(client, &query).await?.ok_or_else(empty)
     }
@@ -86,7 +86,7 @@ impl Record {
         }))
     }
 
-    pub(super) fn describe_shards(&self) -> String {
+    pub(crate) fn describe_shards(&self) -> String {
         match self.shards.is_empty() {
             true => "no shards, because they have moved".to_owned(),
             false => format!("shards {}-{}", self.shards.start, self.shards.end - 1),
@@ -95,7 +95,7 @@ impl Record {
 }
 
 /// Fails if the role may not use the schema in the `search_path`, which then only seems empty.
-pub(super) async fn check_schema_privilege(client: &Client) -> Result<(), PostgresError> {
+pub(crate) async fn check_schema_privilege(client: &Client) -> Result<(), PostgresError> {
     const QUERY: &str = r#"
         SELECT quote_ident(nspname), quote_ident(current_user) FROM pg_catalog.pg_namespace
         WHERE current_setting('search_path') IN (quote_ident(nspname), '"' || nspname || '"')
@@ -110,7 +110,7 @@ pub(super) async fn check_schema_privilege(client: &Client) -> Result<(), Postgr
     )))
 }
 
-pub(super) fn empty() -> PostgresError {
+pub(crate) fn empty() -> PostgresError {
     PostgresError::Mismatch(
         "it is empty, but the cluster has already stored its shards in a database; correct the \
          URL or restore the database, and add a new one only with `greenroom shards move`"
@@ -128,7 +128,7 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    pub(super) fn new(store_id: &str, shards: ShardRange, shard_count: u32) -> Self {
+    pub(crate) fn new(store_id: &str, shards: ShardRange, shard_count: u32) -> Self {
         Self {
             store_id: store_id.to_owned(),
             shards,
@@ -138,18 +138,18 @@ impl Placement {
     }
 
     /// Returns the placement of a database that this process has just activated.
-    pub(super) fn verified(mut self) -> Self {
+    pub(crate) fn verified(mut self) -> Self {
         self.is_verified = AtomicBool::new(true);
         self
     }
 
-    pub(super) fn is_verified(&self) -> bool {
+    pub(crate) fn is_verified(&self) -> bool {
         self.is_verified.load(Ordering::Relaxed)
     }
 
     /// Fails unless the database may be used. Its range is compared only once, because a node keeps
     /// using the shards that a move leaves behind.
-    pub(super) fn verify(&self, record: Option<&Record>) -> Result<(), PostgresError> {
+    pub(crate) fn verify(&self, record: Option<&Record>) -> Result<(), PostgresError> {
         let record = record.ok_or_else(empty)?;
         if self.is_verified() {
             return self.compare_store(record);
@@ -165,7 +165,7 @@ impl Placement {
     }
 
     /// Fails unless `record` is that of this database, although its first start may be incomplete.
-    pub(super) fn compare(&self, record: &Record) -> Result<(), PostgresError> {
+    pub(crate) fn compare(&self, record: &Record) -> Result<(), PostgresError> {
         self.compare_store(record)?;
         let reason = if record.shard_count != self.shard_count {
             let count = record.shard_count;

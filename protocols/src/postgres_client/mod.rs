@@ -1,14 +1,10 @@
-//! Connections to PostgreSQL for journals, entities and two-phase commit (feature `postgres`).
-//!
-#![doc = include_str!("../../docs/postgres.md")]
+//! Connections to PostgreSQL. [`postgres`](crate::postgres) exports them, with the guide.
 
 mod connection;
 mod connector;
-mod databases;
 mod password;
-mod placement;
+pub(crate) mod placement;
 mod pool;
-mod shard_move;
 mod shard_range;
 mod tls;
 mod url;
@@ -23,15 +19,12 @@ use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::durable::store::Rejection;
-use crate::journal::StorageError;
+use crate::error_chain::format_chain;
 use connector::CurrentHost;
-pub use databases::{Database, Databases};
 use password::PasswordSource;
 use placement::Placement;
 pub use pool::{Pool, Transaction};
 pub(crate) use pool::{PooledConnection, retry};
-pub use shard_move::{MoveStep, move_shards};
 pub use shard_range::{InvalidShardRange, ShardRange};
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
@@ -41,7 +34,7 @@ const OWNERS_SCHEMA_SQL: &str = "
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
 
-/// The address, credentials and TLS settings of a database. The [module](self) has an example.
+/// The address, credentials and TLS settings of a database. The [module](crate::postgres) has an example.
 #[derive(Clone)]
 pub struct Postgres {
     config: Config,
@@ -55,8 +48,8 @@ pub struct Postgres {
     pub(crate) max_connections: usize,
     pub(crate) reconnect_timeout: Duration,
     pub(crate) cluster_id: u8,
-    /// Set for one of [`Databases`].
-    placement: Option<Arc<Placement>>,
+    /// Set for one of [`Databases`](crate::postgres::Databases).
+    pub(crate) placement: Option<Arc<Placement>>,
 }
 
 /// An error in configuring or using a database.
@@ -72,7 +65,7 @@ pub enum PostgresError {
         source: Option<Box<dyn std::error::Error + Send + Sync>>,
     },
     /// Connecting to the database or executing an SQL statement failed.
-    #[error("PostgreSQL request failed: {}", StorageError::format_chain(.0))]
+    #[error("PostgreSQL request failed: {}", format_chain(.0))]
     Request(#[from] tokio_postgres::Error),
     /// The server did not respond in time, or is a standby that may be behind.
     #[error("PostgreSQL is unavailable: {0}")]
@@ -91,12 +84,15 @@ pub enum PostgresError {
          start them with a higher cluster ID"
     )]
     DataLost(String),
-    /// The database is not the one that a list of [`Databases`] or a [move](move_shards) needs. The
+    /// The database is not the one that a list of [`Databases`](crate::postgres::Databases) or a [move](crate::postgres::move_shards) needs. The
     /// text says how to correct that.
     #[error("{0}")]
     Mismatch(String),
-    /// The shards of the database from this one on have [moved](move_shards).
-    #[error("{}", Rejection::Moved(*.0))]
+    /// The shards of the database from this one on have [moved](crate::postgres::move_shards).
+    #[error(
+        "shard {0} and the rest of its range have moved to another database; once the move is \
+         complete, restart this node with the new `postgres.databases`"
+    )]
     Moved(u32),
     /// An error in one of several databases.
     #[error("{name}: {source}")]
@@ -109,7 +105,7 @@ pub enum PostgresError {
 }
 
 impl PostgresError {
-    fn config(reason: impl Into<String>) -> Self {
+    pub(crate) fn config(reason: impl Into<String>) -> Self {
         Self::Config {
             reason: reason.into(),
             source: None,
@@ -126,13 +122,13 @@ impl PostgresError {
         }
     }
 
-    fn in_database(self, name: String) -> Self {
+    pub(crate) fn in_database(self, name: String) -> Self {
         let source = Box::new(self);
         Self::Database { name, source }
     }
 
     /// Returns whether the error is transient, so that a retry on a new connection may succeed.
-    fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         // Connection failures, conflicts, a lack of space or connections, shutdowns, lock timeouts,
         // a primary that has become read-only, and an idle transaction that the server has ended.
         const TRANSIENT: [&str; 7] = ["08", "40", "53", "57", "55P03", "25006", "25P03"];
@@ -147,14 +143,6 @@ impl PostgresError {
             }),
             Self::Unavailable(_) | Self::Unreplicated => true,
         }
-    }
-}
-
-impl From<PostgresError> for StorageError {
-    fn from(error: PostgresError) -> Self {
-        let mut converted = Self::new(error.to_string());
-        converted.is_data_loss = matches!(error, PostgresError::DataLost(_));
-        converted.with_source(error)
     }
 }
 
@@ -202,7 +190,7 @@ impl Postgres {
     /// Calls `password` with the name of the host before each new connection, for short-lived
     /// tokens such as those of AWS IAM. It overrides `password` and `password_file` in the URL.
     ///
-    /// An error, or a password that the server refuses, counts as an [outage](self#outages). The
+    /// An error, or a password that the server refuses, counts as an [outage](crate::postgres#outages). The
     /// call is cancelled after twice the `connect_timeout`, which is 10 s by default.
     ///
     /// ```

@@ -6,7 +6,7 @@ use std::future::Future;
 use serde::{Deserialize, Serialize};
 
 /// A component whose state is described by counters and gauges. Register it with
-/// [`Inspector::statistics`](super::Inspector::statistics).
+/// [`Inspector::statistics`](crate::inspect::Inspector::statistics).
 pub trait Statistics: Clone + Send + Sync + 'static {
     /// The kind of component, in the plural, such as `caches`.
     const KIND: &'static str;
@@ -49,10 +49,10 @@ impl Sample {
 /// descriptions. A value is an unsigned integer or a `bool`.
 macro_rules! samples {
     ($($(#[doc = $help:literal])+ $name:literal => $value:expr,)+) => {
-        vec![$($crate::inspect::Sample::new(
+        vec![$($crate::statistics::Sample::new(
             $name,
             concat!($($help),+).trim_ascii_start(),
-            $crate::inspect::sample_value($value),
+            $crate::statistics::sample_value($value),
         )),+]
     };
 }

@@ -49,7 +49,7 @@ pub struct Pool {
 impl Pool {
     /// Creates a pool of up to `size` connections, and connects once to check the database.
     /// `lock_timeout`, such as `"10s"`, applies unless the role or the server has one. One of
-    /// several [`Databases`](super::Databases) is checked before its first use instead.
+    /// several [`Databases`](crate::postgres::Databases) is checked before its first use instead.
     ///
     /// # Errors
     ///
@@ -92,11 +92,11 @@ impl Pool {
 
     /// Lets each attempt to connect finish, even if its caller is cancelled. A caller whose timeout
     /// is shorter than an attempt could otherwise never get a connection.
-    pub(super) const fn detach_attempts(&mut self) {
+    pub(crate) const fn detach_attempts(&mut self) {
         self.is_detached = true;
     }
 
-    /// Returns whether the database is one of several [`Databases`](super::Databases), so that
+    /// Returns whether the database is one of several [`Databases`](crate::postgres::Databases), so that
     /// opening a component must not wait for it.
     pub(crate) const fn is_lazy(&self) -> bool {
         self.placement.is_some()
@@ -324,7 +324,7 @@ impl Transaction {
 
     /// Returns the connection to the pool, after a statement has ended the transaction. Fails if
     /// that has committed only locally.
-    pub(super) fn release(mut self) -> Result<(), PostgresError> {
+    pub(crate) fn release(mut self) -> Result<(), PostgresError> {
         self.connection().check_replicated()?;
         self.0 = None;
         Ok(())

@@ -10,7 +10,7 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, TrySendError};
 use greenroom_machine::NodeName;
 use parking_lot::Mutex;
 
-use crate::membership::{Member, MemberState, Membership, NotAMember};
+use super::{Member, MemberState, Membership, NotAMember};
 
 /// The delay after a failed lookup before [`PeerGroup::send`] starts another one.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -173,7 +173,7 @@ impl<M: RemoteMessage> PeerGroup<M> {
             Err(error) => {
                 tracing::debug!(actor = self.0.name, peer = %to, %error, "peer lookup failed");
                 let system = &self.0.membership.system;
-                super::Retry::fixed(RETRY_DELAY, system).wait().await;
+                crate::host::Retry::fixed(RETRY_DELAY, system).wait().await;
                 let mut peers = self.0.peers.lock();
                 if let Some(Peer::Resolving(_)) = peers.get(&to) {
                     let pending = peers.remove(&to);

@@ -16,9 +16,9 @@ use thiserror::Error;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardRange {
-    pub(super) start: u32,
+    pub(crate) start: u32,
     /// Exclusive, and greater than `start`.
-    pub(super) end: u32,
+    pub(crate) end: u32,
 }
 
 /// The error of parsing or checking [`ShardRange`]s.
@@ -47,7 +47,7 @@ impl ShardRange {
         self.start
     }
 
-    pub(super) const fn shards(self) -> Range<u32> {
+    pub(crate) const fn shards(self) -> Range<u32> {
         self.start..self.end
     }
 

@@ -15,11 +15,10 @@ use futures::future::{join_all, try_join};
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
-use super::placement::{self, ACTIVE, CREATED, Placement, Record};
-use super::shard_range::ShardRange;
-use super::{Pool, Postgres, PostgresError, retry};
-use crate::durable::store::PostgresEntityStore;
+use super::postgres::PostgresEntityStore;
 use crate::journal::PostgresStorage;
+use crate::postgres_client::placement::{self, ACTIVE, CREATED, Placement, Record};
+use crate::postgres_client::{Pool, Postgres, PostgresError, ShardRange, retry};
 use crate::replicated_log::external::PostgresLogStore;
 
 /// Without `pg_monitor`, a role sees that a standby is connected, but not which one it is.
@@ -33,7 +32,7 @@ const SELECT_WRITABILITY: &str = "
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One or more databases, each of which holds a fixed range of shards. Cheap to clone. The
-/// [module](super#several-databases) describes them.
+/// [module](crate::postgres#several-databases) describes them.
 #[derive(Debug, Clone)]
 pub struct Databases {
     id: String,
