@@ -7,11 +7,13 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use reqwest::Method;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
+use tokio::time::sleep;
 
 use crate::load::{Load, rig};
 use crate::recovery::wait_for_voters;
@@ -60,7 +62,7 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
     files.collect()
 }
 
-/// Waits until a snapshot of `node` links a table, and returns it.
+/// Waits until `node` has one snapshot, which links a table, and returns that table.
 async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
     let is_table = |path: &PathBuf| {
         let is_linked = fs::metadata(path).is_ok_and(|it| it.nlink() > 1 && it.len() > 4 << 20);
@@ -68,8 +70,13 @@ async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
     };
     let (state, mut table) = (rig.data_dir(node).join("replicated/state"), None);
     let has_table = async || {
-        table = files_in(&state).into_iter().find(is_table);
-        table.is_some()
+        let files = files_in(&state);
+        let snapshots = files.iter().filter(|it| it.ends_with("manifest")).count();
+        // A snapshot that is being written, or is due, would replace this one.
+        sleep(Duration::from_secs(1)).await;
+        let is_stable = snapshots == 1 && files == files_in(&state);
+        table = files.into_iter().find(is_table);
+        is_stable && table.is_some()
     };
     eventually("a snapshot links a table", has_table).await;
     table.expect("the table was found")
