@@ -83,7 +83,8 @@ fn idle_log_is_repaired_while_the_third_voter_is_down() {
         let integrity = [Integrity::Lost, DAMAGED][seed as usize / 2 % 2];
         cluster.input(damaged, Input::SetIntegrity(integrity));
         assert_eq!(cluster.damaged(), 1);
-        cluster.run(ms(5_000));
+        // If the network loses a leadership transfer, the next one follows after 6 s.
+        cluster.run(ms(15_000));
         assert_eq!(cluster.damaged(), 0);
         assert_ne!(cluster.leader(), Some(damaged));
         cluster.world.heal();
