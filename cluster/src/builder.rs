@@ -308,15 +308,16 @@ impl ClusterBuilder {
             let topology = Topology::new(&config)?;
             let identity = config.tls.load()?;
             let node = (self.configure_node)(node_builder(&config, &topology, identity.as_ref()));
-            // The node starts before the data is claimed, so that a name for which the certificate is
-            // invalid is not recorded.
+            // The node starts before the data is claimed, so that a name for which the certificate
+            // is invalid is not recorded.
             let node = node.start(system).await.map_err(node_error)?;
             #[cfg(feature = "axum")]
             let token = crate::admin::load_token(&config.admin)?;
             #[cfg(feature = "axum")]
             let admin = crate::admin::Server::bind(&config, identity, token.clone()).await?;
             let local = LocalNode::new(system, node, topology, config.health);
-            // Opened before the node gossips, so that one whose data is refused never becomes a member.
+            // Opened before the node gossips, so that one whose data is refused never becomes a
+            // member.
             let providers = Providers::open(&local, &config, self.storage).await?;
             let membership = start_membership(&local, self.gossip, self.metadata).await?;
             let discovery = two_phase::enable_discovery(&local.node).await;

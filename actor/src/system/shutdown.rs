@@ -82,8 +82,8 @@ impl System {
                     }
                 }
             };
-            // Spawn outside the lock: a runtime that is shutting down drops the task immediately, and
-            // with it the user's hooks.
+            // Spawn outside the lock: a runtime that is shutting down drops the task immediately,
+            // and with it the user's hooks.
             if let Some((sender, hooks)) = first_call {
                 let system = self.clone();
                 self.environment().spawner.spawn(

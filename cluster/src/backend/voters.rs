@@ -54,8 +54,8 @@ impl Backend {
                 Logs::Raft(raft) => raft.agreed_voters().await,
                 #[cfg(feature = "etcd")]
                 Logs::Etcd(_) => {
-                    let reason = "a Paxos register needs voters with disks, and a cluster on etcd has \
-                              none; write the value to a replicated log instead";
+                    let reason = "a Paxos register needs voters with disks, and a cluster on etcd \
+                                  has none; write the value to a replicated log instead";
                     return Err(ClusterError::config("etcd.endpoints", reason));
                 }
                 Logs::None => return Err(no_logs()),

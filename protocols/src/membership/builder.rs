@@ -152,8 +152,8 @@ impl MembershipBuilder {
                 changed,
             };
             let handle = membership.clone();
-            // After the handoff of shards, which can outlast the time that peers give a member that has
-            // left before they drop its connections.
+            // After the handoff of shards, which can outlast the time that peers give a member that
+            // has left before they drop its connections.
             system.on_shutdown(
                 ShutdownPhase::Drain,
                 "membership",

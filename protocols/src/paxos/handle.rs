@@ -22,10 +22,10 @@ use tokio::sync::SetOnce;
 use super::error::{PaxosError, StartError};
 use super::host::{PaxosHost, Shared, read_state};
 use crate::actor_factory::once;
+use crate::host::{Driver, DriverMsg};
 use crate::journal::Journal;
-use crate::membership::{PeerGroup, local_member_id};
+use crate::membership::{Membership, PeerGroup, local_member_id};
 use crate::statistics::{Sample, Statistics, samples};
-use crate::{Driver, DriverMsg, Membership};
 
 /// The size limit of an encoded value, in bytes. Messages and journal writes repeat all of it.
 pub const MAX_VALUE_SIZE: usize = 64 << 10;

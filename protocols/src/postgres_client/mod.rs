@@ -34,7 +34,8 @@ const OWNERS_SCHEMA_SQL: &str = "
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
 
-/// The address, credentials and TLS settings of a database. The [module](crate::postgres) has an example.
+/// The address, credentials and TLS settings of a database. The [module](crate::postgres) has an
+/// example.
 #[derive(Clone)]
 pub struct Postgres {
     config: Config,
@@ -84,8 +85,8 @@ pub enum PostgresError {
          start them with a higher cluster ID"
     )]
     DataLost(String),
-    /// The database is not the one that a list of [`Databases`](crate::postgres::Databases) or a [move](crate::postgres::move_shards) needs. The
-    /// text says how to correct that.
+    /// The database is not the one that a list of [`Databases`](crate::postgres::Databases) or a
+    /// [move](crate::postgres::move_shards) needs. The text says how to correct that.
     #[error("{0}")]
     Mismatch(String),
     /// The shards of the database from this one on have [moved](crate::postgres::move_shards).
@@ -190,8 +191,9 @@ impl Postgres {
     /// Calls `password` with the name of the host before each new connection, for short-lived
     /// tokens such as those of AWS IAM. It overrides `password` and `password_file` in the URL.
     ///
-    /// An error, or a password that the server refuses, counts as an [outage](crate::postgres#outages). The
-    /// call is cancelled after twice the `connect_timeout`, which is 10 s by default.
+    /// An error, or a password that the server refuses, counts as an
+    /// [outage](crate::postgres#outages). The call is cancelled after twice the `connect_timeout`,
+    /// which is 10 s by default.
     ///
     /// ```
     /// # use greenroom::postgres::{Postgres, PostgresError};

@@ -96,8 +96,8 @@ impl Pool {
         self.is_detached = true;
     }
 
-    /// Returns whether the database is one of several [`Databases`](crate::postgres::Databases), so that
-    /// opening a component must not wait for it.
+    /// Returns whether the database is one of several [`Databases`](crate::postgres::Databases), so
+    /// that opening a component must not wait for it.
     pub(crate) const fn is_lazy(&self) -> bool {
         self.placement.is_some()
     }

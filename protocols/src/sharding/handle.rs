@@ -377,7 +377,8 @@ impl ShardingBuilder {
                 "shards",
                 leave_timeout,
                 async move || {
-                    // A shard that is released during a change of the coordinator would wait for it.
+                    // A shard that is released during a change of the coordinator would wait for
+                    // it.
                     if let Some(log) = log {
                         _ = timeout(RESIGN_TIMEOUT, log.resign()).await;
                     }
