@@ -103,6 +103,9 @@ impl<E: DurableEntity> DurableEntities<E> {
     }
 }
 
+/// The number of an event, and its stored record.
+type EventRecord = (u64, Vec<u8>);
+
 impl EntityRuntime {
     /// Like [`DurableEntities::history`], for tools that do not know the entity's type. Each event
     /// is a record of the [codec](greenroom::codec), in the version in which it was stored.
@@ -215,7 +218,7 @@ impl EntityRuntime {
         key: &'a str,
         mut after: u64,
         limit: usize,
-    ) -> BoxFuture<'a, Result<Vec<(u64, Vec<u8>)>, CommandError>> {
+    ) -> BoxFuture<'a, Result<Vec<EventRecord>, CommandError>> {
         Box::pin(async move {
             let (keys, shard) = (EntityKeys(key), self.0.sharding.shard_of(key));
             let scan = |keys, limit| Scan {

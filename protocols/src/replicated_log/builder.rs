@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use super::any_backend::AnyBackend;
 use super::any_state::StateType;
 use super::bootstrap::{BootstrapResponder, bootstrap};
+use super::damage::Damage;
 use super::entry_loader::EntryLoader;
 use super::error::StartError;
 use super::event_logging::ReplicaLogger;
@@ -446,6 +447,20 @@ impl ReplicaOptions {
         Ok((raft, own_timeout < recorded_timeout))
     }
 
+    /// Refuses the `damage` that a start has found, unless another voter can repair it.
+    fn start_repair(
+        &self,
+        damage: Option<Damage>,
+        raft: &Raft<Bytes>,
+    ) -> Result<Repair, StartError> {
+        match damage {
+            Some(it) if !has_other_voter(raft) => {
+                Err(StartError::JournalIncomplete(it.to_string()))
+            }
+            damage => Ok(Repair::new(self.verification, self.disk_reserve, damage)),
+        }
+    }
+
     async fn spawn_replica(
         self,
         system: &System,
@@ -457,9 +472,7 @@ impl ReplicaOptions {
         let mut schedule = SnapshotSchedule::new(self.snapshot_every, 0);
         schedule.on_loaded(&loaded);
         let (raft, has_lowered_timeout) = self.open_raft(system, &journal).await?;
-        if let Some(damage) = damage.as_ref().filter(|_| !has_other_voter(&raft)) {
-            return Err(StartError::JournalIncomplete(damage.to_string()));
-        }
+        let repair = self.start_repair(damage, &raft)?;
         let started_at = Instant::now();
         let (lease, halted) = (LeaderLease::new(started_at), Arc::default());
         let group = journal.state().group;
@@ -467,19 +480,18 @@ impl ReplicaOptions {
         let (actor_name, local) = (self.actor_name(), self.transport.local_name());
         let join_as = self.join_as(&raft);
         let (transport, name) = (self.transport, self.name);
-        let heartbeats = transport.heartbeats.clone();
-        let applied_index = raft.snapshot_index();
+        let (heartbeats, applied_index) = (transport.heartbeats.clone(), raft.snapshot_index());
         let (raft, changed) = (SharedRaft::new(raft, started_at, &lease), Arc::default());
         let owner = describe_replica(&name, &local);
         let logger = ReplicaLogger::new(&name, local);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
-        let initial_members = journal.initial_members().clone();
+        let peers = Peers::new(resolver, group, journal.initial_members().clone());
         let replica = ReplicaHost {
             journal,
             write_completions: None,
             publish,
             join_as,
-            peers: Peers::new(resolver, group, initial_members),
+            peers,
             state_type: store.state_type,
             state_machine: Some(loaded.state),
             events: events.clone(),
@@ -492,7 +504,7 @@ impl ReplicaOptions {
             applied_index,
             committed_index: applied_index,
             snapshots: Snapshots::new(store, schedule),
-            repair: Repair::new(self.verification, self.disk_reserve, damage),
+            repair,
             entry_loader: EntryLoader::default(),
             pending: PendingRequests::new(),
             queued_reads: Vec::new(),

@@ -166,6 +166,17 @@ pub(super) struct ApplyObserver(pub(super) Box<ApplyFn>);
 type ApplyFn = dyn Fn(u64, u64, &[u8]) + Send + Sync;
 
 #[cfg(feature = "testkit")]
+impl ApplyObserver {
+    fn observe(&self, entry: &Entry<Bytes>) {
+        let command = match &entry.payload {
+            Payload::Command(command) => &command[..],
+            _ => &[],
+        };
+        self.0(entry.id.index, entry.id.term, command);
+    }
+}
+
+#[cfg(feature = "testkit")]
 impl std::fmt::Debug for ApplyObserver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ApplyObserver").finish_non_exhaustive()
@@ -346,10 +357,7 @@ impl ReplicaHost {
             };
             #[cfg(feature = "testkit")]
             if let Some(observer) = &self.on_apply {
-                match &entry.payload {
-                    Payload::Command(command) => observer.0(index, entry.id.term, command),
-                    _ => observer.0(index, entry.id.term, &[]),
-                }
+                observer.observe(&entry);
             }
             self.applied_index = index;
             self.snapshots.schedule.record_applied(entry.command_size);
@@ -360,13 +368,18 @@ impl ReplicaHost {
             }
         }
         self.pending.on_applied(self.applied_index, state_machine);
+        self.evict_if_due(bytes, ctx);
+        self.snapshot_if_due(ctx)
+    }
+
+    /// Records that commands of `bytes` bytes were applied, which may free older ones.
+    fn evict_if_due(&mut self, bytes: u64, ctx: &ReplicaContext) {
         if let Some(index) = self.journal.record_applied(self.applied_index, bytes) {
             let min_size = MIN_EVICTED_SIZE;
             let evict = DriverMsg::Input(Input::EvictCommands { index, min_size });
             // If the mailbox is full, the next eviction includes these commands.
             let _ = ctx.myself().try_tell(evict);
         }
-        self.snapshot_if_due(ctx)
     }
 
     /// Executes the outputs of the Raft core that need no `await`.

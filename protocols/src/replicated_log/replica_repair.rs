@@ -92,8 +92,8 @@ impl Repair {
     }
 
     pub(super) fn record(&mut self, damage: Damage) {
-        let first = self.damage.get_or_insert_with(|| damage.clone());
-        first.is_state_valid &= damage.is_state_valid;
+        let is_state_valid = damage.is_state_valid;
+        self.damage.get_or_insert(damage).is_state_valid &= is_state_valid;
     }
 
     /// Records the damage that `state` reports, and returns any other error.

@@ -475,6 +475,8 @@ fn is_transient(error: &SagaError) -> bool {
         && !Deadline::current().is_some_and(Deadline::is_expired)
 }
 
+type IndexedRecord = (u64, Vec<u8>);
+
 impl Shared {
     fn admission(&self, id: &str) -> &Arc<Admission> {
         &self.admissions[self.client.database_of(id)]
@@ -644,7 +646,7 @@ impl Shared {
         &self,
         partition: u8,
         keyspace: u8,
-    ) -> BoxFuture<'_, Result<Vec<(u64, Vec<u8>)>, SagaError>> {
+    ) -> BoxFuture<'_, Result<Vec<IndexedRecord>, SagaError>> {
         Box::pin(async move {
             let (mut records, mut next) = (Vec::new(), Some(0));
             while let Some(first) = next.take() {

@@ -455,7 +455,8 @@ mod tests {
         for (fork, model) in forks {
             let copy = copy_through_snapshot(&fork, directory.path());
             assert!(entries(&copy, &[], Bound::Unbounded, usize::MAX) == model);
-            fork.check().and(copy.check()).unwrap();
+            fork.check().unwrap();
+            copy.check().unwrap();
         }
     }
 

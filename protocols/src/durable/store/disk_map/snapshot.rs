@@ -118,7 +118,8 @@ impl Serialize for DiskMap {
             entries.push([key, value].map(Bytes::copy_from_slice));
             ControlFlow::Continue(())
         });
-        scanned.and(self.check()).map_err(ser::Error::custom)?;
+        scanned.map_err(ser::Error::custom)?;
+        self.check().map_err(ser::Error::custom)?;
         entries.serialize(serializer)
     }
 }
