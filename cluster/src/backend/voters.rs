@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 #[cfg(feature = "paxos")]
 use std::collections::BTreeSet;
 
-#[cfg(feature = "crdt")]
+#[cfg(feature = "paxos")]
 use futures::future::BoxFuture;
+#[cfg(feature = "crdt")]
 use greenroom::Failure;
 #[cfg(feature = "crdt")]
 use greenroom_protocols::Membership;
