@@ -733,6 +733,7 @@ impl Cluster {
         self.rate_limiter_boxed(name, config).await
     }
 
+    #[cfg(feature = "rate-limit")]
     fn rate_limiter_boxed<'a>(
         &'a self,
         name: &'a str,

@@ -84,11 +84,16 @@ async fn linked_table(rig: &Rig, node: &str) -> PathBuf {
 
 fn flip_bit(path: &Path, offset: u64) {
     let (file, mut byte) = (
-        File::options().read(true).write(true).open(path).unwrap(),
+        File::options()
+            .read(true)
+            .write(true)
+            .open(path)
+            .expect("open the table"),
         [0],
     );
-    file.read_exact_at(&mut byte, offset).unwrap();
-    file.write_all_at(&[byte[0] ^ 4], offset).unwrap();
+    file.read_exact_at(&mut byte, offset).expect("read a byte");
+    file.write_all_at(&[byte[0] ^ 4], offset)
+        .expect("write a byte");
 }
 
 async fn wait_for_repairs(rig: &Rig, node: &str, count: usize) {
@@ -250,16 +255,20 @@ async fn one_voter_in_its_reserve_makes_all_nodes_refuse_more_data() {
 /// dropped.
 async fn mount_disk(rig: &Rig, node: &str, size: &str) -> Child {
     let path = rig.dir.path().join(format!("{node}.disk"));
-    fs::create_dir(&path).unwrap();
+    fs::create_dir(&path).expect("create the mount point");
     let script = format!(r#"mount -t tmpfs -o size={size} none "$0" && echo && exec cat"#);
     let mut command = Command::new("unshare");
     command.args(["-rm", "sh", "-c", &script]).arg(&path);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut holder = command.kill_on_drop(true).spawn().expect("run unshare");
-    let mounted = holder.stdout.as_mut().unwrap().read_u8().await;
+    let mounted = holder.stdout.as_mut().expect("a pipe").read_u8().await;
     mounted.expect("user namespaces are enabled");
-    let root = format!("/proc/{}/root{}", holder.id().unwrap(), path.display());
-    symlink(root, rig.data_dir(node)).unwrap();
+    let root = format!(
+        "/proc/{}/root{}",
+        holder.id().expect("it runs"),
+        path.display()
+    );
+    symlink(root, rig.data_dir(node)).expect("link the data directory");
     holder
 }
 
