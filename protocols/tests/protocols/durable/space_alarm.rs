@@ -57,7 +57,12 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         let (_, log) = start_log(&system, "events", &MemoryDisk::default()).await;
         let store = ReplicatedEntityStore::new(&log);
         let runtime = start_runtime(&system, Arc::new(store.clone())).await;
-        let tallies = runtime.start(DurableConfig::default(), |_| Tally);
+        let config = DurableConfig {
+            event_retention: Some(60 * SECOND),
+            snapshot_interval: 5,
+            ..DurableConfig::default()
+        };
+        let tallies = runtime.start(config, |_| Tally);
         let tallies = tallies.await.unwrap();
         let key = |step: &StepContext<()>| step.id().to_owned();
         let saga = SagaDefinition::builder("order")
@@ -68,6 +73,11 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
         sagas.start("begun", ()).await.unwrap();
         ann.add_later().await.unwrap();
         tallies.get("bob").add(1).await.unwrap();
+        for _ in 0..6 {
+            tallies.get("old").add(1).await.unwrap();
+        }
+        let old_events = async || tallies.history("old", 0, 10).await.unwrap().len();
+        assert_eq!(old_events().await, 6);
 
         // Another handle, as on another node.
         let voter = ReplicatedEntityStore::new(&log);
@@ -97,6 +107,8 @@ fn only_growth_is_refused_and_waiting_work_resumes_when_the_alarm_ends() {
             sums
         };
         assert_eq!(sums().await, [0, 0, 0, 5]);
+        // The retention has deleted those that the snapshot includes.
+        assert_eq!(old_events().await, 1);
 
         renewals.abort();
         sleep(7 * SECOND).await;
