@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 
-use super::dispatcher::Route;
+use super::context::{HostLink, Scope};
 use super::entity::Output;
 use super::followers::Followers;
 use super::host::Host;
@@ -36,18 +36,26 @@ const PAGE_LENS: [usize; 2] = [16, 512];
 /// What has caused a command.
 #[derive(Clone, Copy)]
 pub(super) enum Origin<'a> {
-    /// A call, and the request ID that its caller has set.
-    Call(Option<&'a str>),
-    /// A message, and the timeout of its handler.
-    Message(&'a Body, Duration),
-    /// A timer, its body, and the timeout of its handler.
-    Timer(&'a Timer, &'a Body, Duration),
+    Call {
+        /// The request ID that the caller has set.
+        request_id: Option<&'a str>,
+    },
+    Message {
+        body: &'a Body,
+        timeout: Duration,
+    },
+    Timer {
+        timer: &'a Timer,
+        body: &'a Body,
+        timeout: Duration,
+    },
 }
 
 impl Origin<'_> {
     /// Creates the span of a handler. A timer starts a new trace, because it can fire days later.
     pub(super) fn span(self, host: &Host, key: &str) -> Span {
-        let (tracer, entity_type) = (host.tracer(), &*host.name);
+        let tracer = host.tracer();
+        let entity_type = &*host.name;
         if !tracer.is_enabled() {
             return Span::none();
         }
@@ -59,9 +67,9 @@ impl Origin<'_> {
             otel.name = Empty
         );
         match self {
-            Self::Call(_) => {}
-            Self::Message(body, _) => tracer.set_parent(&span, body.2.as_deref().copied()),
-            Self::Timer(_, body, _) => tracer.add_link(&span, body.2.as_deref().copied()),
+            Self::Call { .. } => {}
+            Self::Message { body, .. } => tracer.set_parent(&span, body.cause.as_deref().copied()),
+            Self::Timer { body, .. } => tracer.add_link(&span, body.cause.as_deref().copied()),
         }
         span
     }
@@ -109,7 +117,8 @@ impl Activation {
             digest: [0; 2],
             followers: Followers::default(),
         });
-        let (keys, mut limit) = (EntityKeys(key), PAGE_LENS[0]);
+        let keys = EntityKeys(key);
+        let mut limit = PAGE_LENS[0];
         let mut range = keys.state();
         loop {
             let page = host.scan(ownership, range.clone(), limit).await?;
@@ -178,35 +187,24 @@ impl Activation {
     /// Runs the handler of `command`. Its changes stay in the scope.
     pub(super) async fn run(
         &mut self,
-        host: (Arc<Host>, Ownership, u64),
+        link: HostLink,
         command: &[u8],
-        (origin, span): (Origin<'_>, &Span),
+        origin: Origin<'_>,
+        span: &Span,
     ) -> Result<Output, Refusal> {
         let scope = self.instance.scope();
-        (scope.now, scope.tick) = (host.0.wall_time(), None);
+        scope.now = link.host.wall_time();
+        scope.tick = None;
         let (limit, setting) = match origin {
-            Origin::Call(_) => (host.0.config.call_timeout, "call_timeout"),
-            Origin::Message(_, limit) | Origin::Timer(.., limit) => (limit, "delivery_timeout"),
+            Origin::Call { .. } => (link.host.config.call_timeout, "call_timeout"),
+            Origin::Message { timeout, .. } | Origin::Timer { timeout, .. } => {
+                (timeout, "delivery_timeout")
+            }
         };
-        scope.host = Some(host);
+        scope.link = Some(link);
         // First, so that the handler can replace or cancel the next tick.
-        if let Origin::Timer(timer, body, _) = origin {
-            let advanced = timer
-                .repeat
-                .as_ref()
-                .map(|it| it.advance(timer.scheduled, scope.now));
-            let (next, missed) = advanced
-                .transpose()
-                .map_err(Refusal::failed)?
-                .unwrap_or_default();
-            let next = next.map(|scheduled| Timer {
-                scheduled,
-                ..timer.clone()
-            });
-            let next = next.map(|next| Body(body.0.clone(), Some(Box::new(next)), body.2.clone()));
-            scope.changes.get_mut().set_timer(&timer.name, next);
-            let (name, due) = (timer.name.clone(), system_time(timer.scheduled));
-            scope.tick = Some(Box::new(Tick { name, due, missed }));
+        if let Origin::Timer { timer, body, .. } = origin {
+            begin_tick(scope, timer, body)?;
         }
         let instance = &mut *self.instance;
         let (name, mut handler) = match catch_panic(move || instance.handle(command, span)) {
@@ -221,8 +219,8 @@ impl Activation {
         let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
         drop(handler);
         let scope = self.instance.scope();
-        if let (Err(_), Some((host, ..))) = (&result, &scope.host) {
-            host.on_handler_timeout(name, (limit, setting));
+        if let (Err(_), Some(link)) = (&result, &scope.link) {
+            link.host.on_handler_timeout(name, limit, setting);
         }
         let changes = scope.changes.get_mut();
         // A panic or a cancellation may have left the fields of the entity inconsistent.
@@ -232,7 +230,7 @@ impl Activation {
         let late = || format!("the handler of `{name}` has exceeded `{setting}` ({limit:?})");
         match changes.error.take() {
             // The caller resends it, whereas a message is retried after a failure too.
-            Some(error) if changes.lacks_sagas && matches!(origin, Origin::Call(_)) => {
+            Some(error) if changes.lacks_sagas && matches!(origin, Origin::Call { .. }) => {
                 Err(Refusal::Unavailable(error.to_string()))
             }
             Some(error) => Err(Refusal::failed(error)),
@@ -263,13 +261,20 @@ impl Activation {
             updates: None,
         };
         let scope = self.instance.scope();
-        let (now, keys, changes) = (scope.now, EntityKeys(key), scope.changes.get_mut());
-        let (events, messages) = (take(&mut changes.events), take(&mut changes.messages));
-        let (timers, is_dirty) = (take(&mut changes.timers), changes.is_dirty);
-        let (is_deleted, has_messages) = (changes.is_deleted, !messages.is_empty());
+        let now = scope.now;
+        let keys = EntityKeys(key);
+        let changes = scope.changes.get_mut();
+        let events = take(&mut changes.events);
+        let messages = take(&mut changes.messages);
+        let timers = take(&mut changes.timers);
+        let is_dirty = changes.is_dirty;
+        let is_deleted = changes.is_deleted;
+        let has_messages = !messages.is_empty();
         let enqueue = |commit: &mut Commit, due, to, body| {
             let id = host.next_id(ownership);
-            let (sender, body, since) = (Arc::clone(key), Arc::new(body), now.max(due));
+            let sender = Arc::clone(key);
+            let body = Arc::new(body);
+            let since = now.max(due);
             let entry = Queued::Message {
                 sender,
                 to,
@@ -283,24 +288,18 @@ impl Activation {
         }
         let mut count = scope.timers.len();
         for (name, body) in timers {
-            let to = Address(
-                Destination::Entities(Arc::clone(&host.name)),
-                Arc::clone(key),
-            );
+            let to = Address {
+                destination: Destination::Entities(Arc::clone(&host.name)),
+                key: Arc::clone(key),
+            };
             if let Some(&position) = scope.timers.get(&name) {
                 commit.delete(ShardKey::Queue(position).encode());
                 commit.delete(keys.timer(&name));
-                let (shard, sender, timer) = (ownership.shard, Arc::clone(key), Some(position));
-                commit.removed_timers.push(Route {
-                    shard,
-                    sender,
-                    to: to.clone(),
-                    timer,
-                });
+                commit.remove_timer(ownership.shard, Arc::clone(key), to.clone(), position);
                 count -= 1;
             }
             let position = body.map(|body| {
-                let scheduled = body.1.as_ref().map_or(0, |timer| timer.scheduled);
+                let scheduled = body.timer.as_ref().map_or(0, |timer| timer.scheduled);
                 let position = enqueue(commit, scheduled.max(now).max(1), to, body);
                 commit.put(keys.timer(&name), encode(&position));
                 count += 1;
@@ -329,7 +328,8 @@ impl Activation {
         prepared: &mut Prepared,
         commit: &mut Commit,
     ) -> Result<(), Refusal> {
-        let (keys, scope) = (EntityKeys(key), self.instance.scope());
+        let keys = EntityKeys(key);
+        let scope = self.instance.scope();
         let existed = self.revision > self.marks.deleted;
         let is_deleted = scope.changes.get_mut().is_deleted;
         let entry = FeedEntry {
@@ -341,10 +341,12 @@ impl Activation {
         };
         for event in &events {
             prepared.revision += 1;
-            let (number, time) = (prepared.revision, entry.time);
+            let number = prepared.revision;
+            let time = entry.time;
             commit.put(keys.event(number), encode(&StoredEvent { time, event }));
         }
-        let (has_events, has_followers) = (self.instance.has_events(), !self.followers.is_empty());
+        let has_events = self.instance.has_events();
+        let has_followers = !self.followers.is_empty();
         if has_events && entry.len() > 0 {
             commit.add_to_feed(&entry);
         }
@@ -381,7 +383,8 @@ impl Activation {
         prepared: &mut Prepared,
         commit: &mut Commit,
     ) -> Vec<Commit> {
-        let (interval, revision) = (host.config.snapshot_interval, prepared.revision);
+        let interval = host.config.snapshot_interval;
+        let revision = prepared.revision;
         let is_due = revision / interval > self.revision / interval;
         if !is_due || !self.instance.has_events() || revision == prepared.marks.deleted {
             return Vec::new();
@@ -390,7 +393,9 @@ impl Activation {
             Ok(state) => state,
             Err(refusal) => {
                 if let Some(suppressed) = host.admit_warning("snapshot") {
-                    let (entity_type, key, error) = (&*host.name, &**key, refusal.text());
+                    let entity_type = &*host.name;
+                    let key = &**key;
+                    let error = refusal.text();
                     tracing::warn!(
                         entity_type,
                         key,
@@ -402,7 +407,9 @@ impl Activation {
                 return Vec::new();
             }
         };
-        let (keys, mut last, mut commits) = (EntityKeys(key), Commit::default(), Vec::new());
+        let keys = EntityKeys(key);
+        let mut last = Commit::default();
+        let mut commits = Vec::new();
         // Half, which leaves room for the keys.
         let part_size = (host.max_commit_size() / 2).max(1);
         let (inline, parts): (&[u8], &[u8]) = match state.len() <= part_size {
@@ -433,7 +440,8 @@ impl Activation {
 
     /// Makes an accepted commit part of the state. Returns the responses to subscribers.
     pub(super) fn finish(&mut self, prepared: Prepared) -> Vec<(Response<Updates>, Updates)> {
-        (self.revision, self.digest) = (prepared.revision, prepared.digest);
+        self.revision = prepared.revision;
+        self.digest = prepared.digest;
         self.marks = prepared.marks;
         let scope = self.instance.scope();
         scope.changes.get_mut().is_dirty = false;
@@ -458,7 +466,8 @@ impl Activation {
 impl Prepared {
     /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
     fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
-        let (keys, first) = (EntityKeys(key), self.marks.deleted + 1);
+        let keys = EntityKeys(key);
+        let first = self.marks.deleted + 1;
         self.revision += 1;
         self.marks.deleted = self.revision;
         commit.delete(keys.listing());
@@ -484,6 +493,31 @@ impl Prepared {
     }
 }
 
+/// Sets the tick of `timer` in `scope`, and replaces the timer by its next tick, if it has one.
+fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body) -> Result<(), Refusal> {
+    let (next, missed) = match &timer.repeat {
+        Some(repeat) => repeat
+            .advance(timer.scheduled, scope.now)
+            .map_err(Refusal::failed)?,
+        None => (None, 0),
+    };
+    let next = next.map(|scheduled| Body {
+        payload: body.payload.clone(),
+        timer: Some(Box::new(Timer {
+            scheduled,
+            ..timer.clone()
+        })),
+        cause: body.cause.clone(),
+    });
+    scope.changes.get_mut().set_timer(&timer.name, next);
+    scope.tick = Some(Box::new(Tick {
+        name: timer.name.clone(),
+        due: system_time(timer.scheduled),
+        missed,
+    }));
+    Ok(())
+}
+
 fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
     encode(&StoredSnapshot {
         revision,
@@ -493,7 +527,7 @@ fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
 }
 
 impl Host {
-    fn on_handler_timeout(&self, handler: &'static str, (limit, setting): (Duration, &str)) {
+    fn on_handler_timeout(&self, handler: &'static str, limit: Duration, setting: &str) {
         *self
             .state
             .lock()

@@ -15,20 +15,22 @@ use greenroom::{Actor, ActorResult, Context, StopReason};
 use tokio::time::Instant;
 
 use super::activation::{Activation, Origin, run_user_code};
+use super::context::HostLink;
 use super::dispatcher::Continuation;
 use super::entity::Output;
 use super::followers::fit_message;
 use super::host::Host;
 use super::inbox::Sender;
 use super::records::{
-    EntityKeys, Inbox, Position, Queued, ShardKey, StepOutcome, StoredCall, StoredEvent,
-    StoredParked, StoredRequest, Timer, decode, encode, last_number,
+    EntityKeys, Inbox, Queued, ShardKey, StepOutcome, StoredCall, StoredEvent, StoredParked,
+    StoredRequest, Timer, decode, encode, last_number,
 };
 use super::schedule::millis;
-use super::shard::{Commit, Ownership};
+use super::shard::{AwaitedWrite, Commit, Ownership, ResendableCall};
 use super::wire::{
-    Cleanup, Command, Control, Delivery, Follow, Identity, Message, Receipt, Refusal, Request,
-    Resolution, Response, StepAction, StepId, Updates,
+    Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ParkedRequest,
+    ProjectionRequest, Receipt, Refusal, Request, Resolution, Response, StepAction, StepId,
+    Updates,
 };
 
 /// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
@@ -52,11 +54,11 @@ pub(super) struct EntityActor {
     key: Arc<str>,
     /// The claim of the shard under which the other fields are valid.
     ownership: Ownership,
-    /// The sequence number of the write with the last commit, which each response waits for. It is
-    /// `u64::MAX` at first, because an earlier actor may have left commits.
-    last_write: u64,
-    /// The end of the shard's feed after the last commit, or `u64::MAX` if that is not known.
-    feed_end: u64,
+    /// The write with the last commit, which each response waits for. At first it is the last one
+    /// of the shard, because an earlier actor may have left commits.
+    last_write: AwaitedWrite,
+    /// The end of the shard's feed after the last commit, if that is known.
+    feed_end: Option<u64>,
     activation: Option<Box<Activation>>,
 }
 
@@ -83,7 +85,7 @@ impl Actor for EntityActor {
                     Box::pin(self.on_follow(*follow, reply, ctx)).await;
                 }
                 Request::Resolve(request, reply) => {
-                    let result = Box::pin(self.on_resolve(request.0, request.1)).await;
+                    let result = Box::pin(self.on_resolve(*request)).await;
                     self.respond(reply, result);
                 }
                 Request::Project(request, reply) => match self.enter().await {
@@ -126,7 +128,7 @@ impl Actor for EntityActor {
 
 impl EntityActor {
     pub(super) fn new(host: &Arc<Host>, key: &str) -> Self {
-        let shard = host.runtime.0.sharding.shard_of(key);
+        let shard = host.runtime.sharding().shard_of(key);
         Self {
             host: Arc::clone(host),
             key: key.into(),
@@ -134,8 +136,8 @@ impl EntityActor {
                 shard,
                 ..Ownership::default()
             },
-            last_write: u64::MAX,
-            feed_end: u64::MAX,
+            last_write: AwaitedWrite::Last,
+            feed_end: None,
             activation: None,
         }
     }
@@ -143,8 +145,9 @@ impl EntityActor {
     async fn enter(&mut self) -> Result<(), Refusal> {
         let ownership = self.host.enter(self.ownership.shard).await?;
         if ownership != self.ownership {
-            (self.ownership, self.last_write, self.activation) = (ownership, u64::MAX, None);
-            self.feed_end = u64::MAX;
+            (self.ownership, self.last_write, self.activation) =
+                (ownership, AwaitedWrite::Last, None);
+            self.feed_end = None;
         }
         Ok(())
     }
@@ -173,7 +176,7 @@ impl EntityActor {
             return Ok(activation);
         }
         self.host.flush(self.ownership, self.last_write).await?;
-        self.last_write = 0;
+        self.last_write = AwaitedWrite::Nothing;
         let loaded = Box::pin(Activation::load(&self.host, self.ownership, &self.key)).await;
         loaded.inspect_err(|refusal| self.log_failure("cannot load an entity", refusal))
     }
@@ -182,7 +185,8 @@ impl EntityActor {
         if let Refusal::Failed(error) = refusal
             && let Some(suppressed) = self.host.admit_warning(what)
         {
-            let (entity_type, key) = (&*self.host.name, &*self.key);
+            let entity_type = &*self.host.name;
+            let key = &*self.key;
             tracing::error!(entity_type, key, error, suppressed, "{what}");
         }
     }
@@ -196,9 +200,13 @@ impl EntityActor {
         finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
     ) -> Result<Output, Refusal> {
         let mut activation = self.take_activation().await?;
-        let link = (Arc::clone(&self.host), self.ownership, self.last_write);
+        let link = HostLink {
+            host: Arc::clone(&self.host),
+            ownership: self.ownership,
+            last_write: self.last_write,
+        };
         let span = origin.span(&self.host, &self.key);
-        let result = activation.run(link, command, (origin, &span)).await;
+        let result = activation.run(link, command, origin, &span).await;
         let _entered = span.enter();
         if let Some(cause) = self.host.tracer().current() {
             activation
@@ -228,7 +236,8 @@ impl EntityActor {
             }
             Err(refusal) => Err(refusal),
         };
-        (self.host).log_execution(&self.key, (command, origin), is_rejected, &result);
+        self.host
+            .log_execution(&self.key, command, origin, is_rejected, &result);
         if activation.discard_changes() {
             self.activation = Some(activation);
         }
@@ -241,16 +250,19 @@ impl EntityActor {
         origin: Origin<'_>,
         finish: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
-        let (host, mut commit) = (&self.host, Commit::default());
+        let host = &self.host;
+        let mut commit = Commit::default();
         let mut prepared = activation.prepare(host, self.ownership, &self.key, &mut commit)?;
         finish(self, &mut commit)?;
         if commit.size > 0 {
             host.check_size(&commit)?;
             let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
-            let is_message = matches!(origin, Origin::Message(..));
-            (self.last_write, self.feed_end) = host.commit(self.ownership, commit, is_message)?;
+            let is_message = matches!(origin, Origin::Message { .. });
+            let committed = host.commit(self.ownership, commit, is_message)?;
+            self.last_write = AwaitedWrite::Sequence(committed.sequence);
+            self.feed_end = Some(committed.feed_end);
             for part in snapshot {
-                self.last_write = host.push(&mut host.state.lock(), self.ownership, part)?;
+                self.last_write = AwaitedWrite::Sequence(host.add_to_write(self.ownership, part)?);
             }
         }
         for (follower, updates) in activation.finish(prepared) {
@@ -268,15 +280,16 @@ impl EntityActor {
         add(self, &mut commit)?;
         if commit.size > 0 {
             self.host.check_size(&commit)?;
-            let mut state = self.host.state.lock();
-            self.last_write = self.host.push(&mut state, self.ownership, commit)?;
+            let sequence = self.host.add_to_write(self.ownership, commit)?;
+            self.last_write = AwaitedWrite::Sequence(sequence);
         }
         Ok(())
     }
 
     async fn on_command(&mut self, command: &Command) -> Result<Bytes, Refusal> {
         self.enter().await?;
-        let (keys, epoch) = (EntityKeys(&self.key), self.ownership.owner.epoch);
+        let keys = EntityKeys(&self.key);
+        let epoch = self.ownership.owner.epoch;
         let is_resident = command.remaining <= millis(MAX_RESIDENT_TIMEOUT);
         let key = match &command.identity {
             Identity::Step(step, action) => {
@@ -299,7 +312,7 @@ impl EntityActor {
             return Ok(reply);
         }
         let store_reply = |this: &Self, commit: &mut Commit, output: &Output| {
-            this.store_reply(commit, command, (is_resident, key), &output.reply);
+            this.store_reply(commit, command, is_resident, key, &output.reply);
             Ok(())
         };
         let output = self.execute(&command.payload, Origin::of_call(command), store_reply);
@@ -311,10 +324,12 @@ impl EntityActor {
         &self,
         commit: &mut Commit,
         command: &Command,
-        (is_resident, key): (bool, Option<Vec<u8>>),
+        is_resident: bool,
+        key: Option<Vec<u8>>,
         reply: &[u8],
     ) {
-        let (remaining, has_changes) = (Duration::from_millis(command.remaining), commit.size > 0);
+        let remaining = Duration::from_millis(command.remaining);
+        let has_changes = commit.size > 0;
         let (key, payload, retention) = match (&command.identity, key) {
             (Identity::Request(_), Some(key)) => {
                 let retention = self.host.config.request_retention.max(remaining);
@@ -329,7 +344,10 @@ impl EntityActor {
                     remaining: command.remaining,
                     reply,
                 };
-                commit.call = Some((command.id, remaining));
+                commit.call = Some(ResendableCall {
+                    id: command.id,
+                    remaining,
+                });
                 return commit.put(ShardKey::Call(command.id).encode(), encode(&call));
             }
             _ => return,
@@ -348,7 +366,8 @@ impl EntityActor {
         is_resident: bool,
         key: Option<&Vec<u8>>,
     ) -> Result<Option<Bytes>, Refusal> {
-        let (host, ownership) = (&self.host, self.ownership);
+        let host = &self.host;
+        let ownership = self.ownership;
         let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
         if host.check_call(ownership, command, remaining)? {
             let call = host
@@ -381,7 +400,8 @@ impl EntityActor {
         action: StepAction,
         command: &[u8],
     ) -> Result<StepOutcome, Refusal> {
-        let (entity_type, sender_key) = (&*step.sender_type, &*step.sender);
+        let entity_type = &*step.sender_type;
+        let sender_key = &*step.sender;
         let key = EntityKeys(&self.key).step(entity_type, sender_key, step.saga, step.index);
         let record = |outcome| Inbox::Step {
             saga: step.saga,
@@ -392,8 +412,10 @@ impl EntityActor {
             Some(Inbox::Step { outcome, .. }) => Some(outcome),
             _ => None,
         };
-        let (sender, is_new) = (Sender::new(entity_type, sender_key), stored.is_none());
-        let (host, cancelled) = (&self.host, record(StepOutcome::Cancelled));
+        let sender = Sender::new(entity_type, sender_key);
+        let is_new = stored.is_none();
+        let host = &self.host;
+        let cancelled = record(StepOutcome::Cancelled);
         if is_new && host.is_obsolete(self.ownership, sender, &cancelled).await? {
             stored = Some(StepOutcome::Cancelled);
         }
@@ -421,7 +443,8 @@ impl EntityActor {
                     commit.needs_space = false;
                     put(this, commit, &record(outcome_of(output)?))
                 };
-                return outcome_of(&self.execute(command, Origin::Call(None), finish).await?);
+                let origin = Origin::Call { request_id: None };
+                return outcome_of(&self.execute(command, origin, finish).await?);
             }
             (Some(outcome), _) => {
                 self.host.state.lock().counters.duplicates += 1;
@@ -434,22 +457,27 @@ impl EntityActor {
 
     async fn on_delivery(&mut self, delivery: &Delivery) -> Result<Vec<Receipt>, Refusal> {
         self.enter().await?;
-        let Delivery(sender_type, channels, limit) = delivery;
-        let limit = Duration::from_millis(*limit);
+        let Delivery {
+            sender_type,
+            channels,
+            timeout,
+        } = delivery;
+        let limit = Duration::from_millis(*timeout);
         let mut reads = Vec::new();
-        for (sender, messages) in channels {
+        for Messages { sender, messages } in channels {
             let is_timer = messages.iter().all(|it| it.position.is_timer());
             let key = (!is_timer).then(|| EntityKeys(&self.key).inbox(sender_type, sender));
             reads.push(key.map(|key| self.host.read_inbox(self.ownership, key)));
         }
-        let (mut receipts, mut slice_end) = (Vec::new(), None);
-        for ((sender, messages), read) in channels.iter().zip(reads) {
+        let mut receipts = Vec::new();
+        let mut slice_end = None;
+        for (Messages { sender, messages }, read) in channels.iter().zip(reads) {
             let sender = Sender::new(sender_type, sender);
             let mut inbox = OptionFuture::from(read).await.transpose()?.flatten();
-            let mut receipt = Receipt(0, None);
+            let mut receipt = Receipt::default();
             for message in messages {
                 if slice_end.is_some_and(|end| Instant::now() >= end) {
-                    receipts.extend((receipt.0 > 0).then_some(receipt));
+                    receipts.extend((receipt.handled > 0).then_some(receipt));
                     return Ok(receipts);
                 }
                 let id = message.position.id;
@@ -459,12 +487,13 @@ impl EntityActor {
                         true => self.on_timer(message, limit).await,
                         false => self.on_message(sender, message, &mut inbox, limit).await,
                     };
-                    receipt.1 = handled.err();
+                    receipt.refusal = handled.err();
                 } else {
-                    self.host.log_repeated_message(&self.key, &message.body.0);
+                    self.host
+                        .log_repeated_message(&self.key, &message.body.payload);
                 }
-                match receipt.1 {
-                    None => receipt.0 += 1,
+                match receipt.refusal {
+                    None => receipt.handled += 1,
                     Some(refusal @ Refusal::Unavailable(_)) => return Err(refusal),
                     Some(_) => break,
                 }
@@ -482,7 +511,9 @@ impl EntityActor {
         inbox: &mut Option<Inbox>,
         limit: Duration,
     ) -> Result<(), Refusal> {
-        let (last, since, is_new) = (message.position.id, message.since, inbox.is_none());
+        let last = message.position.id;
+        let since = message.since;
+        let is_new = inbox.is_none();
         let since = inbox.as_ref().map_or(since, |it| it.since().max(since));
         let record = Inbox::Messages { last, since };
         if is_new
@@ -491,7 +522,8 @@ impl EntityActor {
                 .is_obsolete(self.ownership, sender, &record)
                 .await?
         {
-            self.host.log_repeated_message(&self.key, &message.body.0);
+            self.host
+                .log_repeated_message(&self.key, &message.body.payload);
             return Ok(());
         }
         let consume = |this: &Self, commit: &mut Commit| {
@@ -506,24 +538,32 @@ impl EntityActor {
         if message.body.is_discarded() {
             self.commit_records(consume)?;
         } else {
-            let origin = Origin::Message(&message.body, limit);
+            let origin = Origin::Message {
+                body: &message.body,
+                timeout: limit,
+            };
             let finish = |this: &Self, commit: &mut Commit, output: &Output| {
                 accept(output).and_then(|()| consume(this, commit))
             };
-            self.execute(&message.body.0, origin, finish).await?;
+            self.execute(&message.body.payload, origin, finish).await?;
         }
         *inbox = Some(record);
         Ok(())
     }
 
     async fn on_timer(&mut self, tick: &Message, limit: Duration) -> Result<(), Refusal> {
-        let (activation, body) = (self.take_activation().await?, &*tick.body);
+        let activation = self.take_activation().await?;
+        let body = &*tick.body;
         let timers = &self.activation.insert(activation).instance.scope().timers;
         let is_set = |timer: &&Timer| timers.get(&timer.name) == Some(&tick.position);
-        match body.1.as_deref().filter(is_set) {
+        match body.timer.as_deref().filter(is_set) {
             Some(timer) => {
-                let origin = Origin::Timer(timer, body, limit);
-                let handled = self.execute(&body.0, origin, |_, _, output| accept(output));
+                let origin = Origin::Timer {
+                    timer,
+                    body,
+                    timeout: limit,
+                };
+                let handled = self.execute(&body.payload, origin, |_, _, output| accept(output));
                 handled.await.map(drop)
             }
             // The timer has fired already, or was cancelled or replaced.
@@ -531,9 +571,9 @@ impl EntityActor {
         }
     }
 
-    fn on_control(&self, request: &(String, Control), reply: Response<()>) {
-        let entity = (&*self.key, self.feed_end);
-        self.host.control(self.ownership, entity, request, reply);
+    fn on_control(&self, request: &ProjectionRequest, reply: Response<()>) {
+        self.host
+            .control(self.ownership, &self.key, self.feed_end, request, reply);
     }
 
     /// Runs in the actor, so that no message or step changes the record meanwhile.
@@ -561,11 +601,12 @@ impl EntityActor {
             Ok(activation) => self.activation.insert(activation),
             Err(refusal) => return reply.send(Err(refusal)),
         };
-        let (name, key) = (Arc::clone(&self.host.name), Arc::clone(&self.key));
+        let name = Arc::clone(&self.host.name);
+        let key = Arc::clone(&self.key);
         let reply = reply.adapt(move |updates: Result<_, _>| fit_message(updates?, &name, &key));
         let revision = activation.revision;
         if let Some(session) = waiter.filter(|_| after == Some(revision)) {
-            let polls = &self.host.runtime.0.waiting_polls;
+            let polls = &self.host.runtime.shared.waiting_polls;
             return activation.followers.add(polls, session, reply);
         }
         let updates = match after {
@@ -574,8 +615,10 @@ impl EntityActor {
                 if (activation.marks.deleted..revision).contains(&after)
                     && activation.instance.has_events() =>
             {
-                let (host, key) = (Arc::clone(&self.host), Arc::clone(&self.key));
-                let (ownership, last_write) = (self.ownership, self.last_write);
+                let host = Arc::clone(&self.host);
+                let key = Arc::clone(&self.key);
+                let ownership = self.ownership;
+                let last_write = self.last_write;
                 // If no task can start, the subscriber gets no reply and asks again.
                 return drop(ctx.spawn_task(async move {
                     let read = async {
@@ -598,8 +641,10 @@ impl EntityActor {
     /// Retries or discards a parked message of this entity, and returns whether there was one.
     async fn on_resolve(
         &mut self,
-        position: Position,
-        action: Resolution,
+        ParkedRequest {
+            position,
+            resolution,
+        }: ParkedRequest,
     ) -> Result<bool, Refusal> {
         self.enter().await?;
         let key = ShardKey::Parked(position).encode();
@@ -611,7 +656,7 @@ impl EntityActor {
         let mut commit = Commit::default();
         commit.delete(key);
         let mut continuation = Continuation::Retry;
-        if action == Resolution::Discard {
+        if resolution == Resolution::Discard {
             let discarded = (self.host).discard(self.ownership, position, &parked, &mut commit);
             continuation = discarded.await?;
             // A timer that is parked is the one with its name, because replacing it unparks it.
@@ -620,9 +665,10 @@ impl EntityActor {
                 self.activation = None;
             }
         }
-        self.last_write =
-            self.host
-                .unpark(self.ownership, commit, (position, parked), continuation)?;
+        let sequence = self
+            .host
+            .unpark(self.ownership, commit, position, parked, continuation)?;
+        self.last_write = AwaitedWrite::Sequence(sequence);
         Ok(true)
     }
 }
@@ -650,10 +696,15 @@ impl Host {
         const MAX_SIZE: usize = 1 << 20;
         let keys = EntityKeys(key).events(after + 1..last + 1);
         let page = self.scan(ownership, keys.clone(), MAX_UPDATES).await?;
-        if page.records.first().is_none_or(|it| it.0 != keys.start) {
+        if page
+            .records
+            .first()
+            .is_none_or(|(first, _)| *first != keys.start)
+        {
             return Ok(Updates::Missed);
         }
-        let (mut events, mut size) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut size = 0;
         for (number, (record, value)) in (after + 1..).zip(page.records) {
             // A later trim can run before an earlier one.
             if last_number(&record)? != number {

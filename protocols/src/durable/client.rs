@@ -162,7 +162,8 @@ fn check_len(what: &str, text: &str, limit: usize) -> Result<(), CodecError> {
 
 impl<E: DurableEntity> DurableEntities<E> {
     pub(super) fn new(runtime: &EntityRuntime) -> Self {
-        let (runtime, entity) = (runtime.clone(), PhantomData);
+        let runtime = runtime.clone();
+        let entity = PhantomData;
         Self { runtime, entity }
     }
 
@@ -175,7 +176,8 @@ impl<E: DurableEntity> DurableEntities<E> {
 
 impl<E: DurableEntity> EntityRef<E> {
     pub(super) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
-        let (key, entity) = (key_text(key), PhantomData);
+        let key = key_text(key);
+        let entity = PhantomData;
         Self {
             target: Target { runtime, key },
             entity,
@@ -279,7 +281,8 @@ impl StepCall {
         if let Err(error) = &unsent.target.key {
             return Ok(StepOutcome::Refused(error.to_string()));
         }
-        let (migrate_reply, identity) = (unsent.migrate_reply, Identity::Step(self.step, action));
+        let migrate_reply = unsent.migrate_reply;
+        let identity = Identity::Step(self.step, action);
         let (payload, outcome) = unsent.send_as(Some(identity)).await?;
         let outcome = match decode(&outcome) {
             Ok(StepOutcome::Done(reply)) => migrate_reply(&payload, reply).map(StepOutcome::Done),
@@ -308,7 +311,7 @@ impl Unsent {
         let payload = self.payload.map_err(CommandError::Invalid)?;
         let mut call = None;
         let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
-            let call = call.get_or_insert_with(|| runtime.0.session.open(attempt.remaining));
+            let call = call.get_or_insert_with(|| runtime.shared.session.open(attempt.remaining));
             call.attempts += u32::from(!attempt.replaces_outdated);
             let command = Command {
                 id: call.id,
@@ -354,12 +357,15 @@ impl Target {
         let runtime = self.runtime.as_ref().ok_or_else(no_runtime)?;
         let timeout = Deadline::current().map_or(timeout, |it| it.remaining().min(timeout));
         let started_at = Instant::now();
-        let mut retry = Retry::new(RESEND_DELAYS, &runtime.0.system);
-        let (mut remaining, mut was_unknown, mut cause) = (timeout, false, None);
-        let (mut epoch, mut replaces_outdated) = (0, false);
+        let mut retry = Retry::new(RESEND_DELAYS, runtime.system());
+        let mut remaining = timeout;
+        let mut was_unknown = false;
+        let mut cause = None;
+        let mut epoch = 0;
+        let mut replaces_outdated = false;
         while !remaining.is_zero() {
             let attempt = runtime.ask(entity_type, key, remaining, |it| {
-                epoch = epoch.max(runtime.0.sharding.last_epoch(entity_type, key).unwrap_or(0));
+                epoch = epoch.max(runtime.sharding().last_epoch(entity_type, key).unwrap_or(0));
                 let attempt = Attempt {
                     remaining,
                     epoch,
@@ -378,7 +384,8 @@ impl Target {
             remaining = timeout.saturating_sub(started_at.elapsed());
             match refusal {
                 Refusal::Outdated(current) => {
-                    (epoch, replaces_outdated) = (current, true);
+                    epoch = current;
+                    replaces_outdated = true;
                     continue;
                 }
                 Refusal::Unavailable(_) => {}
@@ -419,14 +426,16 @@ impl<R: Serialize + DeserializeOwned> Future for Call<R> {
 
 impl<E> Clone for DurableEntities<E> {
     fn clone(&self) -> Self {
-        let (runtime, entity) = (self.runtime.clone(), PhantomData);
+        let runtime = self.runtime.clone();
+        let entity = PhantomData;
         Self { runtime, entity }
     }
 }
 
 impl<E> Clone for EntityRef<E> {
     fn clone(&self) -> Self {
-        let (target, entity) = (self.target.clone(), PhantomData);
+        let target = self.target.clone();
+        let entity = PhantomData;
         Self { target, entity }
     }
 }

@@ -112,6 +112,8 @@ impl DurableConfig {
                     .is_zero(),
             ),
         ];
-        settings.into_iter().find(|it| it.1).map(|it| it.0)
+        settings
+            .into_iter()
+            .find_map(|(name, is_zero)| is_zero.then_some(name))
     }
 }

@@ -19,7 +19,7 @@ use super::host::Host;
 use super::records::{Address, Body, Destination, Position, Timer};
 use super::sagas::{check_id, check_size, max_value_size, sagas_not_started};
 use super::schedule::{Schedule, Tick, system_time, unix_millis};
-use super::shard::Ownership;
+use super::shard::{AwaitedWrite, Ownership};
 
 /// The longest name of a timer, which has room for a UUID and a prefix.
 const MAX_TIMER_NAME_LEN: usize = 128;
@@ -35,11 +35,19 @@ pub struct EntityContext<E: DurableEntity> {
     pub(super) scope: Scope,
 }
 
+/// What connects a running handler to the shard of its entity.
+pub(super) struct HostLink {
+    pub(super) host: Arc<Host>,
+    pub(super) ownership: Ownership,
+    /// The write with the entity's last commit.
+    pub(super) last_write: AwaitedWrite,
+}
+
 /// The part of a context that does not depend on the entity's type.
 #[derive(Default)]
 pub(super) struct Scope {
-    /// The host, and the sequence number of the write with the entity's last commit.
-    pub(super) host: Option<(Arc<Host>, Ownership, u64)>,
+    /// `None` in a unit test.
+    pub(super) link: Option<HostLink>,
     /// In milliseconds since the Unix epoch.
     pub(super) now: u64,
     pub(super) tick: Option<Box<Tick>>,
@@ -67,7 +75,7 @@ pub(super) struct Changes {
 impl Scope {
     /// Returns the schema version that the inputs of the sagas `name` have in this release.
     fn saga_version(&self, name: &str) -> Option<u32> {
-        let Some((host, ..)) = &self.host else {
+        let Some(HostLink { host, .. }) = &self.link else {
             return Some(1);
         };
         let version = host.runtime.saga_host(name).map(|it| it.version());
@@ -81,17 +89,21 @@ impl Scope {
 
     fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
         const INPUT: &str = "the input of a saga";
-        let store = self.host.as_ref().map(|it| &it.0.runtime.0.store);
+        let store = self.link.as_ref().map(|it| it.host.runtime.store());
         let limit = store.map_or(usize::MAX, |it| max_value_size(it.max_write_size()));
         let body = || {
             let input = input.map_err(|error| error.in_record(INPUT))?;
             check_id(id)?;
             check_size(INPUT, input.len(), limit)?;
-            Ok::<_, CodecError>(Body(input.into(), None, None))
+            Ok::<_, CodecError>(Body::message(input.into()))
         };
-        let (to, mut changes) = (Destination::Sagas(name.into()), self.changes.lock());
+        let to = Address {
+            destination: Destination::Sagas(name.into()),
+            key: id.into(),
+        };
+        let mut changes = self.changes.lock();
         match body() {
-            Ok(body) => changes.messages.push((Address(to, id.into()), body)),
+            Ok(body) => changes.messages.push((to, body)),
             Err(error) => changes.fail(error),
         }
     }
@@ -107,7 +119,7 @@ impl Changes {
     pub(super) fn set_cause(&mut self, cause: TraceParent) {
         let messages = self.messages.iter_mut().map(|(_, body)| body);
         for body in messages.chain(self.timers.iter_mut().flat_map(|(_, body)| body)) {
-            body.2.get_or_insert_with(|| Box::new(cause));
+            body.cause.get_or_insert_with(|| Box::new(cause));
         }
     }
 
@@ -173,7 +185,8 @@ impl<E: DurableEntity> EntityContext<E> {
         let changes = self.scope.changes.get_mut();
         let cancellations = self.scope.timers.keys().map(|name| (name.clone(), None));
         changes.timers = cancellations.collect();
-        (changes.is_dirty, changes.is_deleted) = (true, true);
+        changes.is_dirty = true;
+        changes.is_deleted = true;
         self.state = E::State::default();
     }
 
@@ -222,7 +235,7 @@ impl<E: DurableEntity> EntityContext<E> {
             .lock()
             .timers
             .iter()
-            .find(|it| it.0 == name)
+            .find(|(other, _)| other == name)
         {
             Some((_, body)) => body.is_some(),
             None => self.scope.timers.contains_key(name),
@@ -253,7 +266,7 @@ impl<E: DurableEntity> EntityContext<E> {
         &self,
         key: &(impl ToOwned<Owned = T::Key> + ?Sized),
     ) -> EntityRef<T> {
-        let runtime = self.scope.host.as_ref().map(|it| it.0.runtime.clone());
+        let runtime = self.scope.link.as_ref().map(|it| it.host.runtime.clone());
         EntityRef::new(runtime, &key.to_owned())
     }
 
@@ -268,10 +281,10 @@ impl<E: DurableEntity> EntityContext<E> {
     ///
     /// Cancel safe: the writes continue.
     pub async fn flush(&self) -> Result<(), CommandError> {
-        let Some((host, ownership, sequence)) = &self.scope.host else {
+        let Some(link) = &self.scope.link else {
             return Ok(());
         };
-        Ok(host.flush(*ownership, *sequence).await?)
+        Ok(link.host.flush(link.ownership, link.last_write).await?)
     }
 }
 
@@ -301,7 +314,10 @@ enum Target {
 impl<'a, E: DurableEntity> Outgoing<'a, E> {
     /// Creates a message to the entity `key`, which is added to `changes`.
     pub(super) fn message(changes: &'a Mutex<Changes>, key: &E::Key) -> Self {
-        let address = |key| Address(Destination::Entities(E::NAME.into()), Arc::from(key));
+        let address = |key| Address {
+            destination: Destination::Entities(E::NAME.into()),
+            key: Arc::from(key),
+        };
         let key = key_text(key).map_err(|it| it.in_record("the key of a recipient"));
         let target = key.map(|key| Target::Entity(address(key)));
         Self::new(changes, target.map_err(Failure::from))
@@ -319,13 +335,16 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
         let mut changes = self.changes.lock();
         match (self.target, command) {
             (Ok(Target::Entity(to)), Ok(command)) => {
-                changes
-                    .messages
-                    .push((to, Body(command.into(), None, None)));
+                changes.messages.push((to, Body::message(command.into())));
             }
             (Ok(Target::Timer(timer)), Ok(command)) => {
                 let name = timer.name.clone();
-                changes.set_timer(&name, Some(Body(command.into(), Some(timer), None)));
+                let body = Body {
+                    payload: command.into(),
+                    timer: Some(timer),
+                    cause: None,
+                };
+                changes.set_timer(&name, Some(body));
             }
             (Err(error), _) => changes.fail(error),
             (_, Err(error)) => changes.fail(error.in_record("a message or a timer")),

@@ -80,7 +80,11 @@ impl Host {
             || Refusal::Unavailable(format!("no answer within {:?}", self.receipt_timeout()));
         let receipts = match send.await.unwrap_or_else(|_| Err(late())) {
             Err(failed @ Refusal::Failed(_)) => {
-                Ok(vec![Receipt(0, Some(failed)); batch.channels.len()])
+                let receipt = Receipt {
+                    handled: 0,
+                    refusal: Some(failed),
+                };
+                Ok(vec![receipt; batch.channels.len()])
             }
             receipts => receipts,
         };
@@ -88,7 +92,8 @@ impl Host {
     }
 
     async fn try_send(&self, batch: &mut Batch) -> Result<Vec<Receipt>, Refusal> {
-        let (mut reads, mut channels) = (Vec::new(), Vec::<Messages>::new());
+        let mut reads = Vec::new();
+        let mut channels = Vec::<Messages>::new();
         for (turn, messages) in &batch.channels {
             reads.extend(
                 messages
@@ -106,23 +111,30 @@ impl Host {
                     body: Arc::clone(message.body.insert(read.await?)),
                 });
             }
-            channels.push((Arc::clone(&turn.route.sender), bodies));
+            channels.push(Messages {
+                sender: Arc::clone(&turn.route.sender),
+                messages: bodies,
+            });
         }
-        let (runtime, key) = (&self.runtime, &batch.link.to.1);
-        match &batch.link.to.0 {
+        let runtime = &self.runtime;
+        let key = &batch.link.to.key;
+        match &batch.link.to.destination {
             Destination::Sagas(name) => match runtime.saga_host(name) {
                 Some(sagas) => sagas.deliver(key, channels).await,
                 None => Err(Refusal::failed(sagas_not_started(name))),
             },
             Destination::Cleanup => self.clean_up(key, channels).await,
-            Destination::Entities(name) if !runtime.0.sharding.has_owner(name, key) => {
+            Destination::Entities(name) if !runtime.sharding().has_owner(name, key) => {
                 Err(Refusal::failed(format_args!(
                     "no node hosts the entity type {name:?}; start it, or correct its name"
                 )))
             }
             Destination::Entities(name) => {
-                let limit = millis(self.config.delivery_timeout).max(1);
-                let delivery = Box::new(Delivery(Arc::clone(&self.name), channels, limit));
+                let delivery = Box::new(Delivery {
+                    sender_type: Arc::clone(&self.name),
+                    channels,
+                    timeout: millis(self.config.delivery_timeout).max(1),
+                });
                 let request = |reply| Request::Deliver(delivery, reply);
                 let receipts = runtime.ask(name, key, self.receipt_timeout(), request);
                 receipts.await.map_err(|unanswered| unanswered.refusal)
@@ -159,7 +171,8 @@ impl Host {
     }
 
     fn complete(&self, (batch, receipts): Sent) {
-        let (link, entity_type) = (batch.link.clone(), &*self.name);
+        let link = batch.link.clone();
+        let entity_type = &*self.name;
         let to = &link.to;
         let (receipts, outage) = match receipts {
             Ok(receipts) => (Some(receipts), None),
@@ -239,7 +252,7 @@ impl Host {
                 if !is_parked {
                     return;
                 }
-                let timer = message.body.as_ref().and_then(|body| body.1.as_ref());
+                let timer = message.body.as_ref().and_then(|body| body.timer.as_ref());
                 let parked = StoredParked {
                     sender: Arc::clone(&route.sender),
                     to: route.to.clone(),

@@ -217,7 +217,8 @@ impl Dispatcher {
             Some(_) if channel.is_some() => return,
             Some(_) => backlog.timers += 1,
             None => {
-                (backlog.messages, sender.messages) = (backlog.messages + 1, sender.messages + 1)
+                backlog.messages += 1;
+                sender.messages += 1;
             }
         }
         let is_parked = channel.as_ref().map_or(is_parked, |it| it.is_parked);
@@ -233,7 +234,8 @@ impl Dispatcher {
             return channel.queue.push_back(pending);
         }
         sender.channels += 1;
-        let (route, ticket) = (Arc::new(route), self.next_number());
+        let route = Arc::new(route);
+        let ticket = self.next_number();
         let channel = Channel {
             path,
             queue: VecDeque::from([pending]),
@@ -258,7 +260,8 @@ impl Dispatcher {
         let pending = channel.queue.pop_front()?;
         let backlog = &mut self.backlogs[channel.path.to];
         let sender = backlog.senders.get_mut(&route.sender)?;
-        (channel.failures, channel.overloads) = (0, 0);
+        channel.failures = 0;
+        channel.overloads = 0;
         self.cached_size -= cached_size(&pending);
         match route.timer {
             Some(_) => {
@@ -266,7 +269,8 @@ impl Dispatcher {
                 backlog.parked_timers -= usize::from(channel.is_parked);
             }
             None => {
-                (backlog.messages, sender.messages) = (backlog.messages - 1, sender.messages - 1);
+                backlog.messages -= 1;
+                sender.messages -= 1;
                 backlog.parked_messages -= usize::from(channel.is_parked);
             }
         }
@@ -296,19 +300,23 @@ impl Dispatcher {
                 let channel = self.channels.get_mut(&route);
                 if let Some(first) = channel.and_then(|it| it.queue.front_mut()) {
                     self.cached_size -= cached_size(first);
-                    (first.body, first.size) = (Some(Arc::default()), 0);
+                    first.body = Some(Arc::default());
+                    first.size = 0;
                 }
             }
             Continuation::Remove => drop(self.remove_first(&route)),
         }
         if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
-            (channel.is_parked, channel.failures) = (false, 0);
+            channel.is_parked = false;
+            channel.failures = 0;
             let backlog = &mut self.backlogs[channel.path.to];
             match route.timer {
                 Some(_) => backlog.parked_timers -= 1,
                 None => backlog.parked_messages -= channel.queue.len(),
             }
-            let (route, path, ticket) = (Arc::new(route), channel.path, channel.ticket);
+            let route = Arc::new(route);
+            let path = channel.path;
+            let ticket = channel.ticket;
             self.make_ready(Ready::Channel(Turn {
                 route,
                 path,
@@ -401,7 +409,8 @@ impl Dispatcher {
             let id = match ready {
                 Ready::Link(id) => id,
                 Ready::Channel(turn) => {
-                    let (to, path) = (turn.route.to.clone(), turn.path);
+                    let to = turn.route.to.clone();
+                    let path = turn.path;
                     self.backlogs[path.to].ready_timers -= usize::from(turn.route.timer.is_some());
                     let id = LinkId { to, path };
                     let link = self.links.entry(id.clone()).or_default();
@@ -424,7 +433,9 @@ impl Dispatcher {
 
     /// Divides a batch evenly among the channels that wait for the link `id`.
     fn take_waiting(&mut self, id: &LinkId) -> Vec<(Turn, Vec<Pending>)> {
-        let (mut batch, mut room, mut size) = (Vec::new(), self.config.max_in_flight, 0);
+        let mut batch = Vec::new();
+        let mut room = self.config.max_in_flight;
+        let mut size = 0;
         let Some(link) = self.links.get_mut(id) else {
             return batch;
         };
@@ -457,7 +468,8 @@ impl Dispatcher {
         batch: Batch,
         receipts: Option<Vec<Receipt>>,
     ) -> Vec<Effect> {
-        let (mut effects, mut channels) = (Vec::new(), batch.channels.into_iter());
+        let mut effects = Vec::new();
+        let mut channels = batch.channels.into_iter();
         let is_unavailable = receipts.is_none();
         for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
             self.settle(now, turn, sent, receipt, &mut effects);
@@ -491,7 +503,7 @@ impl Dispatcher {
         now: Duration,
         turn: Turn,
         sent: Vec<Pending>,
-        Receipt(handled, refusal): Receipt,
+        Receipt { handled, refusal }: Receipt,
         effects: &mut Vec<Effect>,
     ) {
         if (self.channels.get(&turn.route)).is_none_or(|it| it.ticket != turn.ticket) {
@@ -548,7 +560,8 @@ impl Dispatcher {
     }
 
     fn make_ready(&mut self, ready: Ready) {
-        let (mut time, number) = (self.virtual_time + 1, self.next_number());
+        let mut time = self.virtual_time + 1;
+        let number = self.next_number();
         let (to, path) = match &ready {
             Ready::Link(id) => (&id.to, id.path),
             Ready::Channel(Turn { route, path, .. }) => {
@@ -565,7 +578,9 @@ impl Dispatcher {
     }
 
     fn lane(&mut self, to: &Address, path: Path) -> &mut Lane {
-        self.lanes.entry((to.0.clone(), path)).or_default()
+        self.lanes
+            .entry((to.destination.clone(), path))
+            .or_default()
     }
 
     const fn next_number(&mut self) -> u64 {

@@ -108,7 +108,8 @@ impl Feed {
             ));
         };
         let head: StoredHead = decode(head)?;
-        let (start, end) = (head.feed_start, head.feed_near_end);
+        let start = head.feed_start;
+        let end = head.feed_near_end;
         Ok(Self {
             start,
             durable: end,
@@ -125,7 +126,8 @@ impl Feed {
     /// The stored one keeps it rising if a clock is behind. The clock, `now` in milliseconds, does
     /// so if the shard was restored from a backup but the recipients of its messages were not.
     pub(super) fn begin_generation(&mut self, now: u64) -> u64 {
-        (self.generation, self.stored) = (now.max(self.generation + 1), None);
+        self.generation = now.max(self.generation + 1);
+        self.stored = None;
         self.generation
     }
 
@@ -136,7 +138,8 @@ impl Feed {
     /// Notes that a record of an inbox with the time `since` is about to be removed.
     pub(super) fn forget(&mut self, since: u64) {
         if Some(since) > self.forgotten_until {
-            (self.forgotten_until, self.stored) = (Some(since), None);
+            self.forgotten_until = Some(since);
+            self.stored = None;
         }
     }
 
@@ -220,7 +223,8 @@ impl Host {
         ownership: Ownership,
         offsets: Range<u64>,
     ) -> Result<Vec<Item>, Refusal> {
-        let (keys, len) = (feed_from(offsets.start), offsets.end - offsets.start);
+        let keys = feed_from(offsets.start);
+        let len = offsets.end - offsets.start;
         let mut items = {
             let mut state = self.state.lock();
             let tail = &state.shard(ownership)?.feed.tail;
@@ -247,7 +251,8 @@ impl Host {
         items: &mut Vec<Item>,
     ) -> Result<(), Refusal> {
         // The positions of each entity's consecutive events, in the order of their first ones.
-        let (mut runs, mut open) = (Vec::<Vec<usize>>::new(), BTreeMap::new());
+        let mut runs = Vec::<Vec<usize>>::new();
+        let mut open = BTreeMap::new();
         for (position, item) in items.iter().enumerate() {
             if item.content == Content::Deletion {
                 open.remove(&item.entity);
@@ -257,7 +262,8 @@ impl Host {
             runs.extend((run == runs.len()).then(Vec::new));
             runs[run].push(position);
         }
-        let (mut len, mut size) = (items.len(), 0);
+        let mut len = items.len();
+        let mut size = 0;
         for runs in runs.chunks(MAX_RANGES) {
             if size >= MAX_PAGE_SIZE || runs[0][0] >= len {
                 len = len.min(runs[0][0]);
@@ -284,10 +290,8 @@ impl Host {
         first: &Item,
         len: usize,
     ) -> Result<Vec<Content>, Refusal> {
-        let (keys, numbers) = (
-            EntityKeys(&first.entity),
-            first.number..first.number + len as u64,
-        );
+        let keys = EntityKeys(&first.entity);
+        let numbers = first.number..first.number + len as u64;
         // With this end, a store can tell if the range is a single key.
         let range = keys.event(numbers.start)..successor(&keys.event(numbers.end - 1));
         let page = self.scan(ownership, range, len).await?;
@@ -336,7 +340,8 @@ impl Host {
         due: u64,
         trim: Trim,
     ) {
-        let (due, id) = (due.clamp(1, MAX_MILLIS), self.next_id(ownership));
+        let due = due.clamp(1, MAX_MILLIS);
+        let id = self.next_id(ownership);
         commit.enqueue(Position { due, id }, encode(&Queued::Trim(trim)));
     }
 

@@ -48,27 +48,42 @@ impl WaitingPolls {
     }
 }
 
-/// The polls that wait for the next change of one entity, with their sessions.
+/// The polls that wait for the next change of one entity.
 #[derive(Default)]
-pub(super) struct Followers(Vec<(u64, Response<Updates>, Arc<()>)>);
+pub(super) struct Followers {
+    polls: Vec<WaitingPoll>,
+}
+
+struct WaitingPoll {
+    session: u64,
+    reply: Response<Updates>,
+    /// Counts the poll in [`WaitingPolls`].
+    _count: Arc<()>,
+}
 
 impl Followers {
     pub(super) const fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.polls.is_empty()
     }
 
     pub(super) fn add(&mut self, polls: &WaitingPolls, session: u64, reply: Response<Updates>) {
-        let stale = (self.0).extract_if(.., |it| it.0 == session || !it.1.is_awaited());
+        let stale = self
+            .polls
+            .extract_if(.., |it| it.session == session || !it.reply.is_awaited());
         // A delayed poll can replace a later one, whose node must then ask again.
-        stale.for_each(|it| it.1.send(Ok(Updates::Events(Vec::new()))));
+        stale.for_each(|it| it.reply.send(Ok(Updates::Events(Vec::new()))));
         match polls.admit(session) {
-            Ok(count) => self.0.push((session, reply, count)),
+            Ok(count) => self.polls.push(WaitingPoll {
+                session,
+                reply,
+                _count: count,
+            }),
             Err(refusal) => reply.send(Err(refusal)),
         }
     }
 
     pub(super) fn take(&mut self) -> impl Iterator<Item = Response<Updates>> + use<> {
-        take(&mut self.0).into_iter().map(|it| it.1)
+        take(&mut self.polls).into_iter().map(|it| it.reply)
     }
 }
 

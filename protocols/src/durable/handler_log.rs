@@ -18,7 +18,9 @@ pub(super) const TARGET: &str = "greenroom::handlers";
 
 impl<'a> Origin<'a> {
     pub(super) fn of_call(command: &'a Command) -> Self {
-        Self::Call(command.request_id())
+        Self::Call {
+            request_id: command.request_id(),
+        }
     }
 }
 
@@ -27,21 +29,22 @@ impl Host {
     pub(super) fn log_execution(
         &self,
         key: &str,
-        (command, origin): (&[u8], Origin<'_>),
+        command: &[u8],
+        origin: Origin<'_>,
         is_rejected: bool,
         result: &Result<Output, Refusal>,
     ) {
         let outcome = match (result, origin) {
             _ if is_rejected => "returns an Err",
-            (Ok(_), Origin::Call(_)) => "replies",
+            (Ok(_), Origin::Call { .. }) => "replies",
             (Ok(_), _) => "is handled",
             (Err(Refusal::Failed(_)), _) => "fails",
             (Err(_), _) => "is not committed",
         };
         let (kind, request_id) = match origin {
-            Origin::Call(request_id) => ("call", request_id),
-            Origin::Message(..) => ("message", None),
-            Origin::Timer(..) => ("timer", None),
+            Origin::Call { request_id } => ("call", request_id),
+            Origin::Message { .. } => ("message", None),
+            Origin::Timer { .. } => ("timer", None),
         };
         self.log_command(key, command, (kind, request_id), outcome);
     }

@@ -127,7 +127,8 @@ impl EntityRuntime {
         let records = self.event_records(entity_type, key, after, limit).await?;
         let convert = |(number, value): (u64, Vec<u8>)| {
             let StoredEvent { time, event } = decode(&value).map_err(CommandError::Response)?;
-            let (time, event) = (system_time(time), event.to_vec());
+            let time = system_time(time);
+            let event = event.to_vec();
             Ok(RecordedEvent {
                 number,
                 time,
@@ -154,7 +155,8 @@ impl EntityRuntime {
             return Err(CommandError::Invalid(CodecError::new(text)));
         }
         // The store scans only forward, so this is an exponential search.
-        let (mut last, mut step) = (0_u64, 1_u64);
+        let mut last = 0_u64;
+        let mut step = 1_u64;
         while step > 0 {
             let after = last.saturating_add(step - 1);
             match self.event_records(entity_type, &key, after, 1).await?.pop() {
@@ -169,14 +171,14 @@ impl EntityRuntime {
     pub(super) async fn read(&self, name: &str, scans: &[Scan]) -> Result<Vec<Page>, CommandError> {
         let mut calls = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
         for (index, scan) in scans.iter().enumerate() {
-            let partition = self.0.partitions.of_shard(scan.shard);
+            let partition = self.partitions().of_shard(scan.shard);
             calls
                 .entry(partition)
                 .or_default()
                 .extend([(index, scan.clone())]);
         }
         let (indexes, calls): (Vec<_>, Vec<_>) = calls.into_values().unzip();
-        let calls: Vec<_> = calls.iter().map(|it| self.0.store.read(name, it)).collect();
+        let calls: Vec<_> = calls.iter().map(|it| self.store().read(name, it)).collect();
         let pages = try_join_all(calls).await;
         let pages = pages.map_err(|error| CommandError::Unavailable(error.to_string()))?;
         let pages = indexes
@@ -220,14 +222,16 @@ impl EntityRuntime {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<EventRecord>, CommandError>> {
         Box::pin(async move {
-            let (keys, shard) = (EntityKeys(key), self.0.sharding.shard_of(key));
+            let keys = EntityKeys(key);
+            let shard = self.sharding().shard_of(key);
             let scan = |keys, limit| Scan {
                 shard,
                 keys,
                 limit,
                 sequence: None,
             };
-            let (mut records, mut has_more) = (Vec::<(u64, Vec<u8>)>::new(), true);
+            let mut records = Vec::<(u64, Vec<u8>)>::new();
+            let mut has_more = true;
             while has_more && records.len() < limit {
                 let marks = scan(keys.marks()..successor(&keys.marks()), 1);
                 let events = scan(
@@ -262,9 +266,11 @@ impl EntityRuntime {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<Vec<u8>>, CommandError>> {
         Box::pin(async move {
-            let mut shard = after.map_or(0, |key| self.0.sharding.shard_of(key));
-            let (mut keys, mut width) = (listed_after(after.unwrap_or_default()), 1);
-            let (mut listings, shard_count) = (Vec::new(), self.0.sharding.shard_count());
+            let mut shard = after.map_or(0, |key| self.sharding().shard_of(key));
+            let mut keys = listed_after(after.unwrap_or_default());
+            let mut width = 1;
+            let mut listings = Vec::new();
+            let shard_count = self.sharding().shard_count();
             while shard < shard_count && listings.len() < limit {
                 let scan = |next| Scan {
                     shard: next,
@@ -277,7 +283,7 @@ impl EntityRuntime {
                     sequence: None,
                 };
                 // A page must not depend on a further partition unless it needs keys from there.
-                let partition = |shard| self.0.partitions.of_shard(shard);
+                let partition = |shard| self.partitions().of_shard(shard);
                 let shards =
                     (shard..shard_count).take_while(|it| partition(*it) == partition(shard));
                 let scans: Vec<_> = shards.take(width).map(scan).collect();
@@ -289,7 +295,8 @@ impl EntityRuntime {
                     if page.has_more {
                         break;
                     }
-                    (shard, keys) = (shard + 1, listed_after(""));
+                    shard = shard + 1;
+                    keys = listed_after("");
                 }
                 // One shard fills the page of a large type, and a small type needs all of them.
                 width = MAX_SHARDS.min(width * 4);

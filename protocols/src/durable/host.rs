@@ -26,11 +26,13 @@ use super::instance::EntityType;
 use super::partitions::Partitions;
 use super::projection::Running;
 use super::reader::Read;
-use super::records::{CallId, MessageId, Position, ShardKey};
+use super::records::{MessageId, Position, ShardKey};
 use super::runtime::EntityRuntime;
 use super::schedule::{MAX_MILLIS, unix_millis};
 use super::session::Sessions;
-use super::shard::{Call, Commit, Ownership, Shard, WRITE_OVERHEAD, Waiter};
+use super::shard::{
+    AwaitedWrite, Call, Commit, Committed, Ownership, ResendableCall, Shard, WRITE_OVERHEAD, Waiter,
+};
 use super::wire::{Command, Refusal};
 use crate::host::WarningLimiter;
 
@@ -147,7 +149,7 @@ impl Host {
         config: DurableConfig,
         entity_type: EntityType,
     ) -> Self {
-        let partitions = &runtime.0.partitions;
+        let partitions = runtime.partitions();
         Self {
             name: name.into(),
             runtime: runtime.clone(),
@@ -155,7 +157,7 @@ impl Host {
             state: Mutex::new(State {
                 shards: BTreeMap::new(),
                 partitions: partitions.defaults(),
-                dispatcher: Dispatcher::new(config.clone(), partitions, runtime.0.system.random()),
+                dispatcher: Dispatcher::new(config.clone(), partitions, runtime.system().random()),
                 sessions: BTreeMap::new(),
                 projections: BTreeMap::new(),
                 counters: Counters::default(),
@@ -173,11 +175,11 @@ impl Host {
     }
 
     pub(super) fn tracer(&self) -> &Tracer {
-        self.runtime.0.system.tracer()
+        self.runtime.system().tracer()
     }
 
     pub(super) fn partitions(&self) -> &Partitions {
-        &self.runtime.0.partitions
+        self.runtime.partitions()
     }
 
     /// Returns the wakers of the tasks that serve `shard`.
@@ -191,21 +193,25 @@ impl Host {
 
     /// Returns the wall clock in milliseconds since the Unix epoch.
     pub(super) fn wall_time(&self) -> u64 {
-        unix_millis(self.runtime.0.sharding.wall_time())
+        unix_millis(self.runtime.sharding().wall_time())
     }
 
     pub(super) fn next_id(&self, ownership: Ownership) -> MessageId {
         let counter = self.next_message.fetch_add(1, Ordering::Relaxed);
-        (ownership.generation, counter)
+        MessageId {
+            generation: ownership.generation,
+            counter,
+        }
     }
 
     pub(super) fn max_commit_size(&self) -> usize {
-        let size = self.runtime.0.store.max_write_size();
+        let size = self.runtime.store().max_write_size();
         size.saturating_sub(WRITE_OVERHEAD)
     }
 
     pub(super) fn check_size(&self, commit: &Commit) -> Result<(), Refusal> {
-        let (size, limit) = (commit.size, self.max_commit_size());
+        let size = commit.size;
+        let limit = self.max_commit_size();
         if size > limit {
             return Err(Refusal::failed(format_args!(
                 "the commit takes {size} bytes, but the store's limit is {limit}; store large \
@@ -231,7 +237,7 @@ impl Host {
 
     /// Returns the epoch of `shard`, provided that no other node can own it.
     pub(super) fn leased_epoch(&self, shard: u32) -> Result<u64, Refusal> {
-        let epoch = self.runtime.0.sharding.owned_epoch(&self.name, shard);
+        let epoch = self.runtime.sharding().owned_epoch(&self.name, shard);
         epoch.ok_or_else(not_owned)
     }
 
@@ -270,14 +276,16 @@ impl Host {
     ) -> Result<bool, Refusal> {
         let late = || Refusal::Unavailable("the request was delayed for too long".to_owned());
         let mut state = self.state.lock();
-        let (id, attempt) = (command.id, command.attempt);
-        let (finished, idle_since) = state.sessions.entry(id.session).or_insert_with(|| {
+        let id = command.id;
+        let attempt = command.attempt;
+        let session = state.sessions.entry(id.session).or_insert_with(|| {
             // Also forgets the sessions that have stored no call.
             self.wake.expiry.notify_one();
             Default::default()
         });
-        finished.extend(command.finished);
-        *idle_since = None;
+        session.finished.extend(command.finished);
+        session.idle_since = None;
+        let finished = session.finished;
         if finished.deadline > 0 && id.deadline <= finished.deadline {
             return Err(late());
         }
@@ -289,7 +297,7 @@ impl Host {
             _ => {}
         }
         if let Some(remaining) = remaining.filter(|_| attempt > 1) {
-            self.remember_call(shard, (id, remaining), attempt, false);
+            self.remember_call(shard, ResendableCall { id, remaining }, attempt, false);
         }
         Ok(false)
     }
@@ -297,7 +305,7 @@ impl Host {
     pub(super) fn remember_call(
         &self,
         shard: &mut Shard,
-        (id, remaining): (CallId, Duration),
+        ResendableCall { id, remaining }: ResendableCall,
         attempt: u32,
         is_stored: bool,
     ) {
@@ -312,14 +320,14 @@ impl Host {
         shard.calls.insert(id, call);
     }
 
-    /// Adds the commit of an entity to the next write, and returns its sequence number and the
-    /// end of the feed. The handler of a message has twice the limit of undelivered messages.
+    /// Adds the commit of an entity to the next write. The handler of a message has twice the limit
+    /// of undelivered messages.
     pub(super) fn commit(
         &self,
         ownership: Ownership,
         commit: Commit,
         is_message: bool,
-    ) -> Result<(u64, u64), Refusal> {
+    ) -> Result<Committed, Refusal> {
         self.commit_locked(&mut self.state.lock(), ownership, commit, is_message)
     }
 
@@ -329,9 +337,9 @@ impl Host {
         ownership: Ownership,
         commit: Commit,
         is_message: bool,
-    ) -> Result<(u64, u64), Refusal> {
+    ) -> Result<Committed, Refusal> {
         if commit.needs_space
-            && let Some(reason) = self.runtime.0.store.space_alarm()
+            && let Some(reason) = self.runtime.store().space_alarm()
         {
             state.counters.refusals += 1;
             return Err(Refusal::Blocked(format!(
@@ -357,10 +365,23 @@ impl Host {
         if let Some(batch) = shard.batches.back_mut() {
             batch.commits += 1;
         }
-        Ok((sequence, shard.feed.end))
+        Ok(Committed {
+            sequence,
+            feed_end: shard.feed.end,
+        })
     }
 
-    /// Adds `commit` to the next write, and returns its sequence number.
+    /// Adds `commit` to the next write without regard to the limits of [`commit`](Self::commit),
+    /// and returns its sequence number.
+    pub(super) fn add_to_write(
+        &self,
+        ownership: Ownership,
+        commit: Commit,
+    ) -> Result<u64, Refusal> {
+        self.push(&mut self.state.lock(), ownership, commit)
+    }
+
+    /// Like [`add_to_write`](Self::add_to_write), for a caller that holds the lock.
     pub(super) fn push(
         &self,
         state: &mut State,
@@ -375,8 +396,9 @@ impl Host {
             }
         }
         if let Some(mut trim) = commit.trim.take() {
-            trim.offset = shard.feed.end + commit.feed_entry.as_ref().map_or(0, |it| it.1);
-            let (due, size) = (self.trim_due(&trim).unwrap_or(trim.time), commit.size);
+            trim.offset = shard.feed.end + commit.feed_entry.as_ref().map_or(0, |it| it.items);
+            let due = self.trim_due(&trim).unwrap_or(trim.time);
+            let size = commit.size;
             self.enqueue_trim(&mut commit, ownership, due, trim);
             // The size was counted when the trim was scheduled.
             commit.size = size;
@@ -385,8 +407,9 @@ impl Host {
             self.remember_call(shard, call, 0, true);
         }
         let was_clean = shard.batches.is_empty();
-        let growth = shard.push(commit, self.runtime.0.store.max_write_size(), self.uptime());
-        let (sequence, partition) = (shard.last_sequence(), shard.partition);
+        let growth = shard.push(commit, self.runtime.store().max_write_size(), self.uptime());
+        let sequence = shard.last_sequence();
+        let partition = shard.partition;
         state.partitions[partition].unwritten_size += growth;
         if was_clean {
             state.partitions[partition].dirty.push_back(ownership.shard);
@@ -398,25 +421,18 @@ impl Host {
         Ok(sequence)
     }
 
-    /// Calls `waiter` once the write `sequence` is durable. `u64::MAX` stands for the last write.
+    /// Calls `waiter` once `write` is durable.
     pub(super) fn after_write(
         &self,
         ownership: Ownership,
-        sequence: u64,
+        write: AwaitedWrite,
         waiter: impl FnOnce(Result<(), Refusal>) + Send + 'static,
     ) {
         let mut state = self.state.lock();
         let result = match state.shard(ownership) {
-            Ok(shard) => match sequence
-                .min(shard.last_sequence())
-                .checked_sub(shard.acknowledged)
-            {
-                None | Some(0) => Ok(()),
-                Some(ahead) => {
-                    return shard.batches[ahead as usize - 1]
-                        .waiters
-                        .push(Box::new(waiter));
-                }
+            Ok(shard) => match shard.unacknowledged(write) {
+                Some(batch) => return batch.waiters.push(Box::new(waiter)),
+                None => Ok(()),
             },
             Err(refusal) => Err(refusal),
         };
@@ -425,9 +441,13 @@ impl Host {
     }
 
     /// Waits like [`after_write`](Self::after_write).
-    pub(super) async fn flush(&self, ownership: Ownership, sequence: u64) -> Result<(), Refusal> {
+    pub(super) async fn flush(
+        &self,
+        ownership: Ownership,
+        write: AwaitedWrite,
+    ) -> Result<(), Refusal> {
         let (sender, receiver) = oneshot::channel();
-        self.after_write(ownership, sequence, |result| drop(sender.send(result)));
+        self.after_write(ownership, write, |result| drop(sender.send(result)));
         receiver.await.unwrap_or_else(|_| Err(not_owned()))
     }
 }

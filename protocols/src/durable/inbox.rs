@@ -83,7 +83,7 @@ impl Host {
     ) -> Result<bool, Refusal> {
         let key = record.sender_record(sender.key);
         let scans = vec![Scan {
-            shard: self.runtime.0.sharding.shard_of(sender.key),
+            shard: self.runtime.sharding().shard_of(sender.key),
             keys: key.clone()..successor(&key),
             limit: 1,
             sequence: None,
@@ -112,9 +112,12 @@ impl Host {
         let position = self.expiry_position(ownership, self.wall_time().saturating_add(delay));
         let entry = Queued::Message {
             sender: Arc::clone(entity),
-            to: Address(Destination::Cleanup, Arc::clone(entity)),
+            to: Address {
+                destination: Destination::Cleanup,
+                key: Arc::clone(entity),
+            },
             since: position.due,
-            body: Arc::new(Body(Bytes::copy_from_slice(key), None, None)),
+            body: Arc::new(Body::message(Bytes::copy_from_slice(key))),
         };
         commit.enqueue(position, encode(&entry));
     }
@@ -125,15 +128,20 @@ impl Host {
         entity: &str,
         channels: Vec<Messages>,
     ) -> Result<Vec<Receipt>, Refusal> {
-        let entries = channels.iter().flat_map(|(_, messages)| messages);
+        let entries = channels.iter().flat_map(|it| &it.messages);
         let checks: Vec<_> = entries.map(|it| self.check_record(entity, it)).collect();
         let results = join_all(checks).await.into_iter();
-        results.map(|it| it.map(|()| Receipt(1, None))).collect()
+        let receipt = |()| Receipt {
+            handled: 1,
+            refusal: None,
+        };
+        results.map(|it| it.map(receipt)).collect()
     }
 
     /// Asks the sender's shard outside the actor, which a slow partition must not hold up.
     async fn check_record(&self, entity: &str, entry: &Message) -> Result<(), Refusal> {
-        let (key, shard) = (&entry.body.0, self.runtime.0.sharding.shard_of(entity));
+        let key = &entry.body.payload;
+        let shard = self.runtime.sharding().shard_of(entity);
         // The entry has been removed since it was dispatched.
         if key.is_empty() {
             return Ok(());
@@ -170,10 +178,8 @@ impl Host {
         entity: &Arc<str>,
         cleanup: Cleanup,
     ) -> Result<Commit, Refusal> {
-        let (mut commit, entry) = (
-            Commit::default(),
-            ShardKey::Queue(cleanup.position).encode(),
-        );
+        let mut commit = Commit::default();
+        let entry = ShardKey::Queue(cleanup.position).encode();
         let record = self.read_inbox(ownership, cleanup.key.to_vec());
         // A repeat must not schedule a second check.
         if self.get(ownership, entry.clone()).await?.is_none() {

@@ -49,7 +49,10 @@ pub(super) trait AnyInstance: Send {
     ) -> Result<(&'static str, Handler<'_>), CodecError>;
 }
 
-struct Instance<E: DurableEntity>(E, EntityContext<E>);
+struct Instance<E: DurableEntity> {
+    entity: E,
+    context: EntityContext<E>,
+}
 
 pub(super) fn erase<E: DurableEntity>(
     factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
@@ -60,7 +63,8 @@ pub(super) fn erase<E: DurableEntity>(
             state: E::State::default(),
             scope: Scope::default(),
         };
-        Ok(Box::new(Instance(factory(&context.key), context)))
+        let entity = factory(&context.key);
+        Ok(Box::new(Instance { entity, context }))
     });
     let is_repeat =
         |stored: &[u8], command: &[u8]| codec::is_repeat(stored, command, &decode_command::<E>);
@@ -78,7 +82,7 @@ pub(super) fn decode_command<E: DurableEntity>(record: &[u8]) -> Result<E::Comma
 
 impl<E: DurableEntity> AnyInstance for Instance<E> {
     fn scope(&mut self) -> &mut Scope {
-        &mut self.1.scope
+        &mut self.context.scope
     }
 
     fn has_events(&self) -> bool {
@@ -86,20 +90,20 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
     }
 
     fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
-        self.1.state = codec::decode(state, E::STATE_VERSION, E::migrate_state)?;
+        self.context.state = codec::decode(state, E::STATE_VERSION, E::migrate_state)?;
         Ok(())
     }
 
     fn replay(&mut self, event: &[u8]) -> Result<(), CodecError> {
         let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)?;
-        E::apply(&mut self.1.state, &event);
+        E::apply(&mut self.context.state, &event);
         Ok(())
     }
 
     fn encode_state(&mut self) -> Result<Vec<u8>, CodecError> {
-        let (record, decoded) = codec::round_trip(E::STATE_VERSION, &self.1.state)?;
+        let (record, decoded) = codec::round_trip(E::STATE_VERSION, &self.context.state)?;
         if !self.has_events() {
-            self.1.state = decoded;
+            self.context.state = decoded;
         }
         Ok(record)
     }
@@ -114,7 +118,10 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
         if !span.is_none() {
             name_span(span, E::NAME, name);
         }
-        Ok((name, Box::pin(self.0.dispatch(command, &mut self.1))))
+        Ok((
+            name,
+            Box::pin(self.entity.dispatch(command, &mut self.context)),
+        ))
     }
 }
 

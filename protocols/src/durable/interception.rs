@@ -41,7 +41,8 @@ impl InterceptedAttempt {
     ///
     /// If the future is dropped, the attempt may or may not arrive.
     pub async fn send(self, runtime: &EntityRuntime, timeout: Duration) {
-        let (name, key) = (&self.entity_type, &self.key);
+        let name = &self.entity_type;
+        let key = &self.key;
         match self.content {
             Content::Command(command) => {
                 let request = |reply| Request::Command(command, reply);
@@ -63,7 +64,9 @@ impl EntityRuntime {
         &self,
         interceptor: impl Fn(InterceptedAttempt) -> bool + Send + Sync + 'static,
     ) {
-        self.0.interceptor.get_or_init(|| Box::new(interceptor));
+        self.shared
+            .interceptor
+            .get_or_init(|| Box::new(interceptor));
     }
 }
 

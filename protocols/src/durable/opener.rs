@@ -14,7 +14,7 @@ use super::host::{Host, State, not_owned};
 use super::projection::Cursor;
 use super::reader::MAX_SCANS;
 use super::records::{Position, Queued, ShardKey, StoredCall, decode, successor};
-use super::shard::{Ownership, Shard};
+use super::shard::{Ownership, ResendableCall, Shard};
 use super::store::{Owner, Rejection, Scan};
 use super::wire::Refusal;
 use super::writer::RETRY_DELAYS;
@@ -29,10 +29,10 @@ const QUIET_ATTEMPTS: u32 = 8;
 
 impl Host {
     pub(super) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
-        let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
+        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         let mut is_readable = false;
         loop {
-            let moved = pin!(self.runtime.0.sharding.routes_changed());
+            let moved = pin!(self.runtime.sharding().routes_changed());
             let claims = self.follow_routes(partition);
             if claims.is_empty() {
                 self.state.lock().partitions[partition].claiming_since = None;
@@ -69,9 +69,9 @@ impl Host {
     /// Fails if any shard of `partition` has another format. The empty ones must then stay empty,
     /// so that the release which wrote the others can still use them.
     async fn check_format(&self, partition: usize) -> Result<(), Refusal> {
-        let runtime = &self.runtime.0;
-        let shards = 0..runtime.sharding.shard_count();
-        let shards = shards.filter(|it| runtime.partitions.of_shard(*it) == partition);
+        let runtime = &self.runtime;
+        let shards = 0..runtime.sharding().shard_count();
+        let shards = shards.filter(|it| runtime.partitions().of_shard(*it) == partition);
         let head = ShardKey::Head.encode();
         let scan = |shard| Scan {
             shard,
@@ -82,7 +82,7 @@ impl Host {
         let mut scans: Vec<_> = shards.map(scan).collect();
         while !scans.is_empty() {
             let next = &scans[..scans.len().min(MAX_SCANS)];
-            let pages = match runtime.store.read(&self.name, next).await {
+            let pages = match runtime.store().read(&self.name, next).await {
                 Ok(pages) => pages,
                 Err(error) => match error.source().and_then(|it| it.downcast_ref()) {
                     Some(&Rejection::Moved(first)) if next.iter().any(|it| it.shard >= first) => {
@@ -113,17 +113,17 @@ impl Host {
     /// A shard is kept while the lease is lapsed, because the lease may be renewed. Its entities
     /// handle nothing meanwhile, and the store fences its writes.
     fn follow_routes(&self, partition: usize) -> Vec<(u32, Owner)> {
-        let runtime = &self.runtime.0;
-        let epochs = runtime.sharding.assigned_epochs(&self.name);
+        let runtime = &self.runtime;
+        let epochs = runtime.sharding().assigned_epochs(&self.name);
         let mut state = self.state.lock();
         let waiters = state.remove_shards(|it| {
             let Ownership { shard, owner, .. } = it.ownership;
             it.partition == partition && epochs[shard as usize] != Some(owner.epoch)
         });
         for (shard, epoch) in (0..).zip(epochs).filter_map(|(i, it)| Some((i, it?))) {
-            if runtime.partitions.of_shard(shard) == partition {
+            if runtime.partitions().of_shard(shard) == partition {
                 state.shards.entry(shard).or_insert_with(|| {
-                    let token = runtime.sharding.unique_number(&runtime.system);
+                    let token = runtime.sharding().unique_number(runtime.system());
                     Shard::new(shard, partition, Owner { epoch, token })
                 });
             }
@@ -143,10 +143,10 @@ impl Host {
 
     /// Returns whether all shards in `claims` are open now.
     async fn open(&self, partition: usize, claims: &[(u32, Owner)], failures: u32) -> bool {
-        let runtime = &self.runtime.0;
+        let runtime = &self.runtime;
         let claim = runtime
-            .store
-            .claim(&self.name, runtime.sharding.shard_count(), claims);
+            .store()
+            .claim(&self.name, runtime.sharding().shard_count(), claims);
         let now = self.uptime();
         (self.state.lock().partitions[partition].claiming_since).get_or_insert(now);
         let results = claim.await;
@@ -178,7 +178,9 @@ impl Host {
     }
 
     fn on_open_failed(&self, ownership: Ownership, refusal: &Refusal) {
-        let (entity_type, shard, error) = (&*self.name, ownership.shard, refusal.text());
+        let entity_type = &*self.name;
+        let shard = ownership.shard;
+        let error = refusal.text();
         if matches!(refusal, Refusal::Failed(_))
             && let Some(suppressed) = self.admit_warning("claim")
         {
@@ -201,7 +203,8 @@ impl Host {
         let mut shard = Shard::new(ownership.shard, partition, ownership.owner);
         shard.acknowledged = sequence;
         self.state.lock().shard(ownership)?.acknowledged = shard.acknowledged;
-        let (mut keys, mut messages) = (ShardKey::all(), Vec::new());
+        let mut keys = ShardKey::all();
+        let mut messages = Vec::new();
         'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
             let page = self.scan(ownership, keys.clone(), limit).await?;
             if keys == ShardKey::all() && shard.acknowledged > 0 {
@@ -217,12 +220,8 @@ impl Host {
                     }
                     ShardKey::Call(id) => {
                         let remaining = decode::<StoredCall<'_>>(value)?.remaining;
-                        self.remember_call(
-                            &mut shard,
-                            (id, Duration::from_millis(remaining)),
-                            0,
-                            true,
-                        );
+                        let remaining = Duration::from_millis(remaining);
+                        self.remember_call(&mut shard, ResendableCall { id, remaining }, 0, true);
                     }
                     ShardKey::Parked(position) => drop(shard.parked.insert(position)),
                     ShardKey::Queue(position) if position.is_timer() => {
@@ -298,7 +297,7 @@ pub(super) fn dispatchable(
     let pending = Pending {
         position,
         since,
-        size: body.0.len() + sender.len(),
+        size: body.payload.len() + sender.len(),
         body: Some(body),
     };
     Some((

@@ -17,7 +17,7 @@ use super::records::{
 use super::runtime::EntityRuntime;
 use super::shard::{Commit, Ownership};
 use super::store::Scan;
-use super::wire::{Refusal, Request, Resolution};
+use super::wire::{ParkedRequest, Refusal, Request, Resolution};
 
 /// A message or a timer that is no longer sent, because it failed too often. Later messages from
 /// its sender to its recipient wait behind it.
@@ -79,14 +79,16 @@ impl EntityRuntime {
         limit: usize,
     ) -> BoxFuture<'a, Result<Vec<ParkedMessage>, CommandError>> {
         Box::pin(async move {
-            let (after, mut parked) = (after.map(parse_id).transpose()?, Vec::new());
-            let shard_count = self.0.sharding.shard_count();
+            let after = after.map(parse_id).transpose()?;
+            let mut parked = Vec::new();
+            let shard_count = self.sharding().shard_count();
             for entity_type in self.entity_types().await? {
-                let (mut shard, mut keys) = (0, ShardKey::parked());
+                let mut shard = 0;
+                let mut keys = ShardKey::parked();
                 match after {
                     Some((_, last_type, _)) if *entity_type < *last_type => continue,
                     Some((position, last_type, key)) if entity_type == last_type => {
-                        shard = self.0.sharding.shard_of(key);
+                        shard = self.sharding().shard_of(key);
                         keys.start = successor(&ShardKey::Parked(position).encode());
                     }
                     _ => {}
@@ -110,7 +112,8 @@ impl EntityRuntime {
                         if page.has_more {
                             break;
                         }
-                        (shard, keys) = (shard + 1, ShardKey::parked());
+                        shard = shard + 1;
+                        keys = ShardKey::parked();
                     }
                 }
             }
@@ -149,7 +152,8 @@ impl EntityRuntime {
 
     /// Returns the entity types of the cluster. An outdated list would hide parked messages.
     pub(super) async fn entity_types(&self) -> Result<BTreeSet<String>, CommandError> {
-        let (sharding, deadline) = (&self.0.sharding, Instant::now() + DEFAULT_TIMEOUT);
+        let sharding = self.sharding();
+        let deadline = Instant::now() + DEFAULT_TIMEOUT;
         loop {
             let changed = sharding.routes_changed();
             if sharding.has_lease() {
@@ -171,7 +175,11 @@ impl EntityRuntime {
             runtime: Some(self.clone()),
             key: Ok(key.to_owned()),
         };
-        let request = |_: &_, _, reply| Request::Resolve(Box::new((position, action)), reply);
+        let parked = ParkedRequest {
+            position,
+            resolution: action,
+        };
+        let request = |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
         target.call(entity_type, DEFAULT_TIMEOUT, request).await
     }
 }
@@ -203,7 +211,7 @@ fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage
     let parked: StoredParked = decode(value)?;
     let from = format!("{entity_type}/{}", parked.sender);
     Ok(ParkedMessage {
-        id: format!("{due}-{}-{}@{from}", id.0, id.1),
+        id: format!("{due}-{}-{}@{from}", id.generation, id.counter),
         from,
         to: parked.to.to_string(),
         timer: parked.timer,
@@ -225,9 +233,10 @@ impl Host {
         parked: &StoredParked,
         commit: &mut Commit,
     ) -> Result<Continuation, Refusal> {
-        let (key, sharding) = (ShardKey::Queue(position).encode(), &self.runtime.0.sharding);
-        let is_hosted = match &parked.to.0 {
-            Destination::Entities(name) => sharding.has_owner(name, &parked.to.1),
+        let key = ShardKey::Queue(position).encode();
+        let sharding = self.runtime.sharding();
+        let is_hosted = match &parked.to.destination {
+            Destination::Entities(name) => sharding.has_owner(name, &parked.to.key),
             Destination::Sagas(_) | Destination::Cleanup => false,
         };
         let entry = self.get(ownership, key.clone()).await?;
@@ -258,7 +267,8 @@ impl Host {
         &self,
         ownership: Ownership,
         commit: Commit,
-        (position, parked): (Position, StoredParked),
+        position: Position,
+        parked: StoredParked,
         continuation: Continuation,
     ) -> Result<u64, Refusal> {
         let mut state = self.state.lock();

@@ -38,12 +38,12 @@ impl Partitions {
     /// Returns the partition that stores the entity or the saga `to`.
     pub(super) fn of_recipient(&self, to: &Address) -> usize {
         let shard_count = self.by_shard.len() as u32;
-        match to.0 {
+        match to.destination {
             _ if self.last == 0 => 0,
             Destination::Entities(_) | Destination::Cleanup => {
-                self.of_shard(shard_of(&to.1, shard_count))
+                self.of_shard(shard_of(&to.key, shard_count))
             }
-            Destination::Sagas(_) => self.of_shard(shard_of_saga(&to.1, shard_count)),
+            Destination::Sagas(_) => self.of_shard(shard_of_saga(&to.key, shard_count)),
         }
     }
 }

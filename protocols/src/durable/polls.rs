@@ -102,7 +102,7 @@ impl EntityRuntime {
     }
 
     fn join_poll(&self, entity: EntityId, after: Option<u64>) -> watch::Receiver<Option<Answer>> {
-        let mut entities = self.0.polls.entities.lock();
+        let mut entities = self.shared.polls.entities.lock();
         let polled = entities.entry(entity.clone()).or_default();
         if let Some(answer) = polled.open.get(&after) {
             return answer.subscribe();
@@ -119,7 +119,7 @@ impl EntityRuntime {
         };
         // A runtime that has shut down drops the task at once, which takes the lock.
         drop(entities);
-        self.0.system.spawn_task(poll.run());
+        self.system().spawn_task(poll.run());
         receiver
     }
 }
@@ -138,7 +138,7 @@ impl SharedPoll {
 
     /// Returns `None` if all subscribers have left.
     async fn fetch(&self) -> Option<Answer> {
-        let (shared, (name, key)) = (&self.runtime.0, &self.entity);
+        let (name, key) = &self.entity;
         let check_at = Instant::now() + POLL_TIMEOUT;
         let _state = match self.after {
             None => Some(self.acquire(&self.permits.state).await?),
@@ -154,7 +154,8 @@ impl SharedPoll {
                 answer => return Some(answer.map_err(Into::into)),
             }
         }
-        let shard = &shared.polls.shards[shared.sharding.shard_of(key) as usize];
+        let shard = self.runtime.sharding().shard_of(key);
+        let shard = &self.runtime.shared.polls.shards[shard as usize];
         let _shard = self.acquire(shard).await?;
         // A later subscriber must see the commands that reply while this request is on its way.
         self.close_if(|| self.after.is_none());
@@ -169,7 +170,7 @@ impl SharedPoll {
     fn request(&self, waits: bool, reply: Response<Updates>) -> Request {
         let follow = Follow {
             after: self.after,
-            waiter: waits.then_some(self.runtime.0.session.id),
+            waiter: waits.then_some(self.runtime.shared.session.id),
         };
         Request::Follow(Box::new(follow), reply)
     }
@@ -192,7 +193,7 @@ impl SharedPoll {
     /// Lets no further subscriber join if `condition` holds, and returns whether it does. None can
     /// join while it is checked.
     fn close_if(&self, condition: impl FnOnce() -> bool) -> bool {
-        let mut entities = self.runtime.0.polls.entities.lock();
+        let mut entities = self.runtime.shared.polls.entities.lock();
         let polled = entities.get_mut(&self.entity);
         let open = &mut polled.expect("an entity is listed while it has tasks").open;
         let is_listed = (open.get(&self.after)).is_some_and(|it| it.same_channel(&self.answer));
@@ -207,7 +208,7 @@ impl SharedPoll {
 impl Drop for SharedPoll {
     fn drop(&mut self) {
         self.close_if(|| true);
-        let mut entities = self.runtime.0.polls.entities.lock();
+        let mut entities = self.runtime.shared.polls.entities.lock();
         if let Some(polled) = entities.get_mut(&self.entity) {
             polled.tasks -= 1;
             if polled.tasks == 0 {

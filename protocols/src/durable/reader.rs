@@ -86,7 +86,7 @@ impl Host {
                 tokio::task::yield_now().await;
                 continue;
             }
-            let pages = self.runtime.0.store.read(&self.name, &scans).await;
+            let pages = self.runtime.store().read(&self.name, &scans).await;
             let reads = scans.into_iter().zip(senders);
             match pages {
                 Ok(pages) => reads
@@ -100,7 +100,8 @@ impl Host {
     /// Fails `reads` and those that wait. If shards have moved, only their reads fail, and they are
     /// closed, because each later read would again fail those of other shards with it.
     fn on_read_failed(&self, partition: usize, mut reads: Vec<Read>, error: StorageError) {
-        let (mut state, mut waiters) = (self.state.lock(), Vec::new());
+        let mut state = self.state.lock();
+        let mut waiters = Vec::new();
         reads.extend(state.partitions[partition].reads.drain(..));
         if let Some(&Rejection::Moved(first)) = error.source().and_then(|it| it.downcast_ref())
             && reads.iter().any(|(scan, _)| scan.shard >= first)

@@ -71,14 +71,19 @@ pub(super) struct CallId {
     pub(super) number: u64,
 }
 
-/// The ID of a message or a timer: a number that rises with each owner of its shard, which is
-/// called its generation, and a counter of that owner. The IDs of one sender increase.
-pub(super) type MessageId = (u64, u64);
+/// The ID of a message or a timer. The IDs of one sender increase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(super) struct MessageId {
+    /// A number that rises with each owner of the shard.
+    pub(super) generation: u64,
+    /// Rises with each ID that this owner creates.
+    pub(super) counter: u64,
+}
 
 /// The place of a message or a timer in the queue of its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// In milliseconds since the Unix epoch. It is 0 for a message, so that no clock affects the
     /// order of messages.
     pub(super) due: u64,
@@ -96,7 +101,10 @@ pub(super) enum Destination {
 
 /// The recipient of a message: an entity by its key, or a saga by its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Address(pub(super) Destination, pub(super) Arc<str>);
+pub(super) struct Address {
+    pub(super) destination: Destination,
+    pub(super) key: Arc<str>,
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Queued {
@@ -181,19 +189,31 @@ pub(super) struct Marks {
     pub(super) trimmed: u64,
 }
 
-/// The encoded command of a message or a timer, or the input of a saga. It is followed by the
-/// timer, and by the span that has sent the message or set the timer.
+/// The content of a message or a timer. The short names keep it small on the wire.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Body(
-    pub(super) Bytes,
-    pub(super) Option<Box<Timer>>,
-    pub(super) Option<Box<TraceParent>>,
-);
+pub(super) struct Body {
+    /// The encoded command, or the input of a saga.
+    #[serde(rename = "p")]
+    pub(super) payload: Bytes,
+    #[serde(rename = "t")]
+    pub(super) timer: Option<Box<Timer>>,
+    /// The span that has sent the message or set the timer.
+    #[serde(rename = "c")]
+    pub(super) cause: Option<Box<TraceParent>>,
+}
 
 impl Body {
+    pub(super) const fn message(payload: Bytes) -> Self {
+        Self {
+            payload,
+            timer: None,
+            cause: None,
+        }
+    }
+
     /// Returns whether this stands for a discarded message, which has no command.
     pub(super) const fn is_discarded(&self) -> bool {
-        self.0.is_empty()
+        self.payload.is_empty()
     }
 }
 
@@ -547,7 +567,11 @@ impl EntityKeys<'_> {
 
 impl Position {
     pub(super) const fn first_at(due: u64) -> Self {
-        Self { due, id: (0, 0) }
+        let id = MessageId {
+            generation: 0,
+            counter: 0,
+        };
+        Self { due, id }
     }
 
     pub(super) const fn is_timer(self) -> bool {
@@ -556,15 +580,18 @@ impl Position {
 }
 
 impl From<[u64; 3]> for Position {
-    fn from([due, sequence, counter]: [u64; 3]) -> Self {
-        let id = (sequence, counter);
+    fn from([due, generation, counter]: [u64; 3]) -> Self {
+        let id = MessageId {
+            generation,
+            counter,
+        };
         Self { due, id }
     }
 }
 
 impl From<Position> for [u64; 3] {
     fn from(position: Position) -> Self {
-        [position.due, position.id.0, position.id.1]
+        [position.due, position.id.generation, position.id.counter]
     }
 }
 
@@ -586,10 +613,10 @@ impl From<CallId> for [u64; 3] {
 
 impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match &self.0 {
-            Destination::Entities(name) => write!(f, "{name}/{}", self.1),
-            Destination::Sagas(name) => write!(f, "saga {name}/{}", self.1),
-            Destination::Cleanup => write!(f, "the inbox of {}", self.1),
+        match &self.destination {
+            Destination::Entities(name) => write!(f, "{name}/{}", self.key),
+            Destination::Sagas(name) => write!(f, "saga {name}/{}", self.key),
+            Destination::Cleanup => write!(f, "the inbox of {}", self.key),
         }
     }
 }

@@ -38,13 +38,15 @@ type Observer = dyn Fn(&str, &str, ShardLease) + Send + Sync;
 /// A `Cluster` has one. Create it yourself only if you assemble [`Sharding`] and a
 /// [store](super::store) by hand.
 #[derive(Clone)]
-pub struct EntityRuntime(pub(super) Arc<Shared>);
+pub struct EntityRuntime {
+    pub(super) shared: Arc<Shared>,
+}
 
 pub(super) struct Shared {
-    pub(super) system: System,
-    pub(super) sharding: Sharding,
-    pub(super) store: Arc<dyn EntityStore>,
-    pub(super) partitions: Partitions,
+    system: System,
+    sharding: Sharding,
+    store: Arc<dyn EntityStore>,
+    partitions: Partitions,
     registry: RwLock<Registry>,
     /// Held while an entity type is added or replaced.
     starting: tokio::sync::Mutex<()>,
@@ -64,11 +66,13 @@ struct Registry {
 }
 
 /// Empties the registry, whose entries refer to the runtime, even if the node is killed.
-struct ClearOnDrop(EntityRuntime);
+struct ClearOnDrop {
+    runtime: EntityRuntime,
+}
 
 impl Drop for ClearOnDrop {
     fn drop(&mut self) {
-        let registry = std::mem::take(&mut *self.0.0.registry.write());
+        let registry = std::mem::take(&mut *self.runtime.shared.registry.write());
         drop(registry);
     }
 }
@@ -87,7 +91,7 @@ impl EntityRuntime {
     ///
     /// Panics if called outside a Tokio runtime.
     pub fn new(system: &System, sharding: &Sharding, store: Arc<dyn EntityStore>) -> Self {
-        let runtime = Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             system: system.clone(),
             sharding: sharding.clone(),
             partitions: Partitions::new(&*store, sharding.shard_count()),
@@ -99,13 +103,32 @@ impl EntityRuntime {
             session: Session::new(sharding.unique_number(system)),
             polls: Polls::new(sharding.shard_count()),
             waiting_polls: WaitingPolls::default(),
-        }));
-        let guard = ClearOnDrop(runtime.clone());
+        });
+        let runtime = Self { shared };
+        let guard = ClearOnDrop {
+            runtime: runtime.clone(),
+        };
         system.spawn_task(async move {
             let guard = guard;
-            guard.0.0.system.terminated().await;
+            guard.runtime.system().terminated().await;
         });
         runtime
+    }
+
+    pub(super) fn system(&self) -> &System {
+        &self.shared.system
+    }
+
+    pub(super) fn sharding(&self) -> &Sharding {
+        &self.shared.sharding
+    }
+
+    pub(super) fn store(&self) -> &dyn EntityStore {
+        &*self.shared.store
+    }
+
+    pub(super) fn partitions(&self) -> &Partitions {
+        &self.shared.partitions
     }
 
     /// Hosts entities of type `E` on this node. `factory` creates the part that is not stored.
@@ -151,32 +174,34 @@ impl EntityRuntime {
         host: Arc<Host>,
         actor: impl Fn(&str) -> A + Send + Sync + 'static,
     ) -> Result<Entities<String, Request>, SpawnError> {
-        let (name, config) = (&*host.name, &host.config);
-        let _starting = self.0.starting.lock().await;
+        let name = &*host.name;
+        let config = &host.config;
+        let _starting = self.shared.starting.lock().await;
         // Calls through the client are resent, so they continue with the hosted type.
         let client = self
             .host(name)
             .is_none()
-            .then(|| self.0.registry.write().entities.remove(name));
+            .then(|| self.shared.registry.write().entities.remove(name));
         if let Some(client) = client.flatten() {
             client.stop();
             client.terminated().await;
         }
-        let (hosted, capacity) = (Arc::clone(&host), config.mailbox_capacity);
+        let hosted = Arc::clone(&host);
+        let capacity = config.mailbox_capacity;
         let actor = move |key: &String, lease| {
-            if let Some(observer) = hosted.runtime.0.observer.get() {
+            if let Some(observer) = hosted.runtime.shared.observer.get() {
                 observer(&hosted.name, key, lease);
             }
             actor(key)
         };
-        let entities = self.0.sharding.entities_with(name, actor, |options| {
+        let entities = self.sharding().entities_with(name, actor, |options| {
             let options = options.passivate_after(config.passivate_after);
             let options = options.max_active(config.max_active);
             options.mailbox(move |mailbox| mailbox.capacity(capacity))
         });
         let entities = entities.await?;
         self.spawn_tasks(&host, &entities);
-        let mut registry = self.0.registry.write();
+        let mut registry = self.shared.registry.write();
         registry.entities.insert(name.to_owned(), entities.clone());
         registry.hosts.insert(name.to_owned(), host);
         Ok(entities)
@@ -185,7 +210,7 @@ impl EntityRuntime {
     fn spawn_tasks(&self, host: &Arc<Host>, entities: &Entities<String, Request>) {
         let host = || Arc::clone(host);
         let mut tasks = Vec::new();
-        for partition in 0..self.0.partitions.count() {
+        for partition in 0..self.partitions().count() {
             tasks.extend([
                 host().run_opener(partition).boxed(),
                 host().run_writer(partition).boxed(),
@@ -206,8 +231,9 @@ impl EntityRuntime {
         entities: &Entities<String, Request>,
         mut task: BoxFuture<'static, Infallible>,
     ) {
-        let (system, entities) = (self.0.system.clone(), entities.clone());
-        self.0.system.spawn_task(async move {
+        let system = self.system().clone();
+        let entities = entities.clone();
+        self.system().spawn_task(async move {
             let panic = poll_fn(|cx| match catch_panic(|| task.as_mut().poll(cx)) {
                 Ok(_) => Poll::Pending,
                 Err(panic) => Poll::Ready(panic),
@@ -229,11 +255,15 @@ impl EntityRuntime {
     }
 
     pub(super) fn add_saga_host(&self, name: &str, sagas: Arc<SagaHost>) {
-        self.0.registry.write().sagas.insert(name.to_owned(), sagas);
+        self.shared
+            .registry
+            .write()
+            .sagas
+            .insert(name.to_owned(), sagas);
     }
 
     pub(super) fn saga_host(&self, name: &str) -> Option<Arc<SagaHost>> {
-        self.0.registry.read().sagas.get(name).cloned()
+        self.shared.registry.read().sagas.get(name).cloned()
     }
 
     /// Calls `observer` with the type, key and lease of each entity that this node activates.
@@ -242,25 +272,31 @@ impl EntityRuntime {
         &self,
         observer: impl Fn(&str, &str, ShardLease) + Send + Sync + 'static,
     ) {
-        self.0.observer.get_or_init(|| Box::new(observer));
+        self.shared.observer.get_or_init(|| Box::new(observer));
     }
 
     pub(super) fn host(&self, name: &str) -> Option<Arc<Host>> {
-        self.0.registry.read().hosts.get(name).cloned()
+        self.shared.registry.read().hosts.get(name).cloned()
     }
 
     pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<String, Request>> {
-        self.0.registry.read().entities.get(name).cloned()
+        self.shared.registry.read().entities.get(name).cloned()
     }
 
     pub(super) fn hosts(&self) -> Vec<Arc<Host>> {
-        self.0.registry.read().hosts.values().cloned().collect()
+        self.shared
+            .registry
+            .read()
+            .hosts
+            .values()
+            .cloned()
+            .collect()
     }
 
     async fn find(&self, name: &str, key: &str) -> Result<ActorRef<Request>, EntityError> {
         let get = || {
             Some(
-                self.0
+                self.shared
                     .registry
                     .read()
                     .entities
@@ -271,13 +307,13 @@ impl EntityRuntime {
         if let Some(entity) = get() {
             return entity;
         }
-        let _starting = self.0.starting.lock().await;
+        let _starting = self.shared.starting.lock().await;
         if let Some(entity) = get() {
             return entity;
         }
-        let client = Box::pin(self.0.sharding.entity_client(name)).await?;
+        let client = Box::pin(self.sharding().entity_client(name)).await?;
         let entity = client.get(&key.to_owned());
-        self.0
+        self.shared
             .registry
             .write()
             .entities
@@ -293,7 +329,7 @@ impl EntityRuntime {
         timeout: Duration,
         request: impl FnOnce(Response<T>) -> Request,
     ) -> impl Future<Output = Result<T, Unanswered>> {
-        let interceptor = self.0.interceptor.get().map(|it| &**it);
+        let interceptor = self.shared.interceptor.get().map(|it| &**it);
         self.ask_with(interceptor, name, key, timeout, request)
     }
 
@@ -325,7 +361,7 @@ impl EntityRuntime {
             let refusal = Refusal::Unavailable("the attempt is delayed".to_owned());
             return Err(unanswered(refusal, true));
         }
-        let moved = pin!(self.0.sharding.reassigned(name, key));
+        let moved = pin!(self.sharding().reassigned(name, key));
         let error = match select(ask.timeout(timeout), moved).await {
             Either::Left((Ok(Ok(reply)), _)) => return Ok(reply),
             Either::Left((Ok(Err(refusal)), _)) => {
@@ -345,7 +381,7 @@ impl EntityRuntime {
                 Refusal::Overloaded(error.to_string())
             }
             AskError::Unprocessable | AskError::Failed(_) => Refusal::failed(&error),
-            _ if !self.0.sharding.has_owner(name, key) => {
+            _ if !self.sharding().has_owner(name, key) => {
                 Refusal::Unavailable(format!("no node hosts the entity type {name:?}"))
             }
             _ => Refusal::Unavailable(error.to_string()),
@@ -359,6 +395,8 @@ impl EntityRuntime {
 
 impl fmt::Debug for EntityRuntime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("EntityRuntime").field(&self.0.store).finish()
+        f.debug_tuple("EntityRuntime")
+            .field(&self.shared.store)
+            .finish()
     }
 }

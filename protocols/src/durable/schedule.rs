@@ -65,13 +65,15 @@ pub struct Tick {
 impl Schedule {
     /// Fires once, `delay` after the timer is set.
     pub const fn after(delay: Duration) -> Self {
-        let (start, repeat) = (Start::After(delay), None);
+        let start = Start::After(delay);
+        let repeat = None;
         Self { start, repeat }
     }
 
     /// Fires once, at `time`. If that is in the past, the timer fires immediately.
     pub const fn at(time: SystemTime) -> Self {
-        let (start, repeat) = (Start::At(time), None);
+        let start = Start::At(time);
+        let repeat = None;
         Self { start, repeat }
     }
 
@@ -151,7 +153,8 @@ impl Repeat {
             }
             Self::Cron(expression, zone) => {
                 let next_after = cron::parse(expression, zone)?;
-                let (mut next, mut missed) = (next_after(scheduled), 0);
+                let mut next = next_after(scheduled);
+                let mut missed = 0;
                 while let Some(tick) = next.filter(|tick| *tick <= now) {
                     missed += 1;
                     next = next_after(if missed < MAX_MISSED { tick } else { now });

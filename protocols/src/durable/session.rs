@@ -31,9 +31,17 @@ pub(super) struct Finished {
     pub(super) deadline: u64,
 }
 
-/// What a host knows to be finished in each session, and since when it has not heard of it. It also
-/// raises the deadline to that of a call that it forgets, whatever the clocks of the two nodes say.
-pub(super) type Sessions = BTreeMap<u64, (Finished, Option<Duration>)>;
+/// What a host knows about each session, by its ID.
+pub(super) type Sessions = BTreeMap<u64, KnownSession>;
+
+#[derive(Default)]
+pub(super) struct KnownSession {
+    /// The host also raises the deadline to that of a call that it forgets, whatever the clocks of
+    /// the two nodes say.
+    pub(super) finished: Finished,
+    /// The host's uptime since which it has not heard of the session.
+    pub(super) idle_since: Option<Duration>,
+}
 
 pub(super) struct Session {
     pub(super) id: u64,
@@ -45,10 +53,16 @@ pub(super) struct Session {
 struct Calls {
     next: u64,
     open: BTreeSet<u64>,
-    /// The lowest number and the latest deadline among the closed calls that were sent twice.
-    resent: Option<(u64, u64)>,
+    resent: Option<Resent>,
     /// The deadline of `resent` when it last passed.
     passed_deadline: u64,
+}
+
+/// The closed calls that were sent twice.
+#[derive(Clone, Copy)]
+struct Resent {
+    lowest_number: u64,
+    latest_deadline: u64,
 }
 
 /// A call that may be sent again until this is dropped.
@@ -70,14 +84,16 @@ impl Session {
     }
 
     pub(super) fn open(self: &Arc<Self>, timeout: Duration) -> OpenCall {
-        let (now, mut calls) = (self.started_at.elapsed(), self.calls.lock());
-        if let Some((_, deadline)) = calls.resent.take_if(|it| it.1 < millis(now)) {
-            calls.passed_deadline = deadline;
+        let now = self.started_at.elapsed();
+        let mut calls = self.calls.lock();
+        if let Some(resent) = calls.resent.take_if(|it| it.latest_deadline < millis(now)) {
+            calls.passed_deadline = resent.latest_deadline;
         }
         let number = calls.next;
         calls.next += 1;
         calls.open.insert(number);
-        let unfinished = [calls.open.first().copied(), calls.resent.map(|it| it.0)];
+        let resent = calls.resent.map(|it| it.lowest_number);
+        let unfinished = [calls.open.first().copied(), resent];
         OpenCall {
             session: Arc::clone(self),
             id: CallId {
@@ -96,11 +112,16 @@ impl Session {
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        let (id, mut calls) = (self.id, self.session.calls.lock());
+        let id = self.id;
+        let mut calls = self.session.calls.lock();
         calls.open.remove(&id.number);
         if self.attempts > 1 {
-            let (number, deadline) = calls.resent.unwrap_or((id.number, id.deadline));
-            calls.resent = Some((number.min(id.number), deadline.max(id.deadline)));
+            let resent = calls.resent.get_or_insert(Resent {
+                lowest_number: id.number,
+                latest_deadline: id.deadline,
+            });
+            resent.lowest_number = resent.lowest_number.min(id.number);
+            resent.latest_deadline = resent.latest_deadline.max(id.deadline);
         }
     }
 }
@@ -130,9 +151,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn call_is_finished_once_it_is_closed_and_a_resent_one_after_its_deadline() {
-        let (session, timeout) = (Session::new(7), Duration::from_secs(5));
+        let session = Session::new(7);
+        let timeout = Duration::from_secs(5);
         let finished = || <(u64, u64)>::from(session.open(timeout).finished);
-        let (first, mut second) = (session.open(timeout), session.open(timeout));
+        let first = session.open(timeout);
+        let mut second = session.open(timeout);
         assert_eq!(finished(), (0, 0));
         drop(first);
         assert_eq!(finished(), (1, 0));

@@ -9,7 +9,9 @@ use super::dispatcher::{Pending, Route};
 use super::feed::Feed;
 use super::opener::dispatchable;
 use super::projection::Cursor;
-use super::records::{CallId, FeedEntry, Position, Queued, ShardKey, Trim, encode, feed_row};
+use super::records::{
+    Address, CallId, FeedEntry, Position, Queued, ShardKey, Trim, encode, feed_row,
+};
 use super::session::Sessions;
 use super::store::{Owner, ShardWrite};
 use super::wire::Refusal;
@@ -36,6 +38,41 @@ pub(super) struct Ownership {
     pub(super) generation: u64,
 }
 
+/// The write of a shard that must be durable before a caller continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AwaitedWrite {
+    /// There is none to wait for.
+    Nothing,
+    /// The write with this sequence number.
+    Sequence(u64),
+    /// The last write that the shard has when the wait begins.
+    Last,
+}
+
+/// Where a commit is in its shard.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Committed {
+    /// The sequence number of its write.
+    pub(super) sequence: u64,
+    /// The end of the feed after it.
+    pub(super) feed_end: u64,
+}
+
+/// A call that its caller may send again.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ResendableCall {
+    pub(super) id: CallId,
+    /// For how long it can be resent.
+    pub(super) remaining: Duration,
+}
+
+/// An entry for the feed.
+pub(super) struct EncodedFeedEntry {
+    bytes: Vec<u8>,
+    /// The number of its items.
+    pub(super) items: u64,
+}
+
 /// Changes that must be in the same write.
 #[derive(Default)]
 pub(super) struct Commit {
@@ -49,10 +86,9 @@ pub(super) struct Commit {
     /// The first of the added entries of the queue that have a due time.
     pub(super) first_due: Option<Position>,
     pub(super) removed_timers: Vec<Route>,
-    /// The call whose reply is stored, and for how long it can be resent.
-    pub(super) call: Option<(CallId, Duration)>,
-    /// The encoded entry for the feed, and the number of its items.
-    pub(super) feed_entry: Option<(Vec<u8>, u64)>,
+    /// The call whose reply is stored.
+    pub(super) call: Option<ResendableCall>,
+    pub(super) feed_entry: Option<EncodedFeedEntry>,
     /// It is enqueued once the commit has its place in the feed.
     pub(super) trim: Option<Trim>,
 }
@@ -86,6 +122,22 @@ impl Commit {
         position
     }
 
+    /// Takes a timer from the dispatcher, and unparks it. Its entry must be deleted separately.
+    pub(super) fn remove_timer(
+        &mut self,
+        shard: u32,
+        sender: Arc<str>,
+        to: Address,
+        position: Position,
+    ) {
+        self.removed_timers.push(Route {
+            shard,
+            sender,
+            to,
+            timer: Some(position),
+        });
+    }
+
     pub(super) fn delete(&mut self, key: Vec<u8>) {
         self.size += CHANGE_OVERHEAD + key.len();
         self.changes.push((key, None));
@@ -94,7 +146,10 @@ impl Commit {
     pub(super) fn add_to_feed(&mut self, entry: &FeedEntry<'_>) {
         let encoded = encode(entry);
         self.size += encoded.len();
-        self.feed_entry = Some((encoded, entry.len()));
+        self.feed_entry = Some(EncodedFeedEntry {
+            bytes: encoded,
+            items: entry.len(),
+        });
     }
 
     pub(super) fn schedule_trim(&mut self, trim: Trim) {
@@ -142,7 +197,8 @@ impl Batch {
     pub(super) fn seal(&mut self) -> Arc<ShardWrite> {
         self.is_sealed = true;
         if !self.feed_row.is_empty() {
-            let (key, row) = (feed_row(self.feed_end), std::mem::take(&mut self.feed_row));
+            let key = feed_row(self.feed_end);
+            let row = std::mem::take(&mut self.feed_row);
             Arc::make_mut(&mut self.write)
                 .changes
                 .insert(key, Some(row));
@@ -204,6 +260,17 @@ impl Shard {
         self.acknowledged + self.batches.len() as u64
     }
 
+    /// Returns the batch of `write`, unless that is durable.
+    pub(super) fn unacknowledged(&mut self, write: AwaitedWrite) -> Option<&mut Batch> {
+        let sequence = match write {
+            AwaitedWrite::Nothing => return None,
+            AwaitedWrite::Sequence(sequence) => sequence.min(self.last_sequence()),
+            AwaitedWrite::Last => self.last_sequence(),
+        };
+        let index = sequence.checked_sub(self.acknowledged + 1)?;
+        self.batches.get_mut(index as usize)
+    }
+
     /// Adds `commit` to the last write, or to a new one if that is sealed or would exceed
     /// `max_size`. Returns by how much the writes have grown.
     pub(super) fn push(&mut self, commit: Commit, max_size: usize, now: Duration) -> usize {
@@ -237,9 +304,9 @@ impl Shard {
             write.deleted_ranges.push(keys);
         }
         write.changes.extend(commit.changes);
-        if let Some((entry, len)) = commit.feed_entry {
-            batch.feed_row.extend(entry);
-            self.feed.end += len;
+        if let Some(entry) = commit.feed_entry {
+            batch.feed_row.extend(entry.bytes);
+            self.feed.end += entry.items;
             batch.feed_end = self.feed.end;
         }
         if let Some(head) = self.feed.take_head() {
@@ -273,10 +340,11 @@ impl Shard {
     ) -> Vec<(CallId, CallId)> {
         let (mut expired, mut next) = (Vec::<(_, CallId)>::new(), Some(CallId::from([0; 3])));
         while let Some((&id, call)) = next.and_then(|next| self.calls.range(next..).next()) {
-            let (finished, idle_since) = sessions.entry(id.session).or_default();
+            let session = sessions.entry(id.session).or_default();
             if call.expires_at <= now {
-                (finished.deadline, *idle_since) = (finished.deadline.max(id.deadline), None);
-            } else if id.number >= finished.below {
+                session.finished.deadline = session.finished.deadline.max(id.deadline);
+                session.idle_since = None;
+            } else if id.number >= session.finished.below {
                 next = id.session.checked_add(1).map(|it| CallId::from([it, 0, 0]));
                 continue;
             }

@@ -30,7 +30,8 @@ impl<E: DurableEntity> Statistics for ProjectionRef<E> {
 
 impl Host {
     fn projection_samples(&self, name: &str) -> Option<Vec<Sample>> {
-        let (now, state) = (self.wall_time(), self.state.lock());
+        let now = self.wall_time();
+        let state = self.state.lock();
         let shards = state.shards.values();
         let cursors = || {
             shards
@@ -56,7 +57,8 @@ impl Host {
     }
 
     pub(super) fn samples(&self) -> Vec<Sample> {
-        let (now, state) = (self.wall_time(), self.state.lock());
+        let now = self.wall_time();
+        let state = self.state.lock();
         let waiting = state
             .dispatcher
             .heads()
@@ -136,7 +138,8 @@ impl EntityRuntime {
             let state = host.state.lock();
             let outage = state.partitions.get(partition)?.outage.as_ref();
             let age = state.unwritten_age(partition, host.uptime());
-            let (name, seconds) = (&host.name, age.as_secs());
+            let name = &host.name;
+            let seconds = age.as_secs();
             let cause = outage.map(|it| format!(": {it}")).unwrap_or_default();
             (age > limit).then(|| {
                 format!("a write of {name:?} has not been acknowledged for {seconds} s{cause}")
@@ -165,9 +168,11 @@ impl EntityRuntime {
     #[doc(hidden)]
     #[must_use]
     pub fn unfinished(&self, due_by: SystemTime) -> Vec<String> {
-        let (mut unfinished, due_by) = (Vec::new(), unix_millis(due_by));
+        let mut unfinished = Vec::new();
+        let due_by = unix_millis(due_by);
         for host in self.hosts() {
-            let (name, state) = (&host.name, host.state.lock());
+            let name = &host.name;
+            let state = host.state.lock();
             for (number, shard) in &state.shards {
                 let is_due = shard.next_due.is_some_and(|it| it.due <= due_by);
                 if !shard.is_open || !shard.batches.is_empty() || is_due {
@@ -190,7 +195,7 @@ impl EntityRuntime {
             let heads = state
                 .dispatcher
                 .heads()
-                .filter(|it| it.1.position.due <= due_by);
+                .filter(|(_, first, _)| first.position.due <= due_by);
             unfinished.extend(heads.map(|(route, _, is_parked)| {
                 let kind = if route.timer.is_some() {
                     "timer"

@@ -55,7 +55,9 @@ impl<E: DurableEntity> EntityContext<E> {
 
     /// Sets the result of [`tick`](Self::tick) to a tick of the timer `name` that is due now.
     pub fn set_tick(&mut self, name: &str) {
-        let (name, due, missed) = (name.to_owned(), self.now(), 0);
+        let name = name.to_owned();
+        let due = self.now();
+        let missed = 0;
         self.scope.tick = Some(Box::new(Tick { name, due, missed }));
     }
 
@@ -76,9 +78,9 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Removes and returns the messages for entities of type `T`, with their recipients.
     pub fn take_messages<T: DurableEntity>(&mut self) -> Vec<(T::Key, T::Command)> {
         let messages = self.take_sent(&Destination::Entities(T::NAME.into()));
-        let decode = |(Address(_, key), Body(command, ..))| {
-            let key = codec::decode_key(&key).expect("the key was checked");
-            (key, decode(&command, T::COMMAND_VERSION))
+        let decode = |(to, body): (Address, Body)| {
+            let key = codec::decode_key(&to.key).expect("the key was checked");
+            (key, decode(&body.payload, T::COMMAND_VERSION))
         };
         messages.into_iter().map(decode).collect()
     }
@@ -86,20 +88,27 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Removes and returns the IDs and inputs with which the sagas `name` were started.
     pub fn take_sagas<I: Serialize + DeserializeOwned>(&mut self, name: &str) -> Vec<(String, I)> {
         let starts = self.take_sent(&Destination::Sagas(name.into())).into_iter();
-        let decode = |(to, body): (Address, Body)| (to.1.as_ref().to_owned(), decode(&body.0, 1));
+        let decode =
+            |(to, body): (Address, Body)| (to.key.as_ref().to_owned(), decode(&body.payload, 1));
         starts.map(decode).collect()
     }
 
     /// Removes and returns the name, first tick and command of each timer that was set and not
     /// cancelled. [`has_timer`](Self::has_timer) still reports them.
     pub fn take_timers(&mut self) -> Vec<(String, SystemTime, E::Command)> {
-        let (changed, mut set) = (take(&mut self.valid_changes().timers), Vec::new());
+        let changed = take(&mut self.valid_changes().timers);
+        let mut set = Vec::new();
         for (name, body) in changed {
             self.scope.timers.remove(&name);
-            if let Some(Body(command, Some(timer), _)) = body {
+            if let Some(Body {
+                payload,
+                timer: Some(timer),
+                ..
+            }) = body
+            {
                 let position = Position::first_at(timer.scheduled);
                 self.scope.timers.insert(name.clone(), position);
-                let command = decode(&command, E::COMMAND_VERSION);
+                let command = decode(&payload, E::COMMAND_VERSION);
                 set.push((name, system_time(timer.scheduled), command));
             }
         }
@@ -109,7 +118,7 @@ impl<E: DurableEntity> EntityContext<E> {
     fn take_sent(&self, destination: &Destination) -> Vec<(Address, Body)> {
         let messages = &mut self.valid_changes().messages;
         messages
-            .extract_if(.., |(to, _)| to.0 == *destination)
+            .extract_if(.., |(to, _)| to.destination == *destination)
             .collect()
     }
 

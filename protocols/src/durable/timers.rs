@@ -24,7 +24,7 @@ const MIN_PAGE_LEN: usize = 64;
 
 impl Host {
     pub(super) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
-        let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
+        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         loop {
             let now = self.wall_time();
             let (due, limit, wake_at) = self.state.lock().take_due(partition, now);
@@ -69,7 +69,8 @@ impl Host {
         if let Refusal::Failed(error) = refusal
             && let Some(suppressed) = self.admit_warning("timers")
         {
-            let (entity_type, shard) = (&*self.name, ownership.shard);
+            let entity_type = &*self.name;
+            let shard = ownership.shard;
             tracing::error!(
                 entity_type,
                 shard,
@@ -94,7 +95,7 @@ impl Host {
         let next = match (due.records.last(), later.records.first()) {
             (Some((last, _)), _) if due.has_more => {
                 let Position { due, id } = position(last)?;
-                Some(Position::from([due, id.0, id.1 + 1]))
+                Some(Position::from([due, id.generation, id.counter + 1]))
             }
             (_, first) => first.map(|(key, _)| position(key)).transpose()?,
         };

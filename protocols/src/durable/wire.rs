@@ -22,9 +22,9 @@ pub(super) enum Request {
     #[serde(rename = "d")]
     Deliver(Box<Delivery>, Response<Vec<Receipt>>),
     Follow(Box<Follow>, Response<Updates>),
-    Resolve(Box<(Position, Resolution)>, Response<bool>),
+    Resolve(Box<ParkedRequest>, Response<bool>),
     /// Concerns a projection in the entity's shard, and not the entity itself.
-    Project(Box<(String, Control)>, Response<()>),
+    Project(Box<ProjectionRequest>, Response<()>),
     CleanUp(Box<Cleanup>, Response<()>),
     /// The only request to the entity that stands for a partition of sagas.
     #[serde(rename = "s")]
@@ -38,6 +38,13 @@ pub(super) struct Follow {
     pub(super) after: Option<u64>,
     /// The session of their node, if the poll waits for a change.
     pub(super) waiter: Option<u64>,
+}
+
+/// A request about the projection `name` in one shard.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct ProjectionRequest {
+    pub(super) name: String,
+    pub(super) control: Control,
 }
 
 /// What a caller wants from a projection in one shard.
@@ -57,7 +64,7 @@ pub(super) enum Control {
 }
 
 impl RemoteMessage for Request {
-    const NAME: &'static str = "greenroom/entity@2";
+    const NAME: &'static str = "greenroom/entity@3";
     const IS_LOSS_TOLERANT: bool = true;
 }
 
@@ -144,17 +151,27 @@ pub(super) struct Cleanup {
     pub(super) obsolete: Option<Inbox>,
 }
 
-/// Messages for one recipient: the senders' entity type, the next messages of each channel, and the
-/// timeout of each handler in milliseconds.
+/// Messages for one recipient. The short names keep it small on the wire.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Delivery(
-    pub(super) Arc<str>,
-    pub(super) Vec<Messages>,
-    pub(super) u64,
-);
+pub(super) struct Delivery {
+    /// The entity type of the senders.
+    #[serde(rename = "s")]
+    pub(super) sender_type: Arc<str>,
+    #[serde(rename = "c")]
+    pub(super) channels: Vec<Messages>,
+    /// The timeout of each handler, in milliseconds.
+    #[serde(rename = "t")]
+    pub(super) timeout: u64,
+}
 
-/// A sender, and its messages in order.
-pub(super) type Messages = (Arc<str>, Vec<Message>);
+/// The next messages of one channel, in order.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Messages {
+    #[serde(rename = "s")]
+    pub(super) sender: Arc<str>,
+    #[serde(rename = "m")]
+    pub(super) messages: Vec<Message>,
+}
 
 /// A message or a due timer. The short names keep it small on the wire.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -168,10 +185,17 @@ pub(super) struct Message {
     pub(super) body: Arc<Body>,
 }
 
-/// The number of a channel's messages that are durably handled, and why the next one is not. The
-/// channels that a recipient had no time for get no receipt.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Receipt(pub(super) usize, pub(super) Option<Refusal>);
+/// The answer for one channel of a delivery. The channels that a recipient had no time for get no
+/// receipt.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Receipt {
+    /// The number of the channel's messages that are durably handled.
+    #[serde(rename = "h")]
+    pub(super) handled: usize,
+    /// Why the next one is not.
+    #[serde(rename = "r")]
+    pub(super) refusal: Option<Refusal>,
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Updates {
@@ -180,6 +204,13 @@ pub(super) enum Updates {
     Events(Vec<Bytes>),
     /// The next event has been deleted.
     Missed,
+}
+
+/// A request about the parked message at `position`.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct ParkedRequest {
+    pub(super) position: Position,
+    pub(super) resolution: Resolution,
 }
 
 /// What an operator does with a parked message.

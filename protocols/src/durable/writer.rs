@@ -27,8 +27,8 @@ const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 
 impl Host {
     pub(super) async fn run_writer(self: Arc<Self>, partition: usize) -> Infallible {
-        let store = &self.runtime.0.store;
-        let mut retry = Retry::new(RETRY_DELAYS, &self.runtime.0.system);
+        let store = self.runtime.store();
+        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         loop {
             let max_size = store.max_write_size();
             let writes = self.state.lock().seal_writes(partition, max_size);
@@ -55,7 +55,7 @@ impl Host {
     pub(super) fn describe_error(&self, action: &'static str, error: StorageError) -> String {
         let text = format!("cannot {action} the entities {:?}: {error}", self.name);
         if error.is_data_loss() {
-            self.runtime.0.system.fail(JournalError::Storage(error));
+            self.runtime.system().fail(JournalError::Storage(error));
         } else if let Some(suppressed) = self.admit_warning(action) {
             let entity_type = &*self.name;
             tracing::warn!(entity_type, %error, suppressed, "cannot {action} entities; retrying");
@@ -81,7 +81,9 @@ impl Host {
         writes: &[Arc<ShardWrite>],
         results: Vec<Result<(), Rejection>>,
     ) {
-        let (mut durable, mut lost, mut gap) = (Vec::new(), Vec::new(), None);
+        let mut durable = Vec::new();
+        let mut lost = Vec::new();
+        let mut gap = None;
         let mut state = self.state.lock();
         let was_full = state.partitions[partition].unwritten_size >= MAX_UNWRITTEN_SIZE;
         state.partitions[partition].outage = None;
@@ -181,13 +183,12 @@ impl Host {
 
     /// Deletes the calls that can no longer be resent, and returns whether others remain.
     fn expire_calls(&self) -> bool {
-        let (now, mut expired) = (self.uptime(), Vec::new());
+        let now = self.uptime();
+        let mut expired = Vec::new();
         let state = &mut *self.state.lock();
         for shard in state.shards.values_mut() {
-            let (ownership, calls) = (
-                shard.ownership,
-                shard.expire_calls(now, &mut state.sessions),
-            );
+            let ownership = shard.ownership;
+            let calls = shard.expire_calls(now, &mut state.sessions);
             expired.extend(calls.into_iter().map(|ids| (ownership, ids)));
         }
         for (ownership, (first, last)) in expired {
@@ -196,7 +197,7 @@ impl Host {
             drop(self.push(state, ownership, commit));
         }
         let sessions = &mut state.sessions;
-        sessions.retain(|_, (_, since)| now - *since.get_or_insert(now) < SESSION_RETENTION);
+        sessions.retain(|_, it| now - *it.idle_since.get_or_insert(now) < SESSION_RETENTION);
         state.shards.values().any(|shard| !shard.calls.is_empty())
     }
 }
@@ -204,7 +205,8 @@ impl Host {
 impl State {
     /// Returns the next write of as many shards of `partition` as fit into `max_size`.
     fn seal_writes(&mut self, partition: usize, max_size: usize) -> Vec<Arc<ShardWrite>> {
-        let (mut writes, mut size) = (Vec::new(), 0);
+        let mut writes = Vec::new();
+        let mut size = 0;
         for shard in &self.partitions[partition].dirty {
             let shard = self.shards.get_mut(shard);
             let Some(batch) = shard.and_then(|shard| shard.batches.front_mut()) else {

@@ -20,7 +20,7 @@ use crate::durable::records::{
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::unix_millis;
 use crate::durable::store::Scan;
-use crate::durable::wire::{Control, Request};
+use crate::durable::wire::{Control, ProjectionRequest, Request};
 
 /// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(35);
@@ -91,7 +91,9 @@ impl<E: DurableEntity> DurableEntities<E> {
     /// Returns a reference to the projection `name`, whether or not this node runs it.
     #[must_use]
     pub fn projection(&self, name: &str) -> ProjectionRef<E> {
-        let (runtime, name, entity) = (self.runtime.clone(), name.into(), PhantomData);
+        let runtime = self.runtime.clone();
+        let name = name.into();
+        let entity = PhantomData;
         ProjectionRef {
             runtime,
             name,
@@ -120,7 +122,8 @@ impl<E: DurableEntity> ProjectionRef<E> {
         key: &(impl ToOwned<Owned = E::Key> + ?Sized),
         timeout: Duration,
     ) -> Result<(), CommandError> {
-        let (names, key) = ([E::NAME, &self.name], key_text(&key.to_owned()));
+        let names = [E::NAME, &self.name];
+        let key = key_text(&key.to_owned());
         let waited = self.runtime.ask_shard(names, key, Control::Wait, timeout);
         waited.await.map_err(|error| match error {
             CommandError::Unknown(cause) => CommandError::Unavailable(format!(
@@ -230,7 +233,7 @@ impl EntityRuntime {
                 CommandError::Invalid(CodecError::new(text))
             })?;
             // The user's database may have a generation that a restore has made the shards forget.
-            let generation = unix_millis(self.0.sharding.wall_time()).max(generation + 1);
+            let generation = unix_millis(self.sharding().wall_time()).max(generation + 1);
             let controls = match action {
                 ProjectionAction::Pause => vec![Control::Pause],
                 ProjectionAction::Resume => vec![Control::Resume],
@@ -260,7 +263,8 @@ impl EntityRuntime {
     /// Returns the key that stands for the projection `name` in each shard, because only entities
     /// can be addressed or send messages.
     pub(super) fn shard_keys(&self, name: &str) -> impl Iterator<Item = String> + use<> {
-        let (sharding, mut keys) = (&self.0.sharding, BTreeMap::new());
+        let sharding = self.sharding();
+        let mut keys = BTreeMap::new();
         for number in 0_u64.. {
             let key = format!("{KEY_PREFIX}{name}.{number}");
             keys.entry(sharding.shard_of(&key)).or_insert(key);
@@ -283,8 +287,10 @@ impl EntityRuntime {
                 runtime: Some(self.clone()),
                 key,
             };
-            let request =
-                |_: &_, _, reply| Request::Project(Box::new((name.to_owned(), control)), reply);
+            let request = |_: &_, _, reply| {
+                let name = name.to_owned();
+                Request::Project(Box::new(ProjectionRequest { name, control }), reply)
+            };
             target.call(entity_type, timeout, request).await
         })
     }
@@ -297,13 +303,14 @@ impl EntityRuntime {
             limit: PAGE_LEN,
             sequence: None,
         };
-        let scans = (0..self.0.sharding.shard_count()).map(scan).collect();
+        let scans = (0..self.sharding().shard_count()).map(scan).collect();
         let mut shards = Vec::new();
         for (shard, records) in (0..).zip(self.read_all(entity_type, scans, usize::MAX).await?) {
             if records.is_empty() {
                 continue;
             }
-            let (feed, mut cursors) = (Feed::from_first_record(records.first())?, BTreeMap::new());
+            let feed = Feed::from_first_record(records.first())?;
+            let mut cursors = BTreeMap::new();
             for (key, value) in &records {
                 if let Ok(ShardKey::Cursor(name)) = ShardKey::decode(key) {
                     cursors.insert(
@@ -357,10 +364,10 @@ impl EntityRuntime {
                 let mut status = ProjectionStatus {
                     entity_type: entity_type.to_owned(),
                     name: name.clone(),
-                    shards: self.0.sharding.shard_count(),
+                    shards: self.sharding().shard_count(),
                     ..ProjectionStatus::default()
                 };
-                let now = unix_millis(self.0.sharding.wall_time());
+                let now = unix_millis(self.sharding().wall_time());
                 for (shard, next) in shards.iter().zip(next_rows) {
                     status
                         .add(shard, next.first(), now)
@@ -391,7 +398,7 @@ impl ProjectionStatus {
         if let Some((key, value)) = next_row.filter(|_| cursor.offset < shard.feed.end) {
             let oldest = decode_feed_row(key, value)?
                 .iter()
-                .map(|it| it.1.time)
+                .map(|(_, entry)| entry.time)
                 .min();
             self.lag_ms = self.lag_ms.max(now.saturating_sub(oldest.unwrap_or(now)));
         }
@@ -401,7 +408,9 @@ impl ProjectionStatus {
 
 impl<E> Clone for ProjectionRef<E> {
     fn clone(&self) -> Self {
-        let (runtime, name, entity) = (self.runtime.clone(), Arc::clone(&self.name), PhantomData);
+        let runtime = self.runtime.clone();
+        let name = Arc::clone(&self.name);
+        let entity = PhantomData;
         Self {
             runtime,
             name,

@@ -7,8 +7,8 @@ use super::definition::{Definition, Mode};
 use super::outbox::undelivered;
 use crate::durable::host::{Host, State};
 use crate::durable::records::{ShardKey, StoredCursor, encode};
-use crate::durable::shard::{Commit, Ownership, Shard};
-use crate::durable::wire::{Control, Refusal, Response};
+use crate::durable::shard::{AwaitedWrite, Commit, Ownership, Shard};
+use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
 
 /// The number of items that are read first. It is small, because their size is not known yet.
 const FIRST_PAGE_LEN: usize = 4;
@@ -68,7 +68,7 @@ impl Cursor {
         let is_stuck = self.stored.is_paused || self.stored.error.is_some();
         for (target, reply) in self
             .waiters
-            .extract_if(.., |it| is_stuck || Some(it.0) <= reached)
+            .extract_if(.., |(target, _)| is_stuck || Some(*target) <= reached)
         {
             reply.send(match Some(target) <= reached {
                 true => Ok(()),
@@ -96,7 +96,8 @@ impl Host {
                 .collect(),
             _ => Vec::new(),
         };
-        let (mut state, name) = (self.state.lock(), &definition.name);
+        let mut state = self.state.lock();
+        let name = &definition.name;
         if state.projections.contains_key(name) {
             return false;
         }
@@ -144,25 +145,27 @@ impl Host {
     }
 
     /// Handles a request about the projection `name` in one shard. The events of the entity `key`,
-    /// which has received it, are before `feed_end`. Unless a caller waits, `key` is the sender of
-    /// the projection's messages.
+    /// which has received it, are before `feed_end`, if that is known. Unless a caller waits, `key`
+    /// is the sender of the projection's messages.
     pub(in crate::durable) fn control(
         &self,
         ownership: Ownership,
-        (key, feed_end): (&str, u64),
-        &(ref name, control): &(String, Control),
+        key: &str,
+        feed_end: Option<u64>,
+        &ProjectionRequest { ref name, control }: &ProjectionRequest,
         reply: Response<()>,
     ) {
-        let (mut state, mut reply) = (self.state.lock(), Some(reply));
+        let mut state = self.state.lock();
+        let mut reply = Some(reply);
         // An earlier release may have sent them, so this does not ask the running projection.
         let has_messages = state.dispatcher.has_sender(key);
         let result = match control {
             Control::CheckRebuild if has_messages => Err(undelivered(name)),
-            Control::Wait => self.wait(&mut state, ownership, (name, feed_end), &mut reply),
+            Control::Wait => self.wait(&mut state, ownership, name, feed_end, &mut reply),
             Control::CheckRebuild => self.check_rebuild(&mut state, ownership, name),
             Control::CheckRemove => self.check_remove(&state, name),
             Control::Remove => self.remove(&mut state, ownership, name),
-            _ => self.change(&mut state, ownership, (name, control), &mut reply),
+            _ => self.change(&mut state, ownership, name, control, &mut reply),
         };
         drop(state);
         match (reply, result) {
@@ -170,7 +173,7 @@ impl Host {
                 reply.send(Err(undelivered(name)));
             }
             (Some(reply), Ok(())) if control != Control::Wait => {
-                self.after_write(ownership, u64::MAX, |written| reply.send(written));
+                self.after_write(ownership, AwaitedWrite::Last, |written| reply.send(written));
             }
             (Some(reply), result) => reply.send(result),
             (None, _) => {}
@@ -181,12 +184,14 @@ impl Host {
         &self,
         state: &mut State,
         ownership: Ownership,
-        (name, feed_end): (&str, u64),
+        name: &str,
+        feed_end: Option<u64>,
         reply: &mut Option<Response<()>>,
     ) -> Result<(), Refusal> {
         let is_running = state.projections.contains_key(name);
         let shard = state.shard(ownership)?;
-        let (cursor, target) = (shard.cursors.get_mut(name), feed_end.min(shard.feed.end));
+        let target = feed_end.map_or(shard.feed.end, |it| it.min(shard.feed.end));
+        let cursor = shard.cursors.get_mut(name);
         let cursor = cursor.filter(|_| is_running);
         let problem = match cursor {
             None => "does not run on the entity's node".to_owned(),
@@ -258,7 +263,8 @@ impl Host {
         &self,
         state: &mut State,
         ownership: Ownership,
-        (name, control): (&str, Control),
+        name: &str,
+        control: Control,
         reply: &mut Option<Response<()>>,
     ) -> Result<(), Refusal> {
         let shard = state.shard(ownership)?;
@@ -275,7 +281,8 @@ impl Host {
         cursor.stored.is_paused = control == Control::Pause;
         // The user's database may have been restored.
         cursor.is_verified &= cursor.stored.is_paused;
-        (cursor.failures, cursor.retry_at) = (0, Duration::ZERO);
+        cursor.failures = 0;
+        cursor.retry_at = Duration::ZERO;
         cursor.answer_waiters();
         if cursor.is_running && cursor.stored.is_paused {
             cursor.stoppers.retain(Response::is_awaited);

@@ -279,7 +279,7 @@ impl EntityRuntime {
             return Err("this node already runs it");
         }
         let definition = Arc::new(definition);
-        for partition in 0..self.0.partitions.count() {
+        for partition in 0..self.partitions().count() {
             let task = Arc::clone(&host).run_projection(Arc::clone(&definition), partition);
             self.spawn_task(&entities, Box::pin(task));
         }

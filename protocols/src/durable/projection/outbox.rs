@@ -96,7 +96,8 @@ impl Host {
         {
             cursor.stored.error = error;
             cursor.answer_waiters();
-            let (ownership, commit) = (shard.ownership, store(name, &cursor.stored));
+            let ownership = shard.ownership;
+            let commit = store(name, &cursor.stored);
             drop(self.push(state, ownership, commit));
         }
     }
@@ -110,7 +111,9 @@ impl Host {
     ) -> Result<(), Refusal> {
         let shard = part.ownership.shard as usize;
         let sender = Arc::clone(&self.state.lock().projections[&definition.name].senders[shard]);
-        let (mut commit, mut count, mut result) = (Commit::default(), 0, Ok(()));
+        let mut commit = Commit::default();
+        let mut count = 0;
+        let mut result = Ok(());
         let limit = self.max_commit_size().saturating_sub(CURSOR_SIZE);
         for item in &part.items {
             let messages = self.messages_of(handler, item, &sender, part);
@@ -164,7 +167,8 @@ impl Host {
         self.commit_locked(&mut state, part.ownership, commit, false)?;
         // At once, so that a pause cannot store the earlier offset again.
         if let Some(cursor) = state.shard(part.ownership)?.cursors.get_mut(name) {
-            (cursor.stored, cursor.is_delivering) = (stored, true);
+            cursor.stored = stored;
+            cursor.is_delivering = true;
         }
         Ok(true)
     }
@@ -176,7 +180,8 @@ impl Host {
         sender: &Arc<str>,
         part: &Part,
     ) -> Result<Commit, Refusal> {
-        let (outbox, mut commit) = (Outbox(Mutex::default()), Commit::default());
+        let outbox = Outbox(Mutex::default());
+        let mut commit = Commit::default();
         if item.content == Content::Absent {
             return Ok(commit);
         }
@@ -203,7 +208,8 @@ impl Host {
 impl State {
     /// Notes in which shards of `partition` the messages of the projection `name` have arrived.
     pub(super) fn update_deliveries(&mut self, name: &str, partition: usize) {
-        let (shards, running) = (self.shards.values_mut(), self.projections.get(name));
+        let shards = self.shards.values_mut();
+        let running = self.projections.get(name);
         for shard in shards.filter(|it| it.partition == partition) {
             shard.update_delivery(name, running, &self.dispatcher);
         }
@@ -215,10 +221,8 @@ impl State {
         ownership: Ownership,
         name: &str,
     ) -> Result<(), Refusal> {
-        let (shard, running) = (
-            self.shards.get_mut(&ownership.shard),
-            self.projections.get(name),
-        );
+        let shard = self.shards.get_mut(&ownership.shard);
+        let running = self.projections.get(name);
         match shard.is_some_and(|it| it.update_delivery(name, running, &self.dispatcher)) {
             true => Err(undelivered(name)),
             false => Ok(()),

@@ -106,7 +106,8 @@ impl Checkpoint {
 
 impl Database {
     pub(super) fn new(postgres: &Postgres, handler: Box<Handler<ProjectionTransaction>>) -> Self {
-        let (postgres, pool) = (postgres.clone(), OnceCell::new());
+        let postgres = postgres.clone();
+        let pool = OnceCell::new();
         Self {
             postgres,
             pool,
@@ -164,10 +165,12 @@ impl Database {
         for part in parts.iter_mut() {
             // The next round starts from the offset in the database.
             if !Checkpoint::of(part, &locked).is_start_of(part, definition) {
-                (part.is_verified, part.items) = (false, Vec::new());
+                part.is_verified = false;
+                part.items = Vec::new();
             }
         }
-        let (transaction, mut reached) = (ProjectionTransaction(Arc::new(transaction)), Vec::new());
+        let transaction = ProjectionTransaction(Arc::new(transaction));
+        let mut reached = Vec::new();
         let mut has_failed = false;
         for part in parts.iter_mut().filter(|part| part.error.is_none()) {
             host.handle_part(definition, &*self.handler, &transaction, part)
@@ -273,8 +276,10 @@ async fn commit(
     let column = |get: fn(&Checkpoint) -> u64| -> Vec<i64> {
         reached.iter().map(|it| get(it).cast_signed()).collect()
     };
-    let (shards, generations) = (column(|it| it.shard), column(|it| it.generation));
-    let (offsets, checksums) = (column(|it| it.offset), column(|it| it.checksum));
+    let shards = column(|it| it.shard);
+    let generations = column(|it| it.generation);
+    let offsets = column(|it| it.offset);
+    let checksums = column(|it| it.checksum);
     let parameters: [(&(dyn ToSql + Sync), Type); 6] = [
         (&entity_type, Type::TEXT),
         (&projection, Type::TEXT),

@@ -24,7 +24,7 @@ use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
 use crate::durable::feed::{Content, Item, MAX_PAGE_SIZE};
 use crate::durable::host::{Host, State};
-use crate::durable::shard::{Ownership, Shard};
+use crate::durable::shard::{AwaitedWrite, Ownership, Shard};
 use crate::durable::wire::Refusal;
 use crate::host::delay_after;
 
@@ -82,9 +82,11 @@ impl Host {
         partition: usize,
     ) -> Infallible {
         let wake = &self.wake.partitions[partition].projections;
-        let (mut running, mut last_shard) = (FuturesUnordered::new(), 0);
+        let mut running = FuturesUnordered::new();
+        let mut last_shard = 0;
         loop {
-            let (changed, now) = (wake.notified(), self.uptime());
+            let changed = wake.notified();
+            let now = self.uptime();
             let room = definition.concurrency - running.len();
             self.state
                 .lock()
@@ -114,8 +116,11 @@ impl Host {
         room: usize,
         last_shard: &mut u32,
     ) -> (Vec<Vec<Part>>, Option<Duration>) {
-        let (mut rounds, mut retry_at, now) = (Vec::<Vec<Part>>::new(), None, self.uptime());
-        let (mut state, mut items_left) = (self.state.lock(), 0);
+        let mut rounds = Vec::<Vec<Part>>::new();
+        let mut retry_at = None;
+        let now = self.uptime();
+        let mut state = self.state.lock();
+        let mut items_left = 0;
         let shards = state.shards.values_mut();
         let mut shards: Vec<_> = shards.filter(|it| it.partition == partition).collect();
         // Items that keep timing out must leave a round for the other shards.
@@ -169,7 +174,8 @@ impl Host {
             } else {
                 items_left - limit
             };
-            (cursor.is_running, *last_shard) = (true, ownership.shard);
+            cursor.is_running = true;
+            *last_shard = ownership.shard;
             let round = rounds.last_mut().expect("a round was just added");
             let offsets = feed.start..feed.durable;
             round.push(Part::new(*ownership, cursor, offsets, limit));
@@ -252,7 +258,8 @@ impl Host {
     }
 
     pub(super) fn item_failed(&self, item: &Item, error: impl Display) -> Refusal {
-        let (number, entity) = (item.number, &item.entity);
+        let number = item.number;
+        let entity = &item.entity;
         Refusal::failed(format_args!(
             "item {number} of {}/{entity}: {error:#}",
             self.name
@@ -265,7 +272,8 @@ impl Host {
     }
 
     fn finish_part(&self, definition: &Definition, part: &Part) {
-        let (mut state, name) = (self.state.lock(), &definition.name);
+        let mut state = self.state.lock();
+        let name = &definition.name;
         let Ok(Shard { feed, cursors, .. }) = state.shard(part.ownership) else {
             return;
         };
@@ -279,7 +287,8 @@ impl Host {
         }
         let commit = (cursor.stored != before).then(|| store(name, &cursor.stored));
         cursor.answer_waiters();
-        let (stoppers, attempts) = (std::mem::take(&mut cursor.stoppers), cursor.failures);
+        let stoppers = std::mem::take(&mut cursor.stoppers);
+        let attempts = cursor.failures;
         if let Some(commit) = commit {
             drop(self.push(&mut state, part.ownership, commit));
         }
@@ -294,12 +303,16 @@ impl Host {
         drop(state);
         for reply in stoppers {
             let delivered = delivered.clone();
-            self.after_write(part.ownership, u64::MAX, |it| reply.send(it.and(delivered)));
+            self.after_write(part.ownership, AwaitedWrite::Last, |it| {
+                reply.send(it.and(delivered))
+            });
         }
         if let Some(error) = error
             && let Some(suppressed) = self.admit_warning("projection")
         {
-            let (entity_type, shard, error) = (&*self.name, part.ownership.shard, error.text());
+            let entity_type = &*self.name;
+            let shard = part.ownership.shard;
+            let error = error.text();
             tracing::error!(
                 entity_type,
                 projection = &**name,
@@ -328,7 +341,8 @@ impl Host {
                 };
                 // A round that was undone because of another shard has proved nothing.
                 if part.handled == part.items.len() {
-                    (cursor.failures, cursor.stored.error) = (0, None);
+                    cursor.failures = 0;
+                    cursor.stored.error = None;
                 }
             }
             Some(error) => {
@@ -337,12 +351,13 @@ impl Host {
                 } else {
                     cursor.failures.saturating_add(1)
                 };
-                let random = self.runtime.0.system.random();
+                let random = self.runtime.system().random();
                 let delay = delay_after(cursor.failures, definition.retry_delays.clone(), random);
                 cursor.retry_at = self.uptime().saturating_add(delay);
                 // The entities report an outage of their store or a lost lease.
                 if let Refusal::Failed(text) = error {
-                    (cursor.page_len, cursor.stored.error) = (1, Some(text.clone()));
+                    cursor.page_len = 1;
+                    cursor.stored.error = Some(text.clone());
                 }
             }
         }

@@ -70,6 +70,28 @@ pub(super) struct Attempted {
     writes: StepWrites,
 }
 
+/// An attempt that is in flight.
+struct RunningAttempt {
+    step: usize,
+    handler: Handler,
+    abort: AbortHandle,
+}
+
+/// The failed attempts of a step.
+#[derive(Default)]
+struct Failures {
+    attempts: u32,
+    last_error: String,
+}
+
+/// When the partition next calls the machine of a saga.
+#[derive(Clone, Copy)]
+pub(super) struct Wakeup {
+    pub(super) at: Instant,
+    /// The machine's time then.
+    pub(super) saga_time: Duration,
+}
+
 pub(super) struct Active {
     pub(super) id: Arc<str>,
     pub(super) number: u64,
@@ -95,18 +117,16 @@ pub(super) struct Active {
     pub(super) request_entries: Vec<u32>,
     /// The number of commits that are not durable yet.
     pub(super) unwritten: usize,
-    /// The attempts in flight, each with its step.
-    attempts: Vec<(usize, Handler, AbortHandle)>,
+    attempts: Vec<RunningAttempt>,
     outputs: Outputs,
     /// The outputs at the end of the previous run.
     earlier_outputs: Outputs,
     aborted: Option<Aborted>,
-    /// The number of failed attempts of each step, and the last error.
-    errors: BTreeMap<usize, (u32, String)>,
+    /// By step.
+    errors: BTreeMap<usize, Failures>,
     /// The records to store with the outcome of a step, or with that of its compensation.
     step_writes: BTreeMap<(usize, bool), StepWrites>,
-    /// When the partition next calls the machine, and the machine's time then.
-    pub(super) timer: Option<(Instant, Duration)>,
+    pub(super) timer: Option<Wakeup>,
     /// The answers that are sent once all that they reveal is durable.
     pub(super) answers: Vec<(Caller, Answer)>,
     /// The callers that wait until the saga has finished or only waits.
@@ -204,7 +224,8 @@ impl Active {
         if let Place::Waiting(_) = entry.place {
             self.earlier_outputs = Arc::clone(&self.outputs);
         }
-        (self.place, self.log_len) = (entry.place, self.log_len + 1);
+        self.place = entry.place;
+        self.log_len = self.log_len + 1;
     }
 
     /// Moves the saga's time forward to `wall_time`, and fires the timers that are due.
@@ -230,7 +251,7 @@ impl Active {
         records.iter().find_map(|record| match record {
             SagaLogRecord::AbortRequested(
                 AbortCause::Refused(step) | AbortCause::Exhausted(step),
-            ) => Some(self.errors.get(step)?.1.clone()),
+            ) => Some(self.errors.get(step)?.last_error.clone()),
             _ => None,
         })
     }
@@ -255,13 +276,15 @@ impl Active {
     }
 
     pub(super) fn cancel_attempts(&mut self, is_affected: impl Fn(usize) -> bool) {
-        let attempts = self.attempts.extract_if(.., |it| is_affected(it.0));
-        attempts.for_each(|it| it.2.abort());
+        let attempts = self.attempts.extract_if(.., |it| is_affected(it.step));
+        attempts.for_each(|it| it.abort.abort());
     }
 
     /// Creates the span of one attempt of `handler`.
     pub(super) fn span(&self, sagas: &SagaHost, step: usize, handler: Handler) -> Span {
-        let (tracer, sagas, saga) = (sagas.host.tracer(), &*sagas.name, &*self.id);
+        let tracer = sagas.host.tracer();
+        let sagas = &*sagas.name;
+        let saga = &*self.id;
         if !tracer.is_enabled() {
             return Span::none();
         }
@@ -290,7 +313,8 @@ impl Active {
             // The step must not take effect after its compensation.
             self.cancel_attempts(|other| other == step);
         }
-        let (definition, writes) = (&self.definition, StepWrites::default());
+        let definition = &self.definition;
+        let writes = StepWrites::default();
         let name = definition.graph.name_of(step);
         let mut key = executor.idempotency_key((self.number, run), name);
         key.completed_earlier = self.earlier_outputs.contains_key(name);
@@ -312,8 +336,12 @@ impl Active {
                 .boxed(),
         };
         let limit = definition.plan.config(step).attempt_timeout;
-        let (call, handle) = abortable(guard(call, limit, span));
-        self.attempts.push((step, handler, handle));
+        let (call, abort) = abortable(guard(call, limit, span));
+        self.attempts.push(RunningAttempt {
+            step,
+            handler,
+            abort,
+        });
         call.map(move |result| {
             Some(Attempted {
                 step,
@@ -327,15 +355,16 @@ impl Active {
     /// Passes the result of an attempt to the machine. A commit has room for `max_size` bytes of
     /// it.
     pub(super) fn on_attempted(&mut self, attempted: Attempted, max_size: usize, sagas: &SagaHost) {
-        let (step, is_compensation) = (attempted.step, attempted.handler == Handler::Compensate);
+        let step = attempted.step;
+        let is_compensation = attempted.handler == Handler::Compensate;
         let mut attempts = self.attempts.iter();
-        if let Some(index) = attempts.position(|it| (it.0, it.1) == (step, attempted.handler)) {
+        if let Some(index) =
+            attempts.position(|it| it.step == step && it.handler == attempted.handler)
+        {
             self.attempts.swap_remove(index);
         }
-        let (name, action) = (
-            self.definition.graph.name_of(step),
-            attempted.handler.name(),
-        );
+        let name = self.definition.graph.name_of(step);
+        let action = attempted.handler.name();
         log_step((&sagas.name, &self.id), (name, action), &attempted.result);
         let is_expected = match self.machine.steps()[step] {
             StepState::Executing(_) | StepState::Resolving(_) => !is_compensation,
@@ -374,7 +403,7 @@ impl Active {
             false => Input::StepFinished(step, outcome),
         });
         if !has_succeeded {
-            let random = sagas.host.runtime.0.system.random();
+            let random = sagas.host.runtime.system().random();
             self.handle(Input::DelayRetry {
                 step,
                 retry_after,
@@ -388,7 +417,9 @@ impl Active {
         if value.len() <= limit {
             return value;
         }
-        let (saga, step, size) = (&*self.id, self.definition.graph.name_of(step), value.len());
+        let saga = &*self.id;
+        let step = self.definition.graph.name_of(step);
+        let size = value.len();
         tracing::error!(
             saga,
             step,
@@ -401,14 +432,19 @@ impl Active {
 
     /// Counts the last attempt of `step` if it has failed, and logs a step that keeps failing.
     fn report_failures(&self, step: usize, sagas: &SagaHost) {
-        let Some((attempts, error)) = self.errors.get(&step) else {
+        let Some(Failures {
+            attempts,
+            last_error: error,
+        }) = self.errors.get(&step)
+        else {
             return;
         };
         sagas.failed_attempts.fetch_add(1, Ordering::Relaxed);
         if *attempts >= QUIET_ATTEMPTS
             && let Some(suppressed) = sagas.host.admit_warning("step")
         {
-            let (saga, step) = (&*self.id, self.definition.graph.name_of(step));
+            let saga = &*self.id;
+            let step = self.definition.graph.name_of(step);
             tracing::warn!(
                 sagas = &*sagas.name,
                 saga,
@@ -423,10 +459,12 @@ impl Active {
 
     fn note_error<T>(&mut self, step: usize, mut error: String, outcome: T) -> T {
         error.truncate(error.floor_char_boundary(MAX_ERROR_LEN));
-        let (saga, name) = (&*self.id, self.definition.graph.name_of(step));
+        let saga = &*self.id;
+        let name = self.definition.graph.name_of(step);
         tracing::debug!(saga, step = name, error, "saga step attempt failed");
-        let (attempts, last) = self.errors.entry(step).or_default();
-        (*attempts, *last) = (attempts.saturating_add(1), error);
+        let failures = self.errors.entry(step).or_default();
+        failures.attempts = failures.attempts.saturating_add(1);
+        failures.last_error = error;
         outcome
     }
 
@@ -440,15 +478,16 @@ impl Active {
     }
 
     pub(super) fn status(&self) -> ActiveSaga {
-        let (graph, states) = (&self.definition.graph, self.machine.steps());
+        let graph = &self.definition.graph;
+        let states = self.machine.steps();
         let stuck = graph.steps().zip(states);
         let stuck = stuck.filter(|(_, state)| **state == StepState::Stuck);
         let errors = self.errors.iter();
         let failing = errors.filter(|(step, _)| states[**step] != StepState::Compensated);
-        let failing = failing.map(|(step, (attempts, error))| FailedStep {
+        let failing = failing.map(|(step, failures)| FailedStep {
             step: graph.name_of(*step).to_owned(),
-            attempts: *attempts,
-            error: error.clone(),
+            attempts: failures.attempts,
+            error: failures.last_error.clone(),
         });
         ActiveSaga {
             id: self.id.to_string(),
@@ -462,7 +501,8 @@ impl Active {
 
     /// Returns the result of the saga, whose last entry must have been appended.
     pub(super) fn result(&self) -> SagaResult {
-        let (graph, last) = (&self.definition.graph, self.definition.steps.len() - 1);
+        let graph = &self.definition.graph;
+        let last = self.definition.steps.len() - 1;
         let has_result = graph.kind_of(last) != Some(StepKind::OptionalSignal);
         let value = self.outputs.get(graph.name_of(last)).filter(|_| has_result);
         let unit = || codec::encode(1, &()).unwrap_or_default().into();
@@ -491,7 +531,10 @@ impl Active {
 
 fn size_of_writes(writes: &StepWrites) -> usize {
     let writes = writes.lock();
-    writes.iter().map(|it| it.2.len() + RECORD_OVERHEAD).sum()
+    writes
+        .iter()
+        .map(|(_, _, value)| value.len() + RECORD_OVERHEAD)
+        .sum()
 }
 
 /// Turns a panic or a timeout of `call` into an unknown outcome.

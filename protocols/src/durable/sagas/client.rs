@@ -50,7 +50,7 @@ impl SagaClient {
     }
 
     pub(crate) fn system(&self) -> &System {
-        &self.runtime.0.system
+        self.runtime.system()
     }
 
     pub(crate) fn entity_type(&self) -> &str {
@@ -59,17 +59,17 @@ impl SagaClient {
 
     /// Returns the number of parts of the store that can fail separately.
     pub(crate) fn databases(&self) -> usize {
-        self.runtime.0.partitions.count()
+        self.runtime.partitions().count()
     }
 
     pub(crate) fn database_of(&self, id: &str) -> usize {
-        let runtime = &self.runtime.0;
-        let shard = shard_of_saga(id, runtime.sharding.shard_count());
-        runtime.partitions.of_shard(shard)
+        let runtime = &self.runtime;
+        let shard = shard_of_saga(id, runtime.sharding().shard_count());
+        runtime.partitions().of_shard(shard)
     }
 
     pub(crate) fn max_value_size(&self) -> usize {
-        max_value_size(self.runtime.0.store.max_write_size())
+        max_value_size(self.runtime.store().max_write_size())
     }
 
     pub(crate) fn local_info(&self) -> Option<SagasInfo> {
@@ -95,7 +95,8 @@ impl SagaClient {
             cause: self.system().tracer().current(),
         };
         let request = |reply| Request::Saga(Box::new(request), reply);
-        let (name, key) = (&*self.entity_type, key_of(partition));
+        let name = &*self.entity_type;
+        let key = key_of(partition);
         let refusal = match self.runtime.ask(name, key, timeout, request).await {
             Ok(Answer::Denied(denial)) => return Err(denial.into_error(id)),
             Ok(answer) => return Ok(answer),
@@ -104,7 +105,8 @@ impl SagaClient {
         if self.system().terminated().now_or_never().is_some() {
             return Err(SagaError::Stopped);
         }
-        let (name, text) = (&self.name, refusal.text());
+        let name = &self.name;
+        let text = refusal.text();
         Err(SagaError::Unavailable(match refusal {
             _ if Deadline::current().is_some_and(Deadline::is_expired) => format!(
                 "the caller's deadline passed before partition {partition} of {name:?} answered"

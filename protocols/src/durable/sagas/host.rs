@@ -25,7 +25,7 @@ use crate::durable::host::{Host, not_owned};
 use crate::durable::instance::EntityType;
 use crate::durable::records::{Body, Position};
 use crate::durable::runtime::EntityRuntime;
-use crate::durable::shard::Ownership;
+use crate::durable::shard::{AwaitedWrite, Ownership};
 use crate::durable::wire::{Message, Messages, Receipt, Refusal, Request, Response};
 use crate::durable::writer::RETRY_DELAYS;
 use crate::host::Retry;
@@ -151,8 +151,8 @@ impl SagaHost {
         partition: u8,
         mut orders: mpsc::Receiver<Order>,
     ) -> Infallible {
-        let shard = self.host.runtime.0.sharding.shard_of(key_of(partition));
-        let mut retry = Retry::new(RETRY_DELAYS, &self.host.runtime.0.system);
+        let shard = self.host.runtime.sharding().shard_of(key_of(partition));
+        let mut retry = Retry::new(RETRY_DELAYS, self.host.runtime.system());
         loop {
             let leased = self.wait_for_lease(shard);
             let ownership = refuse_during(&mut orders, &not_owned(), leased).await;
@@ -210,22 +210,22 @@ impl SagaHost {
         channels: Vec<Messages>,
     ) -> Result<Vec<Receipt>, Refusal> {
         let mut receipts = Vec::new();
-        for (_, messages) in channels {
-            let mut receipt = Receipt(0, None);
+        for Messages { messages, .. } in channels {
+            let mut receipt = Receipt::default();
             for Message { position, body, .. } in messages {
                 let result = match position.is_timer() {
                     true => self.wake(id, position).await,
                     false => self.start_for_entity(id, &body).await,
                 };
                 match result {
-                    Ok(()) => receipt.0 += 1,
+                    Ok(()) => receipt.handled += 1,
                     // The timer of a saga is never parked, because nothing else would wake it.
                     Err(
                         error @ (SagaError::Input(_)
                         | SagaError::DuplicateId
                         | SagaError::Suspended { .. }),
                     ) if !position.is_timer() => {
-                        receipt.1 = Some(Refusal::failed(error));
+                        receipt.refusal = Some(Refusal::failed(error));
                         break;
                     }
                     Err(error) => return Err(Refusal::Unavailable(error.to_string())),
@@ -237,7 +237,8 @@ impl SagaHost {
     }
 
     async fn start_for_entity(&self, id: &str, body: &Body) -> Result<(), SagaError> {
-        let (tracer, sagas) = (self.host.tracer(), &*self.name);
+        let tracer = self.host.tracer();
+        let sagas = &*self.name;
         let span = match tracer.is_enabled() {
             true => info_span!(
                 "start",
@@ -247,14 +248,14 @@ impl SagaHost {
             ),
             false => Span::none(),
         };
-        tracer.set_parent(&span, body.2.as_deref().copied());
-        (self.start)(id.to_owned(), body.0.clone())
+        tracer.set_parent(&span, body.cause.as_deref().copied());
+        (self.start)(id.to_owned(), body.payload.clone())
             .instrument(span)
             .await
     }
 
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
-        let wake = Action::Wake(timer.into());
+        let wake = Action::Wake(timer);
         let woken = self.client.ask(partition_of(id), id, wake, WAKE_TIMEOUT);
         woken.await.map(drop)
     }
@@ -309,7 +310,7 @@ impl Actor for PartitionActor {
             return Ok(());
         };
         let host = &self.sagas.host;
-        let shard = host.runtime.0.sharding.shard_of(key_of(partition));
+        let shard = host.runtime.sharding().shard_of(key_of(partition));
         match host.enter(shard).await {
             Ok(ownership) => {
                 self.ownership = Some(ownership);
@@ -324,7 +325,7 @@ impl Actor for PartitionActor {
     /// The next owner would fence the unfinished writes, and repeat their steps.
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
         if let Some(ownership) = self.ownership {
-            drop(self.sagas.host.flush(ownership, u64::MAX).await);
+            drop(self.sagas.host.flush(ownership, AwaitedWrite::Last).await);
         }
         Ok(())
     }

@@ -18,18 +18,17 @@ use greenroom_protocols_core::saga::{Input, Output, SagaOutcome};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::active::{Active, Attempted, Handler, Records};
+use super::active::{Active, Attempted, Handler, Records, Wakeup};
 use super::host::{Gauges, Order, SagaHost};
 use super::stored::{Entry, Head, Keys, Place, RUNNING, StoredSaga, WAITING, scan_all};
 use super::wire::{Action, Answer, Caller};
 use super::{key_of, max_value_size};
-use crate::durable::dispatcher::Route;
 use crate::durable::host::not_owned;
 use crate::durable::records::{
     Address, Destination, EntityKeys, Position, Queued, ShardKey, decode, encode,
 };
 use crate::durable::schedule::{MAX_MILLIS, millis};
-use crate::durable::shard::{Commit, Ownership};
+use crate::durable::shard::{AwaitedWrite, Commit, Ownership};
 use crate::durable::wire::{Refusal, StepId};
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
@@ -97,8 +96,10 @@ pub(super) struct Partition {
     pub(super) events: FuturesUnordered<BoxFuture<'static, Event>>,
     timers: BTreeSet<(Instant, Arc<str>)>,
     unwritten: VecDeque<Unwritten>,
-    /// The number of attempts in `events`, and when the lease under which they run can expire.
-    attempts: (usize, Instant),
+    /// The number of attempts in `events`.
+    attempts: usize,
+    /// When the lease under which they run can expire.
+    lease_expiry: Instant,
 }
 
 impl Partition {
@@ -108,13 +109,14 @@ impl Partition {
         partition: u8,
         ownership: Ownership,
     ) -> Result<Self, Refusal> {
-        let (host, keys) = (&sagas.host, Keys(partition));
-        host.flush(ownership, u64::MAX).await?;
+        let host = &sagas.host;
+        let keys = Keys { partition };
+        host.flush(ownership, AwaitedWrite::Last).await?;
         let head = host.get(ownership, keys.head());
         let listed = scan_all(host, ownership, keys.listed_after(RUNNING, "")).await?;
         let head = head.await?.as_deref().map(decode).transpose()?;
         let mut head = head.unwrap_or_else(|| Head {
-            executor: Executor::new_name(&host.runtime.0.system, sagas.definitions[0].graph.name()),
+            executor: Executor::new_name(host.runtime.system(), sagas.definitions[0].graph.name()),
             epoch: 0,
             reserved: 0,
             waiting: 0,
@@ -122,7 +124,8 @@ impl Partition {
         let cluster_id = u64::from(cluster_id_of(ownership.owner.epoch));
         let floor = cluster_id << CLOCK_BITS | host.wall_time().min((1 << CLOCK_BITS) - 1);
         let next = head.reserved.max(floor << RUN_BITS);
-        (head.epoch, head.reserved) = (floor.max(head.epoch + 1), next + RESERVED_RUNS);
+        head.epoch = floor.max(head.epoch + 1);
+        head.reserved = next + RESERVED_RUNS;
         let runs = listed.iter().map(|(_, run)| decode(run));
         let runs = runs.collect::<Result<_, _>>()?;
         let mut this = Self {
@@ -139,12 +142,14 @@ impl Partition {
             events: FuturesUnordered::new(),
             timers: BTreeSet::new(),
             unwritten: VecDeque::new(),
-            attempts: (0, Instant::now()),
+            attempts: 0,
+            lease_expiry: Instant::now(),
         };
         let mut commit = Commit::default();
         commit.put(keys.head(), encode(&this.head));
-        let sequence = host.push(&mut host.state.lock(), ownership, commit)?;
-        host.flush(ownership, sequence).await?;
+        let sequence = host.add_to_write(ownership, commit)?;
+        host.flush(ownership, AwaitedWrite::Sequence(sequence))
+            .await?;
         for (key, _) in listed {
             this.load(Keys::listed(&key).into(), Vec::new(), true);
         }
@@ -156,7 +161,8 @@ impl Partition {
     pub(super) async fn run(&mut self, orders: &mut mpsc::Receiver<Order>) {
         let host = Arc::clone(&self.sagas.host);
         let mut changed = pin!(host.changed.notified());
-        let (mut alarm, mut is_armed) = (pin!(sleep_until(Instant::now())), false);
+        let mut alarm = pin!(sleep_until(Instant::now()));
+        let mut is_armed = false;
         let run = poll_fn(|cx| -> Poll<Result<(), Refusal>> {
             for _ in 0..BUDGET {
                 let has_changed = changed.as_mut().poll(cx).is_ready();
@@ -172,7 +178,8 @@ impl Partition {
                     is_armed = true;
                 }
                 let is_due = is_armed && alarm.as_mut().poll(cx).is_ready();
-                let (event, order) = (self.events.poll_next_unpin(cx), orders.poll_recv(cx));
+                let event = self.events.poll_next_unpin(cx);
+                let order = orders.poll_recv(cx);
                 let is_idle = !matches!(event, Poll::Ready(Some(_))) && order.is_pending();
                 if is_idle && !has_changed && !is_due {
                     return Poll::Pending;
@@ -198,18 +205,17 @@ impl Partition {
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        let (attempts, lease_expiry) = self.attempts;
         let timer = self.timers.first().map(|(at, _)| *at);
         timer
             .into_iter()
             .chain(self.sweep_at)
-            .chain((attempts > 0).then_some(lease_expiry))
+            .chain((self.attempts > 0).then_some(self.lease_expiry))
             .min()
     }
 
     fn on_alarm(&mut self) -> Result<(), Refusal> {
         let now = Instant::now();
-        self.attempts.1 = self.sagas.host.runtime.0.sharding.lease_expiry();
+        self.lease_expiry = self.sagas.host.runtime.sharding().lease_expiry();
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.sweep(now);
         }
@@ -218,7 +224,10 @@ impl Partition {
         {
             self.update(&id, |saga| {
                 // The wall clock may have been set back.
-                saga.now = saga.timer.take().map_or(saga.now, |it| it.1.max(saga.now));
+                saga.now = saga
+                    .timer
+                    .take()
+                    .map_or(saga.now, |it| it.saga_time.max(saga.now));
             })?;
         }
         Ok(())
@@ -228,8 +237,9 @@ impl Partition {
         match event {
             Event::Loaded(id, stored) => self.on_loaded(id, stored),
             Event::Attempted(id, number, attempted) => {
-                self.attempts.0 -= 1;
-                let (max_size, now) = (self.max_value_size(), self.sagas.host.wall_time());
+                self.attempts -= 1;
+                let max_size = self.max_value_size();
+                let now = self.sagas.host.wall_time();
                 let sagas = Arc::clone(&self.sagas);
                 self.update(&id, |saga| {
                     // The ID can belong to a new saga by now, if an operator has finished this one.
@@ -241,7 +251,7 @@ impl Partition {
             }
             Event::Written(sequence, is_durable) => self.on_written(sequence, is_durable),
             Event::Cancelled => {
-                self.attempts.0 -= 1;
+                self.attempts -= 1;
                 Ok(())
             }
             Event::LeaseLost => Err(not_owned()),
@@ -275,14 +285,18 @@ impl Partition {
         let Some(&Unwritten { sequence, .. }) = self.unwritten.front() else {
             return;
         };
-        let (host, ownership) = (Arc::clone(&self.sagas.host), self.ownership);
+        let host = Arc::clone(&self.sagas.host);
+        let ownership = self.ownership;
         self.events.push(Box::pin(async move {
-            Event::Written(sequence, host.flush(ownership, sequence).await.is_ok())
+            let flushed = host
+                .flush(ownership, AwaitedWrite::Sequence(sequence))
+                .await;
+            Event::Written(sequence, flushed.is_ok())
         }));
     }
 
     pub(super) fn max_value_size(&self) -> usize {
-        max_value_size(self.sagas.host.runtime.0.store.max_write_size())
+        max_value_size(self.sagas.host.runtime.store().max_write_size())
     }
 
     /// Changes the saga `id` if it is in memory, and does what follows from that.
@@ -337,7 +351,8 @@ impl Partition {
         }
         self.slots.remove(&saga.id);
         saga.cancel_attempts(|_| true);
-        let (mut replies, mut answer) = (take(&mut saga.settled), Answer::Done);
+        let mut replies = take(&mut saga.settled);
+        let mut answer = Answer::Done;
         if saga.place == Place::Finished {
             replies.extend(self.watchers.remove(&saga.id).unwrap_or_default());
             answer = Answer::Finished(saga.result());
@@ -351,16 +366,19 @@ impl Partition {
     fn set_timer(&mut self, saga: &mut Active, is_resident: bool) {
         let next = saga.machine.poll_timeout().filter(|_| is_resident);
         let next = next.map(|next| next.min(saga.now.saturating_add(MAX_SLEEP)));
-        if next == saga.timer.map(|(_, time)| time) {
+        if next == saga.timer.map(|it| it.saga_time) {
             return;
         }
-        if let Some((at, _)) = saga.timer.take() {
+        if let Some(Wakeup { at, .. }) = saga.timer.take() {
             self.timers.remove(&(at, Arc::clone(&saga.id)));
         }
         if let Some(next) = next {
             let at = Instant::now() + next.saturating_sub(saga.now);
             self.timers.insert((at, Arc::clone(&saga.id)));
-            saga.timer = Some((at, next));
+            saga.timer = Some(Wakeup {
+                at,
+                saga_time: next,
+            });
         }
     }
 
@@ -371,15 +389,17 @@ impl Partition {
         let span = saga.span(&self.sagas, step, handler);
         let id = StepId {
             sender_type: Arc::clone(&self.sagas.host.name),
-            sender: key_of(self.keys.0).into(),
+            sender: key_of(self.keys.partition).into(),
             saga: saga.number,
             started_at: saga.started_at,
             index: step as u32,
         };
         let attempt = saga.attempt(&self.executor, (run, id), (step, handler), span);
-        let (host, ownership) = (Arc::clone(&self.sagas.host), self.ownership);
-        let (id, number) = (Arc::clone(&saga.id), saga.number);
-        self.attempts.0 += 1;
+        let host = Arc::clone(&self.sagas.host);
+        let ownership = self.ownership;
+        let id = Arc::clone(&saga.id);
+        let number = saga.number;
+        self.attempts += 1;
         self.events.push(Box::pin(async move {
             // Checked right before the handler, which a paused process may reach much later.
             match host.leased_epoch(ownership.shard) == Ok(ownership.owner.epoch) {
@@ -392,7 +412,8 @@ impl Partition {
     }
 
     fn on_stuck(&self, saga: &Active, step: usize) {
-        let (id, step) = (&*saga.id, saga.definition.graph.name_of(step));
+        let id = &*saga.id;
+        let step = saga.definition.graph.name_of(step);
         let failing = saga.status().failing;
         let error = failing
             .iter()
@@ -417,7 +438,7 @@ impl Partition {
     }
 
     pub(super) fn gauges(&self) -> &Gauges {
-        &self.sagas.gauges[usize::from(self.keys.0)]
+        &self.sagas.gauges[usize::from(self.keys.partition)]
     }
 
     fn update_gauges(&self) {
@@ -456,7 +477,8 @@ impl Partition {
         write: Option<u64>,
         records: Records,
     ) -> Result<(), Refusal> {
-        let (mut commit, mut part) = (Commit::default(), Vec::new());
+        let mut commit = Commit::default();
+        let mut part = Vec::new();
         let mut size = saga.start.as_ref().map_or(0, |start| start.input.len());
         for record in records {
             let (writes, record_size) = saga.take_writes(&record);
@@ -493,7 +515,8 @@ impl Partition {
         place: Place,
         write: Option<u64>,
     ) -> Result<(), Refusal> {
-        let (previous, is_new) = (saga.place, saga.log_len == 0);
+        let previous = saga.place;
+        let is_new = saga.log_len == 0;
         let entry = Entry {
             time: saga.started_at.saturating_add(millis(saga.now)),
             start: saga.start.take(),
@@ -508,7 +531,7 @@ impl Partition {
             let previous = Some(previous).filter(|_| !is_new);
             self.relocate(&mut commit, &saga.id, previous, place);
         }
-        let mark = || EntityKeys(key_of(self.keys.0)).unfinished_saga(saga.number);
+        let mark = || EntityKeys(key_of(self.keys.partition)).unfinished_saga(saga.number);
         if place == Place::Finished {
             commit.delete(mark());
         } else if is_new {
@@ -524,10 +547,10 @@ impl Partition {
         }
         // A saga that begins with a wait takes its number without being listed as running.
         self.reserve(&mut commit, saga.number);
-        let (sequence, _) = self.sagas.host.commit(self.ownership, commit, false)?;
+        let committed = self.sagas.host.commit(self.ownership, commit, false)?;
         saga.unwritten += 1;
         self.unwritten.push_back(Unwritten {
-            sequence,
+            sequence: committed.sequence,
             id: Arc::clone(&saga.id),
             write,
             ended_run: match previous {
@@ -557,10 +580,14 @@ impl Partition {
         from: Option<Place>,
         to: Place,
     ) {
-        let (keys, waiting) = (self.keys, self.head.waiting);
-        let sender = || Arc::from(key_of(keys.0));
+        let keys = self.keys;
+        let waiting = self.head.waiting;
+        let sender = || Arc::from(key_of(keys.partition));
         let name = Arc::clone(&self.sagas.name);
-        let address = Address(Destination::Sagas(name), Arc::clone(id));
+        let address = Address {
+            destination: Destination::Sagas(name),
+            key: Arc::clone(id),
+        };
         match from {
             Some(Place::Running(_)) => {
                 commit.delete(keys.listing(RUNNING, id));
@@ -569,12 +596,7 @@ impl Partition {
             Some(Place::Waiting(timer)) => {
                 commit.delete(keys.listing(WAITING, id));
                 commit.delete(ShardKey::Queue(timer).encode());
-                commit.removed_timers.push(Route {
-                    shard: self.ownership.shard,
-                    sender: sender(),
-                    to: address.clone(),
-                    timer: Some(timer),
-                });
+                commit.remove_timer(self.ownership.shard, sender(), address.clone(), timer);
                 self.head.waiting = waiting.saturating_sub(1);
             }
             Some(Place::Finished) | None => {}
@@ -605,11 +627,10 @@ impl Partition {
 
     /// Stores the outcome of `saga`, and schedules the deletion of its records.
     fn retain(&self, commit: &mut Commit, saga: &Active) {
-        let (host, config) = (&self.sagas.host, &self.sagas.definitions[0].config);
-        let (key, log) = (
-            self.keys.outcome(&saga.id),
-            Bytes::from(self.keys.log(&saga.id)),
-        );
+        let host = &self.sagas.host;
+        let config = &self.sagas.definitions[0].config;
+        let key = self.keys.outcome(&saga.id);
+        let log = Bytes::from(self.keys.log(&saga.id));
         let after = |retention| host.wall_time().saturating_add(millis(retention));
         let until = after(config.retention);
         let history_until = after(config.history_retention).min(until);
@@ -629,7 +650,8 @@ impl Partition {
 
 impl Drop for Partition {
     fn drop(&mut self) {
-        (self.running, self.head.waiting) = (0, 0);
+        self.running = 0;
+        self.head.waiting = 0;
         self.update_gauges();
         self.gauges().stuck.lock().clear();
     }

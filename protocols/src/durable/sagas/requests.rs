@@ -78,7 +78,9 @@ impl Partition {
         let is_likely_new = matches!(waiting[..], [(Action::Start(_) | Action::Run(_), _)]);
         let slot = Slot::Loading(waiting, is_running);
         self.slots.insert(Arc::clone(&id), slot);
-        let (host, keys, ownership) = (Arc::clone(&self.sagas.host), self.keys, self.ownership);
+        let host = Arc::clone(&self.sagas.host);
+        let keys = self.keys;
+        let ownership = self.ownership;
         self.events.push(Box::pin(async move {
             let is_transient = |it: &Refusal| is_running && matches!(it, Refusal::Unavailable(_));
             let load = || async {
@@ -87,7 +89,7 @@ impl Partition {
                     false => Ok(StoredSaga::default()),
                 }
             };
-            let retry = Retry::new(RETRY_DELAYS, &host.runtime.0.system);
+            let retry = Retry::new(RETRY_DELAYS, host.runtime.system());
             let stored = retry.run(load, is_transient).await;
             Event::Loaded(id, stored)
         }));
@@ -152,7 +154,7 @@ impl Partition {
     }
 
     fn is_store_full(&self) -> bool {
-        self.sagas.host.runtime.0.store.space_alarm().is_some()
+        self.sagas.host.runtime.store().space_alarm().is_some()
     }
 
     fn overloaded(&self) -> Answer {
@@ -213,7 +215,8 @@ impl Partition {
     }
 
     fn create(&self, id: &Arc<str>, input: SagaInput) -> Box<Active> {
-        let (definition, number) = (&self.sagas.definitions[0], self.executor.start_run());
+        let definition = &self.sagas.definitions[0];
+        let number = self.executor.start_run();
         let times = (self.sagas.host.wall_time(), Duration::ZERO);
         let mut saga = Active::new(
             Arc::clone(id),
@@ -244,7 +247,7 @@ impl Partition {
         let should_run = |timer| {
             let mut actions = waiting.iter().map(|(action, _)| action);
             actions.any(|action| match action {
-                Action::Wake(due) => *due == <[u64; 3]>::from(timer),
+                Action::Wake(due) => *due == timer,
                 Action::Signal(..) | Action::Cancel | Action::ForceFinish(_) => true,
                 _ => false,
             })
@@ -253,7 +256,8 @@ impl Partition {
             && matches!(last.place, Place::Waiting(timer) if should_run(timer))
             && self.suspended < self.limit(2)
         {
-            let (mut commit, place) = (Commit::default(), self.running_place(last.place));
+            let mut commit = Commit::default();
+            let place = self.running_place(last.place);
             let entry = Entry {
                 time: last.time,
                 start: None,
@@ -284,7 +288,7 @@ impl Partition {
 
     fn serve_active(&mut self, saga: &mut Active, action: Action, reply: Caller) {
         if let (Action::Wake(timer), Place::Waiting(current)) = (&action, saga.place)
-            && *timer == <[u64; 3]>::from(current)
+            && *timer == current
         {
             // The wall clock may have been set back since it has made the timer due.
             saga.advance(current.due);
@@ -419,18 +423,21 @@ impl Partition {
 
     /// Answers a request from the store, without regard to the sagas in memory.
     fn query(&self, id: String, action: Action, reply: Caller) {
-        let (sagas, keys, ownership) = (Arc::clone(&self.sagas), self.keys, self.ownership);
+        let sagas = Arc::clone(&self.sagas);
+        let keys = self.keys;
+        let ownership = self.ownership;
         let query = async move {
-            let (host, mut size) = (&sagas.host, 0);
-            let mut has_room = |it: &(Vec<u8>, Vec<u8>)| {
+            let host = &sagas.host;
+            let mut size = 0;
+            let mut has_room = |(key, value): &(Vec<u8>, Vec<u8>)| {
                 let has_room = size < PAGE_SIZE;
-                size += it.0.len() + it.1.len();
+                size += key.len() + value.len();
                 has_room
             };
             Ok(match action {
                 Action::Waiting(limit) => {
-                    let (range, limit) =
-                        (keys.listed_after(WAITING, &id), limit.clamp(1, PAGE_LEN));
+                    let range = keys.listed_after(WAITING, &id);
+                    let limit = limit.clamp(1, PAGE_LEN);
                     let mut listed = Vec::new();
                     for (key, value) in host.scan(ownership, range, limit).await?.records {
                         listed.push(ActiveSaga {

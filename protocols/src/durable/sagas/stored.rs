@@ -125,16 +125,18 @@ pub(super) struct StoredSaga {
 
 /// Builds the keys of one partition.
 #[derive(Clone, Copy)]
-pub(super) struct Keys(pub(super) u8);
+pub(super) struct Keys {
+    pub(super) partition: u8,
+}
 
 impl Keys {
     pub(super) fn head(self) -> Vec<u8> {
-        vec![SAGAS, self.0, HEAD]
+        vec![SAGAS, self.partition, HEAD]
     }
 
     /// Returns the key of the saga `id` in the index `RUNNING` or `WAITING`.
     pub(super) fn listing(self, index: u8, id: &str) -> Vec<u8> {
-        [&[SAGAS, self.0, index], id.as_bytes()].concat()
+        [&[SAGAS, self.partition, index], id.as_bytes()].concat()
     }
 
     pub(super) fn listed_after(self, index: u8, id: &str) -> Range<Vec<u8>> {
@@ -147,7 +149,13 @@ impl Keys {
     }
 
     fn saga(self, id: &str, suffix: &[u8]) -> Vec<u8> {
-        [&[SAGAS, self.0, SAGA], id.as_bytes(), &[END], suffix].concat()
+        [
+            &[SAGAS, self.partition, SAGA],
+            id.as_bytes(),
+            &[END],
+            suffix,
+        ]
+        .concat()
     }
 
     pub(super) fn outcome(self, id: &str) -> Vec<u8> {
@@ -166,7 +174,7 @@ impl Keys {
 
     pub(super) fn record(self, keyspace: u8, index: u64) -> Vec<u8> {
         [
-            &[SAGAS, self.0, RECORDS, keyspace][..],
+            &[SAGAS, self.partition, RECORDS, keyspace][..],
             &index.to_be_bytes(),
         ]
         .concat()
@@ -196,7 +204,8 @@ impl Keys {
         ownership: Ownership,
         id: &str,
     ) -> Result<StoredSaga, Refusal> {
-        let (mut saga, outcome) = (StoredSaga::default(), self.outcome(id));
+        let mut saga = StoredSaga::default();
+        let outcome = self.outcome(id);
         let keys = outcome.clone()..self.saga(id, &[LOG + 1]);
         for (key, value) in scan_all(host, ownership, keys).await? {
             match key == outcome {
@@ -226,7 +235,8 @@ pub(super) async fn scan_all(
 
 /// Returns the reason for an abort. `error` is the last one of its step.
 pub(super) fn aborted(graph: &StepGraph, cause: AbortCause, error: Option<&String>) -> Aborted {
-    let (name, error) = (|it| graph.name_of(it).to_owned(), error.cloned());
+    let name = |it| graph.name_of(it).to_owned();
+    let error = error.cloned();
     match (cause, error.unwrap_or_default()) {
         (AbortCause::Refused(step), reason) => Aborted::Refused {
             step: name(step),
@@ -252,7 +262,8 @@ pub(super) fn waiting_step(step: &str, started_at: u64, until: Duration) -> Wait
 
 pub(super) fn history(graph: &StepGraph, log: &[Entry]) -> Vec<HistoryEvent> {
     use HistoryEventKind as Kind;
-    let (name, mut events) = (|step| graph.name_of(step).to_owned(), Vec::new());
+    let name = |step| graph.name_of(step).to_owned();
+    let mut events = Vec::new();
     for entry in log {
         events.extend(entry.records.iter().map(|record| HistoryEvent {
             timestamp: system_time(entry.time),

@@ -9,6 +9,7 @@ use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::durable::records::Position;
 use crate::durable::wire::{Refusal, Response};
 use crate::saga::{Aborted, ActiveSaga, HistoryEvent, SagaState};
 
@@ -63,7 +64,7 @@ pub(crate) enum Action {
     Resume,
     ForceFinish(SagaOutcome),
     /// The timer at this position is due.
-    Wake([u64; 3]),
+    Wake(Position),
     InFlight,
     /// Lists up to this many waiting sagas.
     Waiting(usize),
