@@ -19,7 +19,7 @@ use tracing::{Span, info_span};
 use super::context::{HostLink, Scope};
 use super::entity::Output;
 use super::followers::Followers;
-use super::host::Host;
+use super::host::HostedType;
 use super::instance::AnyInstance;
 use super::records::{
     Address, Body, Destination, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey,
@@ -53,7 +53,7 @@ pub(super) enum Origin<'a> {
 
 impl Origin<'_> {
     /// Creates the span of a handler. A timer starts a new trace, because it can fire days later.
-    pub(super) fn span(self, host: &Host, key: &str) -> Span {
+    pub(super) fn span(self, host: &HostedType, key: &str) -> Span {
         let tracer = host.tracer();
         let entity_type = &*host.name;
         if !tracer.is_enabled() {
@@ -106,7 +106,7 @@ pub(super) fn run_user_code<T>(code: impl FnOnce() -> Result<T, CodecError>) -> 
 impl Activation {
     /// Reads the entity `key`. Its earlier commits must be acknowledged.
     pub(super) async fn load(
-        host: &Host,
+        host: &HostedType,
         ownership: Ownership,
         key: &str,
     ) -> Result<Box<Self>, Refusal> {
@@ -248,7 +248,7 @@ impl Activation {
     /// Adds the records for the changes of a handler to `commit`.
     pub(super) fn prepare(
         &mut self,
-        host: &Host,
+        host: &HostedType,
         ownership: Ownership,
         key: &Arc<str>,
         commit: &mut Commit,
@@ -378,7 +378,7 @@ impl Activation {
     /// store it afterward. Without a snapshot, loading is only slower.
     pub(super) fn add_snapshot(
         &mut self,
-        host: &Host,
+        host: &HostedType,
         key: &Arc<str>,
         prepared: &mut Prepared,
         commit: &mut Commit,
@@ -526,7 +526,7 @@ fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
     })
 }
 
-impl Host {
+impl HostedType {
     fn on_handler_timeout(&self, handler: &'static str, limit: Duration, setting: &str) {
         *self
             .state

@@ -19,7 +19,7 @@ use super::context::HostLink;
 use super::dispatcher::Continuation;
 use super::entity::Output;
 use super::followers::fit_message;
-use super::host::Host;
+use super::host::HostedType;
 use super::inbox::Sender;
 use super::records::{
     EntityKeys, Inbox, Queued, ShardKey, StepOutcome, StoredCall, StoredEvent, StoredParked,
@@ -50,7 +50,7 @@ const MAX_REPLY_SIZE: usize = 4_000_000;
 const MAX_UPDATES: usize = 256;
 
 pub(super) struct EntityActor {
-    host: Arc<Host>,
+    host: Arc<HostedType>,
     key: Arc<str>,
     /// The claim of the shard under which the other fields are valid.
     ownership: Ownership,
@@ -127,7 +127,7 @@ impl Actor for EntityActor {
 }
 
 impl EntityActor {
-    pub(super) fn new(host: &Arc<Host>, key: &str) -> Self {
+    pub(super) fn new(host: &Arc<HostedType>, key: &str) -> Self {
         let shard = host.runtime.sharding().shard_of(key);
         Self {
             host: Arc::clone(host),
@@ -683,7 +683,7 @@ fn accept(output: &Output) -> Result<(), Refusal> {
     }
 }
 
-impl Host {
+impl HostedType {
     /// Reads the next durable events of the entity `key`, from `after` up to `last`.
     async fn read_events(
         &self,

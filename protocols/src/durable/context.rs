@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::client::{CommandError, EntityRef, key_text};
 use super::entity::{CommandTarget, DurableEntity, NoEvents};
-use super::host::Host;
+use super::host::HostedType;
 use super::records::{Address, Body, Destination, Position, Timer};
 use super::sagas::{check_id, check_size, max_value_size, sagas_not_started};
 use super::schedule::{Schedule, Tick, system_time, unix_millis};
@@ -37,7 +37,7 @@ pub struct EntityContext<E: DurableEntity> {
 
 /// What connects a running handler to the shard of its entity.
 pub(super) struct HostLink {
-    pub(super) host: Arc<Host>,
+    pub(super) host: Arc<HostedType>,
     pub(super) ownership: Ownership,
     /// The write with the entity's last commit.
     pub(super) last_write: AwaitedWrite,
@@ -209,7 +209,7 @@ impl<E: DurableEntity> EntityContext<E> {
                     name.len()
                 )));
             }
-            Ok(Target::Timer(Box::new(Timer {
+            Ok(OutgoingTarget::Timer(Box::new(Timer {
                 name: name.to_owned(),
                 scheduled: unix_millis(schedule.first_tick(self.now())?),
                 repeat: schedule.repeat,
@@ -302,11 +302,11 @@ impl<E: DurableEntity<Event = NoEvents>> EntityContext<E> {
 #[must_use = "nothing is sent until the method of a handler is called"]
 pub struct Outgoing<'a, E> {
     changes: &'a Mutex<Changes>,
-    target: Result<Target, Failure>,
+    target: Result<OutgoingTarget, Failure>,
     entity: PhantomData<fn(E)>,
 }
 
-enum Target {
+enum OutgoingTarget {
     Entity(Address),
     Timer(Box<Timer>),
 }
@@ -319,11 +319,11 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
             key: Arc::from(key),
         };
         let key = key_text(key).map_err(|it| it.in_record("the key of a recipient"));
-        let target = key.map(|key| Target::Entity(address(key)));
+        let target = key.map(|key| OutgoingTarget::Entity(address(key)));
         Self::new(changes, target.map_err(Failure::from))
     }
 
-    const fn new(changes: &'a Mutex<Changes>, target: Result<Target, Failure>) -> Self {
+    const fn new(changes: &'a Mutex<Changes>, target: Result<OutgoingTarget, Failure>) -> Self {
         Self {
             changes,
             target,
@@ -334,10 +334,10 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
     fn record(self, command: Result<Vec<u8>, CodecError>) {
         let mut changes = self.changes.lock();
         match (self.target, command) {
-            (Ok(Target::Entity(to)), Ok(command)) => {
+            (Ok(OutgoingTarget::Entity(to)), Ok(command)) => {
                 changes.messages.push((to, Body::message(command.into())));
             }
-            (Ok(Target::Timer(timer)), Ok(command)) => {
+            (Ok(OutgoingTarget::Timer(timer)), Ok(command)) => {
                 let name = timer.name.clone();
                 let body = Body {
                     payload: command.into(),

@@ -1,4 +1,5 @@
-//! The task of a [`Host`] that sends the batches of its dispatcher, and stores what comes of them.
+//! The task of a [`HostedType`] that sends the batches of its dispatcher, and stores what comes of
+//! them.
 
 use std::convert::Infallible;
 use std::future::{pending, ready};
@@ -9,8 +10,8 @@ use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
-use super::dispatcher::{Batch, Effect, Pending, Route};
-use super::host::{Host, State, not_owned};
+use super::dispatcher::{DeliveryBatch, Effect, Pending, Route};
+use super::host::{HostedType, State, not_owned};
 use super::projection::is_projection;
 use super::records::{Body, Destination, Queued, ShardKey, StoredParked, decode, encode};
 use super::sagas::sagas_not_started;
@@ -29,9 +30,9 @@ const QUIET_OUTAGES: u32 = 10;
 /// time out the handlers of other nodes, and only a receipt counts as a failure.
 const PATIENCE: u32 = 4;
 
-type Sent = (Batch, Result<Vec<Receipt>, Refusal>);
+type Sent = (DeliveryBatch, Result<Vec<Receipt>, Refusal>);
 
-impl Host {
+impl HostedType {
     pub(super) async fn run_delivery(self: Arc<Self>) -> Infallible {
         let mut running = FuturesUnordered::new();
         loop {
@@ -74,7 +75,7 @@ impl Host {
         self.config.delivery_timeout.saturating_mul(PATIENCE)
     }
 
-    async fn send(&self, mut batch: Batch) -> Sent {
+    async fn send(&self, mut batch: DeliveryBatch) -> Sent {
         let send = timeout(self.receipt_timeout(), self.try_send(&mut batch));
         let late =
             || Refusal::Unavailable(format!("no answer within {:?}", self.receipt_timeout()));
@@ -91,7 +92,7 @@ impl Host {
         (batch, receipts)
     }
 
-    async fn try_send(&self, batch: &mut Batch) -> Result<Vec<Receipt>, Refusal> {
+    async fn try_send(&self, batch: &mut DeliveryBatch) -> Result<Vec<Receipt>, Refusal> {
         let mut reads = Vec::new();
         let mut channels = Vec::<Messages>::new();
         for (turn, messages) in &batch.channels {

@@ -1,4 +1,4 @@
-//! [`Dispatcher`]: decides which messages and due timers to send next. It does no I/O.
+//! [`MessageDispatcher`]: decides which messages and due timers to send next. It does no I/O.
 //!
 //! # Design
 //!
@@ -119,7 +119,7 @@ struct Link {
 }
 
 #[derive(Default)]
-struct Sender {
+struct SenderShare {
     messages: usize,
     channels: usize,
     virtual_time: u64,
@@ -128,7 +128,7 @@ struct Sender {
 /// What waits for the recipients in one partition.
 #[derive(Default)]
 struct Backlog {
-    senders: HashMap<Arc<str>, Sender>,
+    senders: HashMap<Arc<str>, SenderShare>,
     messages: usize,
     timers: usize,
     /// Of `messages`, those in parked channels.
@@ -142,7 +142,7 @@ struct Backlog {
 
 /// The messages that are sent to one recipient in one request.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(super) struct DeliveryBatch {
     pub(super) link: LinkId,
     pub(super) channels: Vec<(Turn, Vec<Pending>)>,
 }
@@ -169,7 +169,7 @@ pub(super) enum Continuation {
     Remove,
 }
 
-pub(super) struct Dispatcher {
+pub(super) struct MessageDispatcher {
     config: DurableConfig,
     partitions: Partitions,
     // Nothing depends on the order of the hash maps.
@@ -184,7 +184,7 @@ pub(super) struct Dispatcher {
     jitter: SeededRng,
 }
 
-impl Dispatcher {
+impl MessageDispatcher {
     pub(super) fn new(config: DurableConfig, partitions: &Partitions, seed: u64) -> Self {
         Self {
             config,
@@ -396,7 +396,7 @@ impl Dispatcher {
     }
 
     /// Returns the next batch to send. Each must be passed to [`complete`](Self::complete).
-    pub(super) fn poll(&mut self, now: Duration) -> Option<Batch> {
+    pub(super) fn poll(&mut self, now: Duration) -> Option<DeliveryBatch> {
         while let Some(due) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
             let ready = due.remove();
             self.make_ready(ready);
@@ -426,7 +426,7 @@ impl Dispatcher {
                 self.links.remove(&id);
             } else {
                 self.lane(&id.to, id.path).in_flight += 1;
-                return Some(Batch { link: id, channels });
+                return Some(DeliveryBatch { link: id, channels });
             }
         }
     }
@@ -465,7 +465,7 @@ impl Dispatcher {
     pub(super) fn complete(
         &mut self,
         now: Duration,
-        batch: Batch,
+        batch: DeliveryBatch,
         receipts: Option<Vec<Receipt>>,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();

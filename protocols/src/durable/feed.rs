@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 
-use super::host::Host;
+use super::host::HostedType;
 use super::records::{
     EntityKeys, FORMAT, Marks, Position, Queued, ShardKey, StoredEvent, StoredHead, Trim, decode,
     decode_feed_row, encode, feed_from, feed_row, last_number, successor,
@@ -197,7 +197,7 @@ fn items_at<'a>(
     Ok(items)
 }
 
-impl Host {
+impl HostedType {
     /// Advances `feed` over the rows that follow its stored head.
     pub(super) async fn find_feed_end(
         &self,

@@ -10,7 +10,7 @@ use greenroom::panic::catch_panic;
 
 use super::activation::Origin;
 use super::entity::Output;
-use super::host::Host;
+use super::host::HostedType;
 use super::records::StepOutcome;
 use super::wire::{Command, Refusal};
 
@@ -24,7 +24,7 @@ impl<'a> Origin<'a> {
     }
 }
 
-impl Host {
+impl HostedType {
     /// Logs a command whose handler has run. Its commit is not durable yet.
     pub(super) fn log_execution(
         &self,

@@ -1,4 +1,4 @@
-//! [`Host`]: the shards of one entity type that this node owns.
+//! [`HostedType`]: the shards of one entity type that this node owns.
 //!
 //! # Design
 //!
@@ -21,17 +21,18 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::config::DurableConfig;
-use super::dispatcher::Dispatcher;
+use super::dispatcher::MessageDispatcher;
 use super::instance::EntityType;
 use super::partitions::Partitions;
-use super::projection::Running;
+use super::projection::RunningProjection;
 use super::reader::Read;
 use super::records::{MessageId, Position, ShardKey};
 use super::runtime::EntityRuntime;
 use super::schedule::{MAX_MILLIS, unix_millis};
 use super::session::Sessions;
 use super::shard::{
-    AwaitedWrite, Call, Commit, Committed, Ownership, ResendableCall, Shard, WRITE_OVERHEAD, Waiter,
+    AwaitedWrite, Commit, Committed, Ownership, RememberedCall, ResendableCall, Shard,
+    WRITE_OVERHEAD, Waiter,
 };
 use super::wire::{Command, Refusal};
 use crate::host::WarningLimiter;
@@ -41,7 +42,7 @@ pub(super) const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) struct Host {
+pub(super) struct HostedType {
     pub(super) name: Arc<str>,
     pub(super) runtime: EntityRuntime,
     pub(super) config: DurableConfig,
@@ -74,7 +75,7 @@ pub(super) struct PartitionWakers {
 
 /// The work that waits for one partition of the store.
 #[derive(Default)]
-pub(super) struct Partition {
+pub(super) struct PartitionQueue {
     /// The shards that have unacknowledged writes, in the order in which they are served.
     pub(super) dirty: VecDeque<u32>,
     pub(super) unwritten_size: usize,
@@ -90,11 +91,11 @@ pub(super) struct Partition {
 
 pub(super) struct State {
     pub(super) shards: BTreeMap<u32, Shard>,
-    pub(super) partitions: Vec<Partition>,
-    pub(super) dispatcher: Dispatcher,
+    pub(super) partitions: Vec<PartitionQueue>,
+    pub(super) dispatcher: MessageDispatcher,
     pub(super) sessions: Sessions,
     /// The projections that this node runs.
-    pub(super) projections: BTreeMap<Arc<str>, Running>,
+    pub(super) projections: BTreeMap<Arc<str>, RunningProjection>,
     pub(super) counters: Counters,
     warnings: WarningLimiter<&'static str>,
 }
@@ -142,7 +143,7 @@ pub(super) fn not_owned() -> Refusal {
     Refusal::Unavailable("the entity's node has lost its shard".to_owned())
 }
 
-impl Host {
+impl HostedType {
     pub(super) fn new(
         runtime: &EntityRuntime,
         name: &str,
@@ -157,7 +158,11 @@ impl Host {
             state: Mutex::new(State {
                 shards: BTreeMap::new(),
                 partitions: partitions.defaults(),
-                dispatcher: Dispatcher::new(config.clone(), partitions, runtime.system().random()),
+                dispatcher: MessageDispatcher::new(
+                    config.clone(),
+                    partitions,
+                    runtime.system().random(),
+                ),
                 sessions: BTreeMap::new(),
                 projections: BTreeMap::new(),
                 counters: Counters::default(),
@@ -312,7 +317,7 @@ impl Host {
         if shard.calls.is_empty() {
             self.wake.expiry.notify_one();
         }
-        let call = Call {
+        let call = RememberedCall {
             expires_at: self.uptime().saturating_add(remaining),
             attempt,
             is_stored,

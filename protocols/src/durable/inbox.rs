@@ -24,7 +24,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::client::DEFAULT_TIMEOUT;
-use super::host::{Host, not_owned};
+use super::host::{HostedType, not_owned};
 use super::records::{
     Address, Body, Destination, EntityKeys, Inbox, Queued, ShardKey, decode, encode, successor,
 };
@@ -49,7 +49,7 @@ impl<'a> Sender<'a> {
     }
 }
 
-impl Host {
+impl HostedType {
     /// Starts to read the record `key` of an inbox.
     pub(super) fn read_inbox(
         &self,

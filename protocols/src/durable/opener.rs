@@ -1,4 +1,5 @@
-//! The task of a [`Host`] that claims the shards that this node is assigned, and drops the others.
+//! The task of a [`HostedType`] that claims the shards that this node is assigned, and drops the
+//! others.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -10,7 +11,7 @@ use futures::future::{join_all, select};
 
 use super::dispatcher::{Pending, Route};
 use super::feed::Feed;
-use super::host::{Host, State, not_owned};
+use super::host::{HostedType, State, not_owned};
 use super::projection::Cursor;
 use super::reader::MAX_SCANS;
 use super::records::{Position, Queued, ShardKey, StoredCall, decode, successor};
@@ -27,7 +28,7 @@ const PAGE_LEN: usize = 1_000;
 /// just not have learned of a new owner.
 const QUIET_ATTEMPTS: u32 = 8;
 
-impl Host {
+impl HostedType {
     pub(super) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         let mut is_readable = false;

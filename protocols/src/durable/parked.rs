@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::client::{CommandError, DEFAULT_TIMEOUT, Target};
 use super::dispatcher::{Continuation, Route};
-use super::host::Host;
+use super::host::HostedType;
 use super::reader::MAX_SCANS;
 use super::records::{
     Destination, Position, Queued, ShardKey, StoredParked, decode, encode, successor,
@@ -221,7 +221,7 @@ fn describe(entity_type: &str, key: &[u8], value: &[u8]) -> Result<ParkedMessage
     })
 }
 
-impl Host {
+impl HostedType {
     /// Adds what discards a parked message to `commit`.
     ///
     /// An earlier attempt may still be on its way. So an entity is sent an empty message in its

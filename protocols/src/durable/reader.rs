@@ -1,4 +1,5 @@
-//! The task of a [`Host`] that combines the reads of its entities into few requests to the store.
+//! The task of a [`HostedType`] that combines the reads of its entities into few requests to the
+//! store.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::host::{Host, State, not_owned};
+use super::host::{HostedType, State, not_owned};
 use super::records::successor;
 use super::shard::Ownership;
 use super::store::{Page, Rejection, Scan};
@@ -19,7 +20,7 @@ pub(super) const MAX_SCANS: usize = 256;
 
 pub(super) type Read = (Scan, oneshot::Sender<Result<Page, Refusal>>);
 
-impl Host {
+impl HostedType {
     /// Starts to read a page with all acknowledged writes. It has a record, or is complete.
     pub(super) fn scan(
         &self,

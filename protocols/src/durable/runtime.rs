@@ -20,7 +20,7 @@ use super::client::DurableEntities;
 use super::config::DurableConfig;
 use super::entity::DurableEntity;
 use super::followers::WaitingPolls;
-use super::host::Host;
+use super::host::HostedType;
 use super::instance::{EntityType, erase};
 use super::interception::{Interceptor, offer};
 use super::partitions::Partitions;
@@ -61,7 +61,7 @@ pub(super) struct Shared {
 struct Registry {
     /// The types that this node hosts or has sent to.
     entities: BTreeMap<String, Entities<String, Request>>,
-    hosts: BTreeMap<String, Arc<Host>>,
+    hosts: BTreeMap<String, Arc<HostedType>>,
     sagas: BTreeMap<String, Arc<SagaHost>>,
 }
 
@@ -161,7 +161,7 @@ impl EntityRuntime {
                 let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
-            let host = Arc::new(Host::new(self, name, config, entity_type));
+            let host = Arc::new(HostedType::new(self, name, config, entity_type));
             let hosted = Arc::clone(&host);
             let actor = move |key: &str| EntityActor::new(&hosted, key);
             self.start_host(host, actor).await.map(drop)
@@ -171,7 +171,7 @@ impl EntityRuntime {
     /// Starts the tasks of `host`, and routes the requests for each key to an `actor`.
     pub(super) async fn start_host<A: Actor<Msg = Request>>(
         &self,
-        host: Arc<Host>,
+        host: Arc<HostedType>,
         actor: impl Fn(&str) -> A + Send + Sync + 'static,
     ) -> Result<Entities<String, Request>, SpawnError> {
         let name = &*host.name;
@@ -207,7 +207,7 @@ impl EntityRuntime {
         Ok(entities)
     }
 
-    fn spawn_tasks(&self, host: &Arc<Host>, entities: &Entities<String, Request>) {
+    fn spawn_tasks(&self, host: &Arc<HostedType>, entities: &Entities<String, Request>) {
         let host = || Arc::clone(host);
         let mut tasks = Vec::new();
         for partition in 0..self.partitions().count() {
@@ -275,7 +275,7 @@ impl EntityRuntime {
         self.shared.observer.get_or_init(|| Box::new(observer));
     }
 
-    pub(super) fn host(&self, name: &str) -> Option<Arc<Host>> {
+    pub(super) fn host(&self, name: &str) -> Option<Arc<HostedType>> {
         self.shared.registry.read().hosts.get(name).cloned()
     }
 
@@ -283,7 +283,7 @@ impl EntityRuntime {
         self.shared.registry.read().entities.get(name).cloned()
     }
 
-    pub(super) fn hosts(&self) -> Vec<Arc<Host>> {
+    pub(super) fn hosts(&self) -> Vec<Arc<HostedType>> {
         self.shared
             .registry
             .read()

@@ -174,7 +174,7 @@ impl Commit {
 }
 
 /// A write, and what follows when it is durable.
-pub(super) struct Batch {
+pub(super) struct WriteBatch {
     pub(super) write: Arc<ShardWrite>,
     pub(super) size: usize,
     /// The host's uptime at the first commit.
@@ -192,7 +192,7 @@ pub(super) struct Batch {
     pub(super) first_due: Option<Position>,
 }
 
-impl Batch {
+impl WriteBatch {
     /// Returns the write, to which nothing is added afterward.
     pub(super) fn seal(&mut self) -> Arc<ShardWrite> {
         self.is_sealed = true;
@@ -208,7 +208,7 @@ impl Batch {
 }
 
 /// A call that can still be resent.
-pub(super) struct Call {
+pub(super) struct RememberedCall {
     pub(super) expires_at: Duration,
     pub(super) attempt: u32,
     pub(super) is_stored: bool,
@@ -224,8 +224,8 @@ pub(super) struct Shard {
     pub(super) error: Option<String>,
     /// The sequence number of the last write that is known to be durable.
     pub(super) acknowledged: u64,
-    pub(super) batches: VecDeque<Batch>,
-    pub(super) calls: BTreeMap<CallId, Call>,
+    pub(super) batches: VecDeque<WriteBatch>,
+    pub(super) calls: BTreeMap<CallId, RememberedCall>,
     pub(super) parked: BTreeSet<Position>,
     /// The timers before this position have been passed to the dispatcher.
     pub(super) next_due: Option<Position>,
@@ -261,7 +261,7 @@ impl Shard {
     }
 
     /// Returns the batch of `write`, unless that is durable.
-    pub(super) fn unacknowledged(&mut self, write: AwaitedWrite) -> Option<&mut Batch> {
+    pub(super) fn unacknowledged(&mut self, write: AwaitedWrite) -> Option<&mut WriteBatch> {
         let sequence = match write {
             AwaitedWrite::Nothing => return None,
             AwaitedWrite::Sequence(sequence) => sequence.min(self.last_sequence()),
@@ -275,10 +275,10 @@ impl Shard {
     /// `max_size`. Returns by how much the writes have grown.
     pub(super) fn push(&mut self, commit: Commit, max_size: usize, now: Duration) -> usize {
         let mut growth = commit.size;
-        let fits = |it: &Batch| !it.is_sealed && it.size + commit.size <= max_size;
+        let fits = |it: &WriteBatch| !it.is_sealed && it.size + commit.size <= max_size;
         if !self.batches.back().is_some_and(fits) {
             growth += WRITE_OVERHEAD;
-            self.batches.push_back(Batch {
+            self.batches.push_back(WriteBatch {
                 write: Arc::new(ShardWrite {
                     shard: self.ownership.shard,
                     owner: self.ownership.owner,

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use super::client::DurableEntities;
 use super::entity::DurableEntity;
-use super::host::{Host, State};
+use super::host::{HostedType, State};
 use super::projection::ProjectionRef;
 use super::runtime::EntityRuntime;
 use super::schedule::unix_millis;
@@ -28,7 +28,7 @@ impl<E: DurableEntity> Statistics for ProjectionRef<E> {
     }
 }
 
-impl Host {
+impl HostedType {
     fn projection_samples(&self, name: &str) -> Option<Vec<Sample>> {
         let now = self.wall_time();
         let state = self.state.lock();
@@ -151,7 +151,7 @@ impl EntityRuntime {
     #[doc(hidden)]
     #[must_use]
     pub fn unusable_types(&self) -> Vec<String> {
-        let describe = |host: Arc<Host>| {
+        let describe = |host: Arc<HostedType>| {
             let state = host.state.lock();
             let errors = state.shards.values();
             let errors = errors.map(|it| it.error.as_deref().filter(|_| !it.is_open));

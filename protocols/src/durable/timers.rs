@@ -1,4 +1,4 @@
-//! The task of a [`Host`] that reads the due entries of its shards' queues from the store.
+//! The task of a [`HostedType`] that reads the due entries of its shards' queues from the store.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use tokio::time::timeout;
 
-use super::host::{Host, State};
+use super::host::{HostedType, State};
 use super::opener::dispatchable;
 use super::records::{Position, Queued, ShardKey, decode};
 use super::shard::{Commit, Ownership, lower};
@@ -22,7 +22,7 @@ const CLOCK_CHECK_INTERVAL: u64 = 1_000;
 /// The fewest entries that are read from a shard at once.
 const MIN_PAGE_LEN: usize = 64;
 
-impl Host {
+impl HostedType {
     pub(super) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         loop {

@@ -1,4 +1,4 @@
-//! The tasks of a [`Host`] that store its writes, and delete the calls that have expired.
+//! The tasks of a [`HostedType`] that store its writes, and delete the calls that have expired.
 
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::host::{Host, MAX_UNWRITTEN_SIZE, State, not_owned};
+use super::host::{HostedType, MAX_UNWRITTEN_SIZE, State, not_owned};
 use super::records::{ShardKey, feed_row};
 use super::shard::{Commit, Waiter, lower};
 use super::store::{Rejection, ShardWrite};
@@ -25,7 +25,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// closed much earlier.
 const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 
-impl Host {
+impl HostedType {
     pub(super) async fn run_writer(self: Arc<Self>, partition: usize) -> Infallible {
         let store = self.runtime.store();
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());

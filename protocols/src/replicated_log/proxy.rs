@@ -25,7 +25,7 @@ use super::any_state::downcast;
 use super::error::ProposeError;
 use super::handle::{self, ReplicatedLog};
 use super::proxy_client::Client;
-use super::proxy_server::{Call, Load, Server};
+use super::proxy_server::{Load, ProxyCall, Server};
 use super::replica_clients::check_size;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
 use crate::journal::StorageError;
@@ -109,7 +109,7 @@ impl<A: StateMachine> LogProxy<A> {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn members(&self) -> Result<Option<Configuration>, ProposeError> {
-        decode(&self.call(Call::Members).await?)
+        decode(&self.call(ProxyCall::Members).await?)
     }
 
     /// Proposes an idempotent `command`, which may be applied several times.
@@ -122,7 +122,7 @@ impl<A: StateMachine> LogProxy<A> {
         }
         let command = handle::encode::<A>(command)?;
         check_size(&command)?;
-        decode_response::<A>(&self.call(Call::Propose(command)).await?)
+        decode_response::<A>(&self.call(ProxyCall::Propose(command)).await?)
     }
 
     pub(crate) async fn read<Q: Query<State = A>>(
@@ -138,7 +138,7 @@ impl<A: StateMachine> LogProxy<A> {
                 return result;
             }
         }
-        decode(&self.call(Call::Query(encode(&**query)?)).await?).map(Ok)
+        decode(&self.call(ProxyCall::Query(encode(&**query)?)).await?).map(Ok)
     }
 
     /// Returns whether a local request has failed, and the replica is no longer set.
@@ -146,7 +146,7 @@ impl<A: StateMachine> LogProxy<A> {
         result.is_err() && self.replica.lock().is_none()
     }
 
-    async fn call(&self, call: Call) -> Result<Bytes, ProposeError> {
+    async fn call(&self, call: ProxyCall) -> Result<Bytes, ProposeError> {
         let client = self.client.as_ref().ok_or(ProposeError::Stopped)?;
         // Boxed, so that the futures of local requests stay small.
         Box::pin(client.call(call)).await
@@ -182,27 +182,27 @@ impl<A: StateMachine> LogProxy<A> {
 /// Executes the `call` of another node.
 async fn execute<Q: Query>(
     replica: ReplicatedLog<Q::State>,
-    call: Call,
+    call: ProxyCall,
 ) -> Result<Bytes, ProposeError> {
     match call {
-        Call::Propose(command) => {
+        ProxyCall::Propose(command) => {
             // A committed command that does not decode would halt every replica.
             decode_command::<Q::State>(&command).map_err(ProposeError::InvalidCommand)?;
             // One attempt: if this node knows no leader, the client is better off with another.
             let response = replica.0.propose(command).await?;
             encode_response::<Q::State>(&downcast(response))
         }
-        Call::Query(query) => {
+        ProxyCall::Query(query) => {
             let answer = Arc::new(decode::<Q>(&query)?).run(&replica).await?;
             encode(&answer.map_err(|error| ProposeError::Damaged(error.to_string()))?)
         }
-        Call::Members => {
+        ProxyCall::Members => {
             replica.read(|_| ()).await?;
             let raft = replica.raft_handle().ok_or(ProposeError::Stopped)?;
             let status = raft.status().await?;
             encode(&status.are_members_committed.then_some(status.members))
         }
-        Call::Leader => Ok(Bytes::new()),
+        ProxyCall::Leader => Ok(Bytes::new()),
     }
 }
 

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::error::ProposeError;
 use super::handle::LEADER_WAIT_TIMEOUT;
 use super::leader_lease::LeaderInfo;
-use super::proxy_server::{Call, Payload, Request};
+use super::proxy_server::{Payload, ProxyCall, Request};
 use crate::host::{Retry, WarningLimiter};
 
 /// The delays between attempts. The longest is short compared with an election.
@@ -102,11 +102,11 @@ impl Client {
     }
 
     /// Sends `call` to one voter after the other, until one serves it or the time is up.
-    pub(super) async fn call(&self, call: Call) -> Result<Bytes, ProposeError> {
+    pub(super) async fn call(&self, call: ProxyCall) -> Result<Bytes, ProposeError> {
         let seed = self.jitter_seed.fetch_add(1, Ordering::Relaxed);
         let mut retry = Retry::seeded(RETRY_DELAYS, seed).limit(LEADER_WAIT_TIMEOUT);
         let error = match call {
-            Call::Propose(_) => ProposeError::Unknown,
+            ProxyCall::Propose(_) => ProposeError::Unknown,
             _ => ProposeError::NoLeader,
         };
         loop {
@@ -144,7 +144,7 @@ impl Client {
     async fn attempt(
         &self,
         voter: &Voter,
-        call: Call,
+        call: ProxyCall,
     ) -> Result<Result<Bytes, ProposeError>, Failure> {
         if !voter.server.is_connected() {
             return Err(Failure::message("the voter is not connected"));
@@ -158,7 +158,7 @@ impl Client {
     async fn send(
         &self,
         voter: &Voter,
-        call: Call,
+        call: ProxyCall,
     ) -> Result<Result<Bytes, ProposeError>, Failure> {
         let server = voter.server.resolve().await?;
         let (leader, result) = server.ask(|reply| Request(call, reply)).await?;
@@ -193,7 +193,7 @@ impl Client {
                 return "the connection was lost";
             }
             if let Some(other) = self.next_to_probe() {
-                drop(timeout(PROBE_TIMEOUT, self.send(&other, Call::Leader)).await);
+                drop(timeout(PROBE_TIMEOUT, self.send(&other, ProxyCall::Leader)).await);
             }
             if !self.state.lock().is_first(&voter.name) {
                 return "the leader has changed";

@@ -24,7 +24,7 @@ const MAX_REQUESTS: usize = 4_096;
 const CHUNK_SIZE: usize = 512 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Request(pub(super) Call, pub(super) Reply<Response>);
+pub(super) struct Request(pub(super) ProxyCall, pub(super) Reply<Response>);
 
 impl RemoteMessage for Request {
     const NAME: &'static str = "greenroom/log-proxy@1";
@@ -32,7 +32,7 @@ impl RemoteMessage for Request {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(super) enum ProxyCall {
     /// An encoded command.
     Propose(Bytes),
     /// An encoded [`Query`](super::proxy::Query).
@@ -84,7 +84,7 @@ pub(super) struct Server {
     pub(super) node: String,
     pub(super) load: Arc<Load>,
     /// Returns `None` while this node has no replica.
-    pub(super) execute: Arc<dyn Fn(Call) -> Option<Execution> + Send + Sync>,
+    pub(super) execute: Arc<dyn Fn(ProxyCall) -> Option<Execution> + Send + Sync>,
 }
 
 impl Actor for Server {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::definition::{Definition, Mode};
 use super::outbox::undelivered;
-use crate::durable::host::{Host, State};
+use crate::durable::host::{HostedType, State};
 use crate::durable::records::{ShardKey, StoredCursor, encode};
 use crate::durable::shard::{AwaitedWrite, Commit, Ownership, Shard};
 use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
@@ -14,7 +14,7 @@ use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
 const FIRST_PAGE_LEN: usize = 4;
 
 /// What a node knows about a projection that it runs.
-pub(in crate::durable) struct Running {
+pub(in crate::durable) struct RunningProjection {
     pub(in crate::durable) failures: u64,
     starts_at_oldest: bool,
     /// The key that sends its messages in each shard. It is empty if it sends none.
@@ -85,7 +85,7 @@ pub(super) fn store(name: &str, cursor: &StoredCursor) -> Commit {
     commit
 }
 
-impl Host {
+impl HostedType {
     /// Registers a projection in all shards. Returns `false` if this node already runs it.
     pub(super) fn add_projection(&self, definition: &Definition) -> bool {
         let senders = match definition.mode {
@@ -103,7 +103,7 @@ impl Host {
         }
         state.projections.insert(
             Arc::clone(name),
-            Running {
+            RunningProjection {
                 failures: 0,
                 starts_at_oldest: definition.starts_at_oldest,
                 senders,

@@ -16,7 +16,7 @@ mod postgres;
 mod runner;
 
 pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};
-pub(super) use cursor::{Cursor, Running};
+pub(super) use cursor::{Cursor, RunningProjection};
 pub use definition::{Change, FeedItem, Projection};
 pub use outbox::Outbox;
 pub(super) use outbox::is_projection;

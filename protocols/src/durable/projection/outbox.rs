@@ -17,14 +17,14 @@ use greenroom::panic::catch_panic;
 use parking_lot::Mutex;
 
 use super::control::KEY_PREFIX;
-use super::cursor::{Running, store};
+use super::cursor::{RunningProjection, store};
 use super::definition::Definition;
 use super::runner::Part;
 use crate::durable::context::{Changes, Outgoing};
-use crate::durable::dispatcher::{Dispatcher, Route};
+use crate::durable::dispatcher::{MessageDispatcher, Route};
 use crate::durable::entity::DurableEntity;
 use crate::durable::feed::{Content, Item};
-use crate::durable::host::{Host, State};
+use crate::durable::host::{HostedType, State};
 use crate::durable::records::{Position, Queued, StoredCursor};
 use crate::durable::shard::{Commit, Ownership, Shard};
 use crate::durable::wire::Refusal;
@@ -61,7 +61,7 @@ pub(in crate::durable) fn is_projection(sender: &str) -> bool {
     sender.starts_with(KEY_PREFIX)
 }
 
-impl Host {
+impl HostedType {
     /// Wakes the projections if the sender of `route` has no further messages.
     pub(in crate::durable) fn on_projection_delivered(&self, state: &State, route: &Route) {
         if !state.dispatcher.has_sender(&route.sender) {
@@ -241,8 +241,8 @@ impl Shard {
     fn update_delivery(
         &mut self,
         name: &str,
-        running: Option<&Running>,
-        dispatcher: &Dispatcher,
+        running: Option<&RunningProjection>,
+        dispatcher: &MessageDispatcher,
     ) -> bool {
         let Some(cursor) = self.cursors.get_mut(name).filter(|it| it.is_delivering) else {
             return false;

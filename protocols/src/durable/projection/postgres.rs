@@ -22,7 +22,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::definition::{Definition, Handler};
 use super::runner::Part;
-use crate::durable::host::Host;
+use crate::durable::host::HostedType;
 use crate::durable::wire::Refusal;
 use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
 
@@ -115,7 +115,12 @@ impl Database {
         }
     }
 
-    pub(super) async fn run_round(&self, host: &Host, definition: &Definition, parts: &mut [Part]) {
+    pub(super) async fn run_round(
+        &self,
+        host: &HostedType,
+        definition: &Definition,
+        parts: &mut [Part],
+    ) {
         let result = self.try_round(host, definition, parts).await;
         if !matches!(result, Ok(true)) {
             parts.iter_mut().for_each(|part| part.handled = 0);
@@ -132,7 +137,7 @@ impl Database {
     /// Returns whether the transaction has been committed.
     async fn try_round(
         &self,
-        host: &Host,
+        host: &HostedType,
         definition: &Definition,
         parts: &mut [Part],
     ) -> Result<bool, Failure> {
@@ -246,7 +251,7 @@ impl Database {
 }
 
 /// Sets the offset of `part` to the one in the database, provided that it belongs to this feed.
-async fn resume(host: &Host, part: &mut Part, checkpoint: Checkpoint) -> Result<(), Refusal> {
+async fn resume(host: &HostedType, part: &mut Part, checkpoint: Checkpoint) -> Result<(), Refusal> {
     host.leased_epoch(part.ownership.shard)?;
     let offset = checkpoint.offset_in(part);
     let mut is_valid = checkpoint.generation <= part.generation && offset <= part.feed.end;

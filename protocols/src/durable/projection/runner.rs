@@ -1,4 +1,5 @@
-//! The task of a [`Host`] that runs one projection for its shards in one partition of the store.
+//! The task of a [`HostedType`] that runs one projection for its shards in one partition of the
+//! store.
 //!
 //! # Design
 //!
@@ -23,7 +24,7 @@ use tokio::time::{sleep, timeout};
 use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
 use crate::durable::feed::{Content, Item, MAX_PAGE_SIZE};
-use crate::durable::host::{Host, State};
+use crate::durable::host::{HostedType, State};
 use crate::durable::shard::{AwaitedWrite, Ownership, Shard};
 use crate::durable::wire::Refusal;
 use crate::host::delay_after;
@@ -75,7 +76,7 @@ impl Mode {
     }
 }
 
-impl Host {
+impl HostedType {
     pub(super) async fn run_projection(
         self: Arc<Self>,
         definition: Arc<Definition>,

@@ -17,11 +17,11 @@ use tokio::sync::mpsc;
 use tracing::{Instrument, Span, info_span};
 
 use super::client::SagaClient;
-use super::partition::Partition;
+use super::partition::SagaPartition;
 use super::wire::{Action, Answer, SagaRequest};
 use super::{PARTITIONS, key_of, partition_of};
 use crate::durable::config::DurableConfig;
-use crate::durable::host::{Host, not_owned};
+use crate::durable::host::{HostedType, not_owned};
 use crate::durable::instance::EntityType;
 use crate::durable::records::{Body, Position};
 use crate::durable::runtime::EntityRuntime;
@@ -46,7 +46,7 @@ type StartFn = dyn Fn(String, Bytes) -> StartFuture + Send + Sync;
 
 pub(in crate::durable) struct SagaHost {
     pub(super) name: Arc<str>,
-    pub(super) host: Arc<Host>,
+    pub(super) host: Arc<HostedType>,
     /// The definition that new sagas use, followed by its previous versions.
     pub(super) definitions: Vec<Arc<AnyDefinition>>,
     pub(super) gauges: [Gauges; PARTITIONS as usize],
@@ -108,7 +108,7 @@ impl SagaHost {
                 max_backlog: config.max_due_timers,
                 ..DurableConfig::default()
             };
-            let host = Arc::new(Host::new(
+            let host = Arc::new(HostedType::new(
                 runtime,
                 client.entity_type(),
                 config,
@@ -156,7 +156,7 @@ impl SagaHost {
         loop {
             let leased = self.wait_for_lease(shard);
             let ownership = refuse_during(&mut orders, &not_owned(), leased).await;
-            match Partition::open(&self, partition, ownership).await {
+            match SagaPartition::open(&self, partition, ownership).await {
                 Ok(mut open) => {
                     retry.reset();
                     open.run(&mut orders).await;

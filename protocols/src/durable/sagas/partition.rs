@@ -1,4 +1,4 @@
-//! [`Partition`]: runs the sagas of one partition while this node has the lease on its shard.
+//! [`SagaPartition`]: runs the sagas of one partition while this node has the lease on its shard.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -78,7 +78,7 @@ struct Unwritten {
     ended_run: Option<u64>,
 }
 
-pub(super) struct Partition {
+pub(super) struct SagaPartition {
     pub(super) sagas: Arc<SagaHost>,
     pub(super) keys: Keys,
     pub(super) ownership: Ownership,
@@ -102,7 +102,7 @@ pub(super) struct Partition {
     lease_expiry: Instant,
 }
 
-impl Partition {
+impl SagaPartition {
     /// Begins a new epoch, and starts to load the sagas that were running.
     pub(super) async fn open(
         sagas: &Arc<SagaHost>,
@@ -648,7 +648,7 @@ impl Partition {
     }
 }
 
-impl Drop for Partition {
+impl Drop for SagaPartition {
     fn drop(&mut self) {
         self.running = 0;
         self.head.waiting = 0;

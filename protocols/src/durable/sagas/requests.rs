@@ -1,4 +1,4 @@
-//! How a [`Partition`] loads sagas and answers requests.
+//! How a [`SagaPartition`] loads sagas and answers requests.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::PARTITIONS;
 use super::active::Active;
-use super::partition::{Event, MAX_SLEEP, Partition, Slot};
+use super::partition::{Event, MAX_SLEEP, SagaPartition, Slot};
 use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest};
 use crate::durable::records::{decode, encode, last_number};
@@ -27,7 +27,7 @@ const PAGE_SIZE: usize = 1 << 20;
 /// The least time between two searches for callers that have given up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Partition {
+impl SagaPartition {
     pub(super) fn on_request(
         &mut self,
         request: SagaRequest,

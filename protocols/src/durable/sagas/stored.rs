@@ -21,7 +21,7 @@ use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, StepGraph};
 use serde::{Deserialize, Serialize};
 
 use super::wire::SagaResult;
-use crate::durable::host::Host;
+use crate::durable::host::HostedType;
 use crate::durable::records::{END, Position, SAGAS, decode, successor};
 use crate::durable::schedule::{millis, system_time};
 use crate::durable::shard::Ownership;
@@ -188,7 +188,7 @@ impl Keys {
     /// LSM tree if it is not.
     pub(super) async fn exists(
         self,
-        host: &Host,
+        host: &HostedType,
         ownership: Ownership,
         id: &str,
     ) -> Result<bool, Refusal> {
@@ -200,7 +200,7 @@ impl Keys {
     /// Reads the saga `id`, without the writes that are not acknowledged yet.
     pub(super) async fn load(
         self,
-        host: &Host,
+        host: &HostedType,
         ownership: Ownership,
         id: &str,
     ) -> Result<StoredSaga, Refusal> {
@@ -218,7 +218,7 @@ impl Keys {
 }
 
 pub(super) async fn scan_all(
-    host: &Host,
+    host: &HostedType,
     ownership: Ownership,
     mut keys: Range<Vec<u8>>,
 ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, Refusal> {
