@@ -89,9 +89,6 @@ const PROTOCOLS_LAYERS: &[&str] = &[
     "backup",
 ];
 
-/// The part of sagas that runs on the shards of `durable`, and so may import `saga`.
-const HOSTED_SAGAS_DIR: &str = "protocols/src/durable/sagas/";
-
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
     "error",
@@ -133,8 +130,7 @@ pub(crate) fn check_imports(source: &Source) -> Vec<String> {
     let mut violations = check_super_paths(source, file);
     let targets = imports(source, file, &["crate::"])
         .into_iter()
-        .filter_map(|(line, path)| Some((line, path.into_iter().next()?)))
-        .filter(|(_, to)| to != "saga" || !source.path.starts_with(HOSTED_SAGAS_DIR));
+        .filter_map(|(line, path)| Some((line, path.into_iter().next()?)));
     violations.extend(check_order(source, layers, top_level_module(file), targets));
     violations
 }

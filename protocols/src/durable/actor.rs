@@ -96,7 +96,6 @@ impl Actor for EntityActor {
                     let result = Box::pin(self.on_cleanup(*cleanup)).await;
                     self.respond(reply, result);
                 }
-                Request::Saga(_, reply) => reply.send(Err(Refusal::failed("not a type of sagas"))),
             }
             Ok(())
         })
@@ -116,7 +115,6 @@ impl Actor for EntityActor {
             Request::Resolve(..) => "Resolve",
             Request::Project(..) => "Project",
             Request::CleanUp(..) => "CleanUp",
-            Request::Saga(..) => "Saga",
         }
     }
 

@@ -78,7 +78,7 @@ impl Scope {
         let Some(HostLink { host, .. }) = &self.link else {
             return Some(1);
         };
-        let version = host.runtime.saga_host(name).map(|it| it.version());
+        let version = host.runtime.sagas(name).map(|it| it.input_version());
         if version.is_none() {
             let mut changes = self.changes.lock();
             changes.lacks_sagas |= changes.error.is_none();

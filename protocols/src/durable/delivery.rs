@@ -120,7 +120,7 @@ impl HostedType {
         let runtime = &self.runtime;
         let key = &batch.link.to.key;
         match &batch.link.to.destination {
-            Destination::Sagas(name) => match runtime.saga_host(name) {
+            Destination::Sagas(name) => match runtime.sagas(name) {
                 Some(sagas) => sagas.deliver(key, channels).await,
                 None => Err(Refusal::failed(sagas_not_started(name))),
             },

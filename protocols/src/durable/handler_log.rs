@@ -14,7 +14,7 @@ use super::host::HostedType;
 use super::records::StepOutcome;
 use super::wire::{Command, Refusal};
 
-pub(super) const TARGET: &str = "greenroom::handlers";
+pub(crate) const TARGET: &str = "greenroom::handlers";
 
 impl<'a> Origin<'a> {
     pub(super) fn of_call(command: &'a Command) -> Self {

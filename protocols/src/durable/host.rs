@@ -15,11 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use greenroom::codec::CodecError;
 use greenroom::trace::Tracer;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::client::MigrateReply;
 use super::config::DurableConfig;
 use super::dispatcher::MessageDispatcher;
 use super::instance::EntityType;
@@ -42,14 +44,14 @@ pub(super) const MAX_UNWRITTEN_SIZE: usize = 32 << 20;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-pub(super) struct HostedType {
-    pub(super) name: Arc<str>,
-    pub(super) runtime: EntityRuntime,
+pub(crate) struct HostedType {
+    pub(crate) name: Arc<str>,
+    pub(crate) runtime: EntityRuntime,
     pub(super) config: DurableConfig,
     pub(super) entity_type: EntityType,
     pub(super) state: Mutex<State>,
     /// Wakes the entities that wait in [`enter`](Self::enter).
-    pub(super) changed: Notify,
+    pub(crate) changed: Notify,
     pub(super) wake: Wakers,
     started_at: Instant,
     next_message: AtomicU64,
@@ -139,7 +141,7 @@ impl State {
     }
 }
 
-pub(super) fn not_owned() -> Refusal {
+pub(crate) fn not_owned() -> Refusal {
     Refusal::Unavailable("the entity's node has lost its shard".to_owned())
 }
 
@@ -179,7 +181,31 @@ impl HostedType {
         }
     }
 
-    pub(super) fn tracer(&self) -> &Tracer {
+    /// Creates a type that has shards, writes and timers, but whose actors are not entities.
+    pub(crate) fn without_entities(
+        runtime: &EntityRuntime,
+        name: &str,
+        config: DurableConfig,
+    ) -> Self {
+        let entity_type = EntityType {
+            factory: Box::new(|_| Err(CodecError::new("sagas have no entities"))),
+            is_repeat: |_, _| Ok(false),
+            migrate_reply: |_, reply| Ok(reply),
+            handler_name: |_| None,
+        };
+        Self::new(runtime, name, config, entity_type)
+    }
+
+    pub(crate) const fn reply_migration(&self) -> MigrateReply {
+        self.entity_type.migrate_reply
+    }
+
+    /// Fails if the shard has been lost or claimed again since `ownership` began.
+    pub(crate) fn check_owned(&self, ownership: Ownership) -> Result<(), Refusal> {
+        self.state.lock().shard(ownership).map(|_| ())
+    }
+
+    pub(crate) fn tracer(&self) -> &Tracer {
         self.runtime.system().tracer()
     }
 
@@ -197,11 +223,11 @@ impl HostedType {
     }
 
     /// Returns the wall clock in milliseconds since the Unix epoch.
-    pub(super) fn wall_time(&self) -> u64 {
+    pub(crate) fn wall_time(&self) -> u64 {
         unix_millis(self.runtime.sharding().wall_time())
     }
 
-    pub(super) fn next_id(&self, ownership: Ownership) -> MessageId {
+    pub(crate) fn next_id(&self, ownership: Ownership) -> MessageId {
         let counter = self.next_message.fetch_add(1, Ordering::Relaxed);
         MessageId {
             generation: ownership.generation,
@@ -227,7 +253,7 @@ impl HostedType {
     }
 
     /// Returns a new position in the queue for a record that expires at the wall time `at`.
-    pub(super) fn expiry_position(&self, ownership: Ownership, at: u64) -> Position {
+    pub(crate) fn expiry_position(&self, ownership: Ownership, at: u64) -> Position {
         Position {
             // Whole seconds, so that many expire in one read.
             due: at.clamp(1, MAX_MILLIS).next_multiple_of(1_000),
@@ -236,18 +262,18 @@ impl HostedType {
     }
 
     /// Returns the number of suppressed warnings of this `kind`, if one may be logged now.
-    pub(super) fn admit_warning(&self, kind: &'static str) -> Option<u64> {
+    pub(crate) fn admit_warning(&self, kind: &'static str) -> Option<u64> {
         self.state.lock().warnings.admit_key(kind)
     }
 
     /// Returns the epoch of `shard`, provided that no other node can own it.
-    pub(super) fn leased_epoch(&self, shard: u32) -> Result<u64, Refusal> {
+    pub(crate) fn leased_epoch(&self, shard: u32) -> Result<u64, Refusal> {
         let epoch = self.runtime.sharding().owned_epoch(&self.name, shard);
         epoch.ok_or_else(not_owned)
     }
 
     /// Waits until an entity of `shard` can handle a request.
-    pub(super) async fn enter(&self, shard: u32) -> Result<Ownership, Refusal> {
+    pub(crate) async fn enter(&self, shard: u32) -> Result<Ownership, Refusal> {
         loop {
             let changed = self.changed.notified();
             if let Some(result) = self.try_enter(shard, self.leased_epoch(shard)?) {
@@ -257,7 +283,7 @@ impl HostedType {
         }
     }
 
-    pub(super) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
+    pub(crate) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
         let state = self.state.lock();
         let shard = state.shards.get(&shard);
         let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;
@@ -327,7 +353,7 @@ impl HostedType {
 
     /// Adds the commit of an entity to the next write. The handler of a message has twice the limit
     /// of undelivered messages.
-    pub(super) fn commit(
+    pub(crate) fn commit(
         &self,
         ownership: Ownership,
         commit: Commit,
@@ -378,7 +404,7 @@ impl HostedType {
 
     /// Adds `commit` to the next write without regard to the limits of [`commit`](Self::commit),
     /// and returns its sequence number.
-    pub(super) fn add_to_write(
+    pub(crate) fn add_to_write(
         &self,
         ownership: Ownership,
         commit: Commit,
@@ -446,7 +472,7 @@ impl HostedType {
     }
 
     /// Waits like [`after_write`](Self::after_write).
-    pub(super) async fn flush(
+    pub(crate) async fn flush(
         &self,
         ownership: Ownership,
         write: AwaitedWrite,

@@ -5,6 +5,7 @@
 //! The simulated network consists of streams, in which no request overtakes another. In production,
 //! an attempt can wait in the buffer of an old connection while its retry takes a new one.
 
+use std::any::Any;
 use std::time::Duration;
 
 use super::runtime::EntityRuntime;
@@ -70,12 +71,12 @@ impl EntityRuntime {
     }
 }
 
-/// Returns whether `interceptor` keeps a copy of `request`.
+/// Returns whether `interceptor` keeps a copy of `request`, if that is one to an entity.
 #[cold]
-pub(super) fn offer(interceptor: &Interceptor, name: &str, key: &str, request: &Request) -> bool {
-    let content = match request {
-        Request::Command(command, _) => Content::Command(command.clone()),
-        Request::Deliver(delivery, _) => Content::Delivery(delivery.clone()),
+pub(super) fn offer(interceptor: &Interceptor, name: &str, key: &str, request: &dyn Any) -> bool {
+    let content = match request.downcast_ref::<Request>() {
+        Some(Request::Command(command, _)) => Content::Command(command.clone()),
+        Some(Request::Deliver(delivery, _)) => Content::Delivery(delivery.clone()),
         _ => return false,
     };
     interceptor(InterceptedAttempt {

@@ -40,7 +40,6 @@ mod wire;
 mod writer;
 
 pub use client::{Call, CommandError, DurableEntities, EntityRef};
-pub(crate) use client::{MigrateReply, StepCall, migrate_reply};
 pub use config::DurableConfig;
 pub use context::{EntityContext, Outgoing};
 pub use entity::{CommandTarget, DurableEntity, NoEvents};
@@ -57,8 +56,19 @@ pub use projection::ProjectionTransaction;
 pub use projection::{
     Change, FeedItem, Outbox, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
 };
-pub(crate) use records::{StepOutcome, StepReply};
 pub use runtime::EntityRuntime;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
 pub use subscription::{Subscription, Update};
-pub(crate) use wire::{StepAction, StepId};
+
+// What sagas build on.
+pub(crate) use client::{MigrateReply, StepCall, migrate_reply};
+pub(crate) use handler_log::TARGET;
+pub(crate) use host::{HostedType, not_owned};
+pub(crate) use records::{
+    Address, Body, Destination, END, EntityKeys, Position, Queued, SAGAS, ShardKey, StepOutcome,
+    StepReply, decode, encode, last_number, successor,
+};
+pub(crate) use schedule::{MAX_MILLIS, millis, system_time};
+pub(crate) use shard::{AwaitedWrite, Commit, Ownership};
+pub(crate) use wire::{Message, Messages, Receipt, Refusal, Response, StepAction, StepId};
+pub(crate) use writer::RETRY_DELAYS;

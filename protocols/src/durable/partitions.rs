@@ -10,7 +10,7 @@ use super::store::EntityStore;
 
 /// The [partition](EntityStore::partition_of) of each shard. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Partitions {
+pub(crate) struct Partitions {
     by_shard: Arc<[usize]>,
     last: usize,
 }
@@ -22,7 +22,7 @@ impl Partitions {
         Self { by_shard, last }
     }
 
-    pub(super) const fn count(&self) -> usize {
+    pub(crate) const fn count(&self) -> usize {
         self.last + 1
     }
 
@@ -31,7 +31,7 @@ impl Partitions {
         (0..self.count()).map(|_| T::default()).collect()
     }
 
-    pub(super) fn of_shard(&self, shard: u32) -> usize {
+    pub(crate) fn of_shard(&self, shard: u32) -> usize {
         self.by_shard.get(shard as usize).copied().unwrap_or(0)
     }
 

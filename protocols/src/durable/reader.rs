@@ -22,7 +22,7 @@ pub(super) type Read = (Scan, oneshot::Sender<Result<Page, Refusal>>);
 
 impl HostedType {
     /// Starts to read a page with all acknowledged writes. It has a record, or is complete.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         &self,
         ownership: Ownership,
         keys: Range<Vec<u8>>,
@@ -33,7 +33,7 @@ impl HostedType {
     }
 
     /// Starts to read the value of `key`, including the writes that are not acknowledged yet.
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         ownership: Ownership,
         key: Vec<u8>,

@@ -18,7 +18,7 @@
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one write |
 //! | `KEYS`, entity | nothing; the entity has a state |
-//! | `SAGAS`, ... | the records of [sagas](super::sagas) |
+//! | `SAGAS`, ... | the records of [sagas](crate::saga) |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
 //! Values are postcard. The order of the tags lets one scan open a shard, and one load an entity.
@@ -32,7 +32,7 @@ use greenroom::trace::TraceParent;
 use serde::{Deserialize, Serialize};
 
 use super::schedule::Repeat;
-pub(super) use super::store::encode;
+pub(crate) use super::store::encode;
 
 /// The version of this format.
 pub(super) const FORMAT: u32 = 3;
@@ -44,7 +44,7 @@ const QUEUE: u8 = 3;
 const ENTITIES: u8 = 4;
 const FEED: u8 = 5;
 const KEYS: u8 = 6;
-pub(super) const SAGAS: u8 = 7;
+pub(crate) const SAGAS: u8 = 7;
 
 /// The keys below this one are those of the head, cursors, calls and undelivered messages.
 pub(super) const FIRST_LASTING_KEY: &[u8] = &[QUEUE, 0, 0, 0, 0, 0, 0, 0, 1];
@@ -58,12 +58,12 @@ const REQUEST: u8 = 5;
 const PART: u8 = 6;
 const UNFINISHED: u8 = 7;
 
-pub(super) const END: u8 = 0xff;
+pub(crate) const END: u8 = 0xff;
 
 /// The generated ID of a call, which all its attempts share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "[u64; 3]", into = "[u64; 3]")]
-pub(super) struct CallId {
+pub(crate) struct CallId {
     /// A random number that identifies the caller's process.
     pub(super) session: u64,
     /// The time at which the caller gives up, in milliseconds of its own uptime.
@@ -73,7 +73,7 @@ pub(super) struct CallId {
 
 /// The ID of a message or a timer. The IDs of one sender increase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) struct MessageId {
+pub(crate) struct MessageId {
     /// A number that rises with each owner of the shard.
     pub(super) generation: u64,
     /// Rises with each ID that this owner creates.
@@ -86,13 +86,13 @@ pub(super) struct MessageId {
 pub(crate) struct Position {
     /// In milliseconds since the Unix epoch. It is 0 for a message, so that no clock affects the
     /// order of messages.
-    pub(super) due: u64,
-    pub(super) id: MessageId,
+    pub(crate) due: u64,
+    pub(crate) id: MessageId,
 }
 
 /// The kind and the name of the component that receives a message.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) enum Destination {
+pub(crate) enum Destination {
     Entities(Arc<str>),
     Sagas(Arc<str>),
     /// The cleanup of an entity's [inbox](super::inbox). The body is the key of the record.
@@ -101,13 +101,13 @@ pub(super) enum Destination {
 
 /// The recipient of a message: an entity by its key, or a saga by its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) struct Address {
-    pub(super) destination: Destination,
-    pub(super) key: Arc<str>,
+pub(crate) struct Address {
+    pub(crate) destination: Destination,
+    pub(crate) key: Arc<str>,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Queued {
+pub(crate) enum Queued {
     Message {
         sender: Arc<str>,
         to: Address,
@@ -124,7 +124,7 @@ pub(super) enum Queued {
 
 /// A pending deletion of events, and of the items of the feed before `offset`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Trim {
+pub(crate) struct Trim {
     pub(super) entity: Arc<str>,
     pub(super) events: Range<u64>,
     /// The offset in the feed that all projections must reach first.
@@ -191,15 +191,15 @@ pub(super) struct Marks {
 
 /// The content of a message or a timer. The short names keep it small on the wire.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Body {
+pub(crate) struct Body {
     /// The encoded command, or the input of a saga.
     #[serde(rename = "p")]
-    pub(super) payload: Bytes,
+    pub(crate) payload: Bytes,
     #[serde(rename = "t")]
     pub(super) timer: Option<Box<Timer>>,
     /// The span that has sent the message or set the timer.
     #[serde(rename = "c")]
-    pub(super) cause: Option<Box<TraceParent>>,
+    pub(crate) cause: Option<Box<TraceParent>>,
 }
 
 impl Body {
@@ -335,7 +335,7 @@ pub(super) struct StoredParked {
     pub(super) error: String,
 }
 
-pub(super) fn decode<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, CodecError> {
+pub(crate) fn decode<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, CodecError> {
     postcard::from_bytes(value).map_err(|error| {
         let name = std::any::type_name::<T>();
         CodecError::new(format!("a stored `{name}` is corrupt: {error}"))
@@ -343,7 +343,7 @@ pub(super) fn decode<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, Codec
 }
 
 /// Returns the lowest key that is greater than `key`.
-pub(super) fn successor(key: &[u8]) -> Vec<u8> {
+pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
@@ -360,7 +360,7 @@ fn decode_text<'a>(key: &[u8], text: &'a [u8]) -> Result<&'a str, CodecError> {
 }
 
 /// Returns the number at the end of the key of an event or a row of the feed.
-pub(super) fn last_number(key: &[u8]) -> Result<u64, CodecError> {
+pub(crate) fn last_number(key: &[u8]) -> Result<u64, CodecError> {
     let number = key.last_chunk().ok_or_else(|| corrupt(key))?;
     Ok(u64::from_be_bytes(*number))
 }
@@ -408,7 +408,7 @@ pub(super) fn decode_listing(key: &[u8]) -> Result<&str, CodecError> {
 }
 
 /// A key that is read when a shard is opened.
-pub(super) enum ShardKey<'a> {
+pub(crate) enum ShardKey<'a> {
     Head,
     Cursor(&'a str),
     Call(CallId),
@@ -417,7 +417,7 @@ pub(super) enum ShardKey<'a> {
 }
 
 impl<'a> ShardKey<'a> {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         match *self {
             Self::Head => vec![HEAD],
             Self::Cursor(name) => [&[HEAD], name.as_bytes()].concat(),
@@ -472,7 +472,7 @@ impl<'a> ShardKey<'a> {
 
 /// Builds the keys of one entity.
 #[derive(Clone, Copy)]
-pub(super) struct EntityKeys<'a>(pub(super) &'a str);
+pub(crate) struct EntityKeys<'a>(pub(crate) &'a str);
 
 /// A record that is read when an entity is loaded.
 #[derive(Clone, Copy)]
@@ -537,7 +537,7 @@ impl EntityKeys<'_> {
         Ok([next()?, next()?])
     }
 
-    pub(super) fn unfinished_saga(self, saga: u64) -> Vec<u8> {
+    pub(crate) fn unfinished_saga(self, saga: u64) -> Vec<u8> {
         self.key(UNFINISHED, &saga.to_be_bytes())
     }
 
@@ -574,7 +574,7 @@ impl Position {
         Self { due, id }
     }
 
-    pub(super) const fn is_timer(self) -> bool {
+    pub(crate) const fn is_timer(self) -> bool {
         self.due > 0
     }
 }

@@ -1,5 +1,6 @@
 //! [`EntityRuntime`]: starts durable entity types on a node, and finds the entities of any type.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::panic::catch_panic;
+use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System};
 use parking_lot::RwLock;
 
@@ -25,7 +27,7 @@ use super::instance::{EntityType, erase};
 use super::interception::{Interceptor, offer};
 use super::partitions::Partitions;
 use super::polls::Polls;
-use super::sagas::SagaHost;
+use super::sagas::SagaRecipient;
 use super::session::Session;
 use super::store::EntityStore;
 use super::wire::{Refusal, Request, Response};
@@ -60,9 +62,31 @@ pub(super) struct Shared {
 #[derive(Default)]
 struct Registry {
     /// The types that this node hosts or has sent to.
-    entities: BTreeMap<String, Entities<String, Request>>,
+    entities: BTreeMap<String, Box<dyn AnyEntities>>,
     hosts: BTreeMap<String, Arc<HostedType>>,
-    sagas: BTreeMap<String, Arc<SagaHost>>,
+    sagas: BTreeMap<String, Arc<dyn SagaRecipient>>,
+}
+
+impl Registry {
+    /// Returns the entities `name`, if they take requests of type `M`.
+    fn entities<M: RemoteMessage>(&self, name: &str) -> Option<&Entities<String, M>> {
+        let entities: &dyn Any = &**self.entities.get(name)?;
+        entities.downcast_ref()
+    }
+}
+
+/// [`Entities`] without the type of their requests, which is another one for sagas.
+trait AnyEntities: Any + Send + Sync {
+    fn stop_and_wait(&self) -> BoxFuture<'_, ()>;
+}
+
+impl<M: RemoteMessage> AnyEntities for Entities<String, M> {
+    fn stop_and_wait(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.stop();
+            self.terminated().await;
+        })
+    }
 }
 
 /// Empties the registry, whose entries refer to the runtime, even if the node is killed.
@@ -78,8 +102,8 @@ impl Drop for ClearOnDrop {
 }
 
 /// The reason why an attempt has no reply.
-pub(super) struct Unanswered {
-    pub(super) refusal: Refusal,
+pub(crate) struct Unanswered {
+    pub(crate) refusal: Refusal,
     /// Whether the attempt may have taken effect.
     pub(super) is_unknown: bool,
 }
@@ -115,19 +139,19 @@ impl EntityRuntime {
         runtime
     }
 
-    pub(super) fn system(&self) -> &System {
+    pub(crate) fn system(&self) -> &System {
         &self.shared.system
     }
 
-    pub(super) fn sharding(&self) -> &Sharding {
+    pub(crate) fn sharding(&self) -> &Sharding {
         &self.shared.sharding
     }
 
-    pub(super) fn store(&self) -> &dyn EntityStore {
+    pub(crate) fn store(&self) -> &dyn EntityStore {
         &*self.shared.store
     }
 
-    pub(super) fn partitions(&self) -> &Partitions {
+    pub(crate) fn partitions(&self) -> &Partitions {
         &self.shared.partitions
     }
 
@@ -169,23 +193,16 @@ impl EntityRuntime {
     }
 
     /// Starts the tasks of `host`, and routes the requests for each key to an `actor`.
-    pub(super) async fn start_host<A: Actor<Msg = Request>>(
+    pub(crate) async fn start_host<A: Actor<Msg: RemoteMessage>>(
         &self,
         host: Arc<HostedType>,
         actor: impl Fn(&str) -> A + Send + Sync + 'static,
-    ) -> Result<Entities<String, Request>, SpawnError> {
+    ) -> Result<Entities<String, A::Msg>, SpawnError> {
         let name = &*host.name;
         let config = &host.config;
         let _starting = self.shared.starting.lock().await;
         // Calls through the client are resent, so they continue with the hosted type.
-        let client = self
-            .host(name)
-            .is_none()
-            .then(|| self.shared.registry.write().entities.remove(name));
-        if let Some(client) = client.flatten() {
-            client.stop();
-            client.terminated().await;
-        }
+        self.stop_client(name).await;
         let hosted = Arc::clone(&host);
         let capacity = config.mailbox_capacity;
         let actor = move |key: &String, lease| {
@@ -202,12 +219,30 @@ impl EntityRuntime {
         let entities = entities.await?;
         self.spawn_tasks(&host, &entities);
         let mut registry = self.shared.registry.write();
-        registry.entities.insert(name.to_owned(), entities.clone());
+        registry
+            .entities
+            .insert(name.to_owned(), Box::new(entities.clone()));
         registry.hosts.insert(name.to_owned(), host);
         Ok(entities)
     }
 
-    fn spawn_tasks(&self, host: &Arc<HostedType>, entities: &Entities<String, Request>) {
+    /// Stops the client through which this node sends to the type `name`, unless it hosts that
+    /// type.
+    async fn stop_client(&self, name: &str) {
+        if self.host(name).is_some() {
+            return;
+        }
+        let client = self.shared.registry.write().entities.remove(name);
+        if let Some(client) = client {
+            client.stop_and_wait().await;
+        }
+    }
+
+    fn spawn_tasks<M: RemoteMessage>(
+        &self,
+        host: &Arc<HostedType>,
+        entities: &Entities<String, M>,
+    ) {
         let host = || Arc::clone(host);
         let mut tasks = Vec::new();
         for partition in 0..self.partitions().count() {
@@ -226,9 +261,9 @@ impl EntityRuntime {
 
     /// Runs `task` as long as `entities`. Without it, the node would look healthy but store or
     /// deliver nothing, so a panic fails the node.
-    pub(super) fn spawn_task(
+    pub(crate) fn spawn_task<M: RemoteMessage>(
         &self,
-        entities: &Entities<String, Request>,
+        entities: &Entities<String, M>,
         mut task: BoxFuture<'static, Infallible>,
     ) {
         let system = self.system().clone();
@@ -254,7 +289,7 @@ impl EntityRuntime {
         DurableEntities::new(self)
     }
 
-    pub(super) fn add_saga_host(&self, name: &str, sagas: Arc<SagaHost>) {
+    pub(crate) fn add_sagas(&self, name: &str, sagas: Arc<dyn SagaRecipient>) {
         self.shared
             .registry
             .write()
@@ -262,7 +297,7 @@ impl EntityRuntime {
             .insert(name.to_owned(), sagas);
     }
 
-    pub(super) fn saga_host(&self, name: &str) -> Option<Arc<SagaHost>> {
+    pub(crate) fn sagas(&self, name: &str) -> Option<Arc<dyn SagaRecipient>> {
         self.shared.registry.read().sagas.get(name).cloned()
     }
 
@@ -275,12 +310,12 @@ impl EntityRuntime {
         self.shared.observer.get_or_init(|| Box::new(observer));
     }
 
-    pub(super) fn host(&self, name: &str) -> Option<Arc<HostedType>> {
+    pub(crate) fn host(&self, name: &str) -> Option<Arc<HostedType>> {
         self.shared.registry.read().hosts.get(name).cloned()
     }
 
     pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<String, Request>> {
-        self.shared.registry.read().entities.get(name).cloned()
+        self.shared.registry.read().entities(name).cloned()
     }
 
     pub(super) fn hosts(&self) -> Vec<Arc<HostedType>> {
@@ -293,16 +328,15 @@ impl EntityRuntime {
             .collect()
     }
 
-    async fn find(&self, name: &str, key: &str) -> Result<ActorRef<Request>, EntityError> {
+    async fn find<M: RemoteMessage>(
+        &self,
+        name: &str,
+        key: &str,
+    ) -> Result<ActorRef<M>, EntityError> {
         let get = || {
-            Some(
-                self.shared
-                    .registry
-                    .read()
-                    .entities
-                    .get(name)?
-                    .get(&key.to_owned()),
-            )
+            let registry = self.shared.registry.read();
+            let entities = registry.entities::<M>(name)?;
+            Some(entities.get(&key.to_owned()))
         };
         if let Some(entity) = get() {
             return entity;
@@ -311,46 +345,51 @@ impl EntityRuntime {
         if let Some(entity) = get() {
             return entity;
         }
-        let client = Box::pin(self.sharding().entity_client(name)).await?;
+        // An operator's request to a type of sagas leaves a client for the wrong requests.
+        self.stop_client(name).await;
+        let client = Box::pin(self.sharding().entity_client::<String, M>(name)).await?;
         let entity = client.get(&key.to_owned());
         self.shared
             .registry
             .write()
             .entities
-            .insert(name.to_owned(), client);
+            .insert(name.to_owned(), Box::new(client));
         entity
     }
 
     /// Sends one request to an entity. Gives up as soon as its shard has another owner.
-    pub(super) fn ask<T: Send + 'static>(
+    pub(crate) fn ask<M: RemoteMessage, T: Send + 'static>(
         &self,
         name: &str,
         key: &str,
         timeout: Duration,
-        request: impl FnOnce(Response<T>) -> Request,
+        request: impl FnOnce(Response<T>) -> M,
     ) -> impl Future<Output = Result<T, Unanswered>> {
         let interceptor = self.shared.interceptor.get().map(|it| &**it);
         self.ask_with(interceptor, name, key, timeout, request)
     }
 
-    pub(super) async fn ask_with<T: Send + 'static>(
+    pub(super) async fn ask_with<M: RemoteMessage, T: Send + 'static>(
         &self,
         interceptor: Option<&Interceptor>,
         name: &str,
         key: &str,
         timeout: Duration,
-        request: impl FnOnce(Response<T>) -> Request,
+        request: impl FnOnce(Response<T>) -> M,
     ) -> Result<T, Unanswered> {
         let unanswered = |refusal, is_unknown| Unanswered {
             refusal,
             is_unknown,
         };
-        let entity = self.find(name, key).await.map_err(|error| match error {
-            EntityError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped) => {
-                unanswered(Refusal::Unavailable(error.to_string()), false)
-            }
-            error => unanswered(Refusal::failed(error), false),
-        })?;
+        let entity = self
+            .find::<M>(name, key)
+            .await
+            .map_err(|error| match error {
+                EntityError::Spawn(SpawnError::ShuttingDown | SpawnError::Stopped) => {
+                    unanswered(Refusal::Unavailable(error.to_string()), false)
+                }
+                error => unanswered(Refusal::failed(error), false),
+            })?;
         let mut is_intercepted = false;
         let ask = entity.ask(|reply| {
             let request = request(reply);

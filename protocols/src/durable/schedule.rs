@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The end of the year 9999, which `SystemTime` can represent on every platform.
-pub(super) const MAX_MILLIS: u64 = 253_402_300_799_999;
+pub(crate) const MAX_MILLIS: u64 = 253_402_300_799_999;
 
 /// The most missed ticks of a cron schedule that are counted, because each takes a search.
 const MAX_MISSED: u64 = 1_000;
@@ -217,7 +217,7 @@ mod cron {
     }
 }
 
-pub(super) fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -225,6 +225,6 @@ pub(super) fn unix_millis(time: SystemTime) -> u64 {
     millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-pub(super) fn system_time(unix_millis: u64) -> SystemTime {
+pub(crate) fn system_time(unix_millis: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(unix_millis.min(MAX_MILLIS))
 }

@@ -31,16 +31,16 @@ pub(super) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
 
 /// One claim of a shard by this node. What was read under another one may be out of date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Ownership {
-    pub(super) shard: u32,
-    pub(super) owner: Owner,
+pub(crate) struct Ownership {
+    pub(crate) shard: u32,
+    pub(crate) owner: Owner,
     /// The first part of the IDs of its messages. It is 0 until the shard is open.
     pub(super) generation: u64,
 }
 
 /// The write of a shard that must be durable before a caller continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AwaitedWrite {
+pub(crate) enum AwaitedWrite {
     /// There is none to wait for.
     Nothing,
     /// The write with this sequence number.
@@ -51,9 +51,9 @@ pub(super) enum AwaitedWrite {
 
 /// Where a commit is in its shard.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Committed {
+pub(crate) struct Committed {
     /// The sequence number of its write.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
     /// The end of the feed after it.
     pub(super) feed_end: u64,
 }
@@ -75,7 +75,7 @@ pub(super) struct EncodedFeedEntry {
 
 /// Changes that must be in the same write.
 #[derive(Default)]
-pub(super) struct Commit {
+pub(crate) struct Commit {
     deleted_ranges: Vec<Range<Vec<u8>>>,
     changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(super) size: usize,
@@ -94,13 +94,13 @@ pub(super) struct Commit {
 }
 
 impl Commit {
-    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
+    pub(crate) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.size += CHANGE_OVERHEAD + key.len() + value.len();
         self.changes.push((key, Some(value)));
     }
 
     /// Adds an entry to the queue of the shard.
-    pub(super) fn enqueue(&mut self, position: Position, value: Vec<u8>) {
+    pub(crate) fn enqueue(&mut self, position: Position, value: Vec<u8>) {
         self.put(ShardKey::Queue(position).encode(), value);
         if position.is_timer() {
             lower(&mut self.first_due, position);
@@ -123,7 +123,7 @@ impl Commit {
     }
 
     /// Takes a timer from the dispatcher, and unparks it. Its entry must be deleted separately.
-    pub(super) fn remove_timer(
+    pub(crate) fn remove_timer(
         &mut self,
         shard: u32,
         sender: Arc<str>,
@@ -138,7 +138,7 @@ impl Commit {
         });
     }
 
-    pub(super) fn delete(&mut self, key: Vec<u8>) {
+    pub(crate) fn delete(&mut self, key: Vec<u8>) {
         self.size += CHANGE_OVERHEAD + key.len();
         self.changes.push((key, None));
     }

@@ -56,7 +56,7 @@ impl HostedType {
         })
     }
 
-    pub(super) fn samples(&self) -> Vec<Sample> {
+    pub(crate) fn samples(&self) -> Vec<Sample> {
         let now = self.wall_time();
         let state = self.state.lock();
         let waiting = state

@@ -8,10 +8,9 @@ use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
 use super::records::{Body, CallId, Inbox, Position};
-use super::sagas::{Answer, SagaRequest};
 use super::session::Finished;
 
-pub(super) type Response<T> = Reply<Result<T, Refusal>>;
+pub(crate) type Response<T> = Reply<Result<T, Refusal>>;
 
 /// The message type of all durable entities. Commands travel encoded, because they are resent
 /// and stored.
@@ -26,9 +25,6 @@ pub(super) enum Request {
     /// Concerns a projection in the entity's shard, and not the entity itself.
     Project(Box<ProjectionRequest>, Response<()>),
     CleanUp(Box<Cleanup>, Response<()>),
-    /// The only request to the entity that stands for a partition of sagas.
-    #[serde(rename = "s")]
-    Saga(Box<SagaRequest>, Response<Answer>),
 }
 
 /// A poll for the changes of an entity.
@@ -117,14 +113,14 @@ pub(super) enum Identity {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StepId {
     /// The entity type and the key that stand for the saga's partition.
-    pub(super) sender_type: Arc<str>,
-    pub(super) sender: Arc<str>,
+    pub(crate) sender_type: Arc<str>,
+    pub(crate) sender: Arc<str>,
     /// The number of the saga, which is unique in its partition.
-    pub(super) saga: u64,
+    pub(crate) saga: u64,
     /// In milliseconds since the Unix epoch.
-    pub(super) started_at: u64,
+    pub(crate) started_at: u64,
     /// The index of the step in the saga's graph.
-    pub(super) index: u32,
+    pub(crate) index: u32,
 }
 
 /// What a saga wants from the entity of a step.
@@ -166,35 +162,35 @@ pub(super) struct Delivery {
 
 /// The next messages of one channel, in order.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Messages {
+pub(crate) struct Messages {
     #[serde(rename = "s")]
     pub(super) sender: Arc<str>,
     #[serde(rename = "m")]
-    pub(super) messages: Vec<Message>,
+    pub(crate) messages: Vec<Message>,
 }
 
 /// A message or a due timer. The short names keep it small on the wire.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Message {
+pub(crate) struct Message {
     #[serde(rename = "p")]
-    pub(super) position: Position,
+    pub(crate) position: Position,
     /// When it was committed or due, in milliseconds since the Unix epoch.
     #[serde(rename = "s")]
     pub(super) since: u64,
     #[serde(rename = "b")]
-    pub(super) body: Arc<Body>,
+    pub(crate) body: Arc<Body>,
 }
 
 /// The answer for one channel of a delivery. The channels that a recipient had no time for get no
 /// receipt.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct Receipt {
+pub(crate) struct Receipt {
     /// The number of the channel's messages that are durably handled.
     #[serde(rename = "h")]
-    pub(super) handled: usize,
+    pub(crate) handled: usize,
     /// Why the next one is not.
     #[serde(rename = "r")]
-    pub(super) refusal: Option<Refusal>,
+    pub(crate) refusal: Option<Refusal>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -222,7 +218,7 @@ pub(super) enum Resolution {
 
 /// The reason why a request has no reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     /// The request may still take effect, and should be sent again.
     Unavailable(String),
     /// The request had no effect, and can succeed later.
@@ -247,11 +243,11 @@ pub(super) fn shorten(mut text: String) -> String {
 }
 
 impl Refusal {
-    pub(super) fn failed(error: impl std::fmt::Display) -> Self {
+    pub(crate) fn failed(error: impl std::fmt::Display) -> Self {
         Self::Failed(shorten(format!("{error:#}")))
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         match self {
             Self::Unavailable(text) | Self::Failed(text) => text,
             Self::Overloaded(text) | Self::Blocked(text) => text,

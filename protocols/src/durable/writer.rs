@@ -15,7 +15,7 @@ use super::wire::Refusal;
 use crate::host::Retry;
 use crate::journal::{JournalError, StorageError};
 
-pub(super) const RETRY_DELAYS: RangeInclusive<Duration> =
+pub(crate) const RETRY_DELAYS: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(500);
 
 /// The shortest time between two deletions of expired calls, so that each deletes many.

@@ -21,13 +21,12 @@ use tokio::time::timeout_at;
 use super::admission::{Admission, AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig, Slot};
 use super::definition::{SagaDefinition, SagaSignal};
 use super::error::{Aborted, SagaError};
+use super::hosted::{Action, Answer, SagaClient, SagaHost, SagaResult};
 use super::info::SagasInfo;
 use super::input::MigrateFn;
 use super::status::{ActiveSaga, HistoryEvent, SagaState};
 use crate::durable::EntityRuntime;
-use crate::durable::sagas::{
-    Action, Answer, PARTITIONS, SagaClient, SagaResult, check_id, check_size, partition_of,
-};
+use crate::durable::sagas::{PARTITIONS, check_id, check_size, partition_of};
 use crate::host::Retry;
 use crate::statistics::{Sample, Statistics};
 
@@ -90,7 +89,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
             definition.inner.into_all_versions(),
         );
         let start = Box::new(move |id, input| Shared::start(Arc::clone(&starter), id, input));
-        runtime.host_sagas(name, definitions, start).await?;
+        SagaHost::start(runtime, name, definitions, start).await?;
         Ok(sagas)
     }
 

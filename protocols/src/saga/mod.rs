@@ -11,6 +11,7 @@ mod definition;
 mod entity_step;
 mod error;
 mod handle;
+mod hosted;
 mod idempotency_keys;
 pub(crate) mod info;
 mod input;

@@ -30,7 +30,7 @@ use thiserror::Error;
 
 #[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
-pub(super) use disk_map::encode;
+pub(crate) use disk_map::encode;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresEntityStore;
 pub use replicated::{EntityStoreCommand, EntityStoreState, ReplicatedEntityStore};

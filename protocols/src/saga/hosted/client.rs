@@ -1,5 +1,6 @@
 //! [`SagaClient`]: sends single requests to the partitions, on whichever node they run.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,11 +10,10 @@ use greenroom::System;
 use greenroom::codec::CodecError;
 use greenroom_resilience::deadline::Deadline;
 
-use super::wire::{Action, Answer, Denial, SagaRequest};
-use super::{key_of, max_value_size, shard_of_saga};
-use crate::durable::StepReply;
-use crate::durable::runtime::EntityRuntime;
-use crate::durable::wire::{Refusal, Request};
+use super::host::SagaHost;
+use super::wire::{Action, Answer, Denial, Order, SagaRequest};
+use crate::durable::sagas::{key_of, max_value_size, shard_of_saga};
+use crate::durable::{EntityRuntime, Refusal, StepReply};
 use crate::saga::SagaError;
 use crate::saga::SagasInfo;
 use crate::statistics::Sample;
@@ -36,7 +36,7 @@ impl SagaClient {
             return Ok(result);
         };
         match self.runtime.host(&step.entity_type) {
-            Some(host) => (host.entity_type.migrate_reply)(&step.command, step.reply),
+            Some(host) => host.reply_migration()(&step.command, step.reply),
             None => Ok(step.reply),
         }
     }
@@ -73,7 +73,9 @@ impl SagaClient {
     }
 
     pub(crate) fn local_info(&self) -> Option<SagasInfo> {
-        Some(self.runtime.saga_host(&self.name)?.info())
+        let sagas = self.runtime.sagas(&self.name)?;
+        let sagas: &dyn Any = &*sagas;
+        sagas.downcast_ref::<SagaHost>().map(SagaHost::info)
     }
 
     pub(crate) fn local_samples(&self) -> Option<Vec<Sample>> {
@@ -94,7 +96,10 @@ impl SagaClient {
             timeout,
             cause: self.system().tracer().current(),
         };
-        let request = |reply| Request::Saga(Box::new(request), reply);
+        let request = |reply| Order {
+            request: Box::new(request),
+            reply,
+        };
         let name = &*self.entity_type;
         let key = key_of(partition);
         let refusal = match self.runtime.ask(name, key, timeout, request).await {

@@ -4,20 +4,34 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::CodecError;
+use greenroom::remote::RemoteMessage;
 use greenroom::trace::TraceParent;
 use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::durable::records::Position;
-use crate::durable::wire::{Refusal, Response};
+use crate::durable::{Position, Refusal, Response};
 use crate::saga::{Aborted, ActiveSaga, HistoryEvent, SagaState};
 
 /// The encoded result of a saga, which is empty if it could not be stored.
 pub(crate) type SagaResult = Result<Bytes, Aborted>;
 
+/// The message type of the actor of a partition. The short names keep it small on the wire.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::durable) struct SagaRequest {
+pub(super) struct Order {
+    #[serde(rename = "s")]
+    pub(super) request: Box<SagaRequest>,
+    #[serde(rename = "r")]
+    pub(super) reply: Response<Answer>,
+}
+
+impl RemoteMessage for Order {
+    const NAME: &'static str = "greenroom/sagas@1";
+    const IS_LOSS_TOLERANT: bool = true;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SagaRequest {
     /// The ID of a saga, or the one after which a list begins.
     pub(super) id: String,
     pub(super) action: Action,

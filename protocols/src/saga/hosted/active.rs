@@ -26,8 +26,7 @@ use tracing::{Span, info_span};
 use super::host::SagaHost;
 use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
 use super::wire::{Answer, Caller, SagaResult};
-use crate::durable::handler_log::TARGET;
-use crate::durable::wire::StepId;
+use crate::durable::{StepId, TARGET};
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,

@@ -19,17 +19,14 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::active::{Active, Attempted, Handler, Records, Wakeup};
-use super::host::{Gauges, Order, SagaHost};
+use super::host::{Gauges, SagaHost};
 use super::stored::{Entry, Head, Keys, Place, RUNNING, StoredSaga, WAITING, scan_all};
-use super::wire::{Action, Answer, Caller};
-use super::{key_of, max_value_size};
-use crate::durable::host::not_owned;
-use crate::durable::records::{
-    Address, Destination, EntityKeys, Position, Queued, ShardKey, decode, encode,
+use super::wire::{Action, Answer, Caller, Order};
+use crate::durable::sagas::{key_of, max_value_size};
+use crate::durable::{
+    Address, AwaitedWrite, Commit, Destination, EntityKeys, MAX_MILLIS, Ownership, Position,
+    Queued, Refusal, ShardKey, StepId, decode, encode, millis, not_owned,
 };
-use crate::durable::schedule::{MAX_MILLIS, millis};
-use crate::durable::shard::{AwaitedWrite, Commit, Ownership};
-use crate::durable::wire::{Refusal, StepId};
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
 
@@ -168,7 +165,7 @@ impl SagaPartition {
                 let has_changed = changed.as_mut().poll(cx).is_ready();
                 if has_changed {
                     changed.set(host.changed.notified());
-                    host.state.lock().shard(self.ownership)?;
+                    host.check_owned(self.ownership)?;
                 }
                 if let Some(at) = self
                     .wake_at()
@@ -190,7 +187,7 @@ impl SagaPartition {
                 if let Poll::Ready(Some(event)) = event {
                     self.on_event(event)?;
                 }
-                if let Poll::Ready(Some((request, reply))) = order {
+                if let Poll::Ready(Some(Order { request, reply })) = order {
                     self.on_request(*request, reply)?;
                 }
                 if is_due {
@@ -261,7 +258,7 @@ impl SagaPartition {
 
     fn on_written(&mut self, sequence: u64, is_durable: bool) -> Result<(), Refusal> {
         if !is_durable {
-            self.sagas.host.state.lock().shard(self.ownership)?;
+            self.sagas.host.check_owned(self.ownership)?;
         }
         let is_written = |it: &&Unwritten| is_durable && it.sequence <= sequence;
         let count = self.unwritten.iter().take_while(is_written).count();

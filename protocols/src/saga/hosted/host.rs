@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
-use greenroom::codec::CodecError;
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -18,16 +17,12 @@ use tracing::{Instrument, Span, info_span};
 
 use super::client::SagaClient;
 use super::partition::SagaPartition;
-use super::wire::{Action, Answer, SagaRequest};
-use super::{PARTITIONS, key_of, partition_of};
-use crate::durable::config::DurableConfig;
-use crate::durable::host::{HostedType, not_owned};
-use crate::durable::instance::EntityType;
-use crate::durable::records::{Body, Position};
-use crate::durable::runtime::EntityRuntime;
-use crate::durable::shard::{AwaitedWrite, Ownership};
-use crate::durable::wire::{Message, Messages, Receipt, Refusal, Request, Response};
-use crate::durable::writer::RETRY_DELAYS;
+use super::wire::{Action, Order};
+use crate::durable::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
+use crate::durable::{
+    AwaitedWrite, Body, DurableConfig, EntityRuntime, HostedType, Message, Messages, Ownership,
+    Position, RETRY_DELAYS, Receipt, Refusal, not_owned,
+};
 use crate::host::Retry;
 use crate::saga::SagasInfo;
 use crate::saga::{AnyDefinition, SagaError};
@@ -39,12 +34,10 @@ const QUEUE_LEN: usize = 256;
 /// The time after which the timer of a saga is delivered again.
 const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) type Order = (Box<SagaRequest>, Response<Answer>);
-
 type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
 type StartFn = dyn Fn(String, Bytes) -> StartFuture + Send + Sync;
 
-pub(in crate::durable) struct SagaHost {
+pub(in crate::saga) struct SagaHost {
     pub(super) name: Arc<str>,
     pub(super) host: Arc<HostedType>,
     /// The definition that new sagas use, followed by its previous versions.
@@ -68,21 +61,11 @@ pub(super) struct Gauges {
     pub(super) stuck: Mutex<BTreeSet<Arc<str>>>,
 }
 
-impl EntityRuntime {
-    /// Runs the sagas `name` on this node. `start` is called for those that entities start.
-    pub(crate) fn host_sagas<'a>(
-        &'a self,
-        name: &'a str,
-        definitions: Vec<Arc<AnyDefinition>>,
-        start: Box<StartFn>,
-    ) -> BoxFuture<'a, Result<(), SpawnError>> {
-        SagaHost::start(self, name, definitions, start)
-    }
-}
-
 impl SagaHost {
+    /// Runs the sagas `name` on this node. `start` is called for those that entities start.
+    ///
     /// The future is boxed so that its code is compiled in this crate, and not in each caller's.
-    fn start<'a>(
+    pub(in crate::saga) fn start<'a>(
         runtime: &'a EntityRuntime,
         name: &'a str,
         definitions: Vec<Arc<AnyDefinition>>,
@@ -98,21 +81,14 @@ impl SagaHost {
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
             let client = SagaClient::new(runtime, name);
-            let no_entities = EntityType {
-                factory: Box::new(|_| Err(CodecError::new("sagas have no entities"))),
-                is_repeat: |_, _| Ok(false),
-                migrate_reply: |_, reply| Ok(reply),
-                handler_name: |_| None,
-            };
             let config = DurableConfig {
                 max_backlog: config.max_due_timers,
                 ..DurableConfig::default()
             };
-            let host = Arc::new(HostedType::new(
+            let host = Arc::new(HostedType::without_entities(
                 runtime,
                 client.entity_type(),
                 config,
-                no_entities,
             ));
             let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
             let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
@@ -136,7 +112,7 @@ impl SagaHost {
                 ownership: None,
             };
             let entities = runtime.start_host(host, actor).await?;
-            runtime.add_saga_host(name, Arc::clone(&sagas));
+            runtime.add_sagas(name, Arc::<Self>::clone(&sagas));
             for (partition, orders) in (0..).zip(receivers) {
                 let task = Arc::clone(&sagas).run_partition(partition, orders);
                 runtime.spawn_task(&entities, task.boxed());
@@ -192,19 +168,13 @@ impl SagaHost {
         }
     }
 
-    /// Returns the schema version of the inputs that this release encodes.
-    pub(in crate::durable) fn version(&self) -> u32 {
-        self.definitions[0].version
-    }
-
     /// Returns the registered definition that has the step graph with `fingerprint`.
     pub(super) fn definition(&self, fingerprint: u32) -> Option<&Arc<AnyDefinition>> {
         let mut definitions = self.definitions.iter();
         definitions.find(|it| it.fingerprint == fingerprint)
     }
 
-    /// Delivers the timers of the saga `id`, or the starts that entities have committed for it.
-    pub(in crate::durable) async fn deliver(
+    async fn deliver_in_order(
         &self,
         id: &str,
         channels: Vec<Messages>,
@@ -279,6 +249,20 @@ impl SagaHost {
     }
 }
 
+impl SagaRecipient for SagaHost {
+    fn input_version(&self) -> u32 {
+        self.definitions[0].version
+    }
+
+    fn deliver<'a>(
+        &'a self,
+        id: &'a str,
+        channels: Vec<Messages>,
+    ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>> {
+        Box::pin(self.deliver_in_order(id, channels))
+    }
+}
+
 /// Awaits `future`, and refuses the requests that arrive in the meantime.
 async fn refuse_during<T>(
     orders: &mut mpsc::Receiver<Order>,
@@ -289,7 +273,7 @@ async fn refuse_during<T>(
     loop {
         match select(&mut future, pin!(orders.recv())).await {
             Either::Left((output, _)) => return output,
-            Either::Right((Some((_, reply)), _)) => reply.send(Err(refusal.clone())),
+            Either::Right((Some(order), _)) => order.reply.send(Err(refusal.clone())),
             Either::Right((None, _)) => return future.await,
         }
     }
@@ -303,10 +287,10 @@ struct PartitionActor {
 }
 
 impl Actor for PartitionActor {
-    type Msg = Request;
+    type Msg = Order;
 
-    async fn handle(&mut self, request: Request, _: &mut Context<Self>) -> ActorResult {
-        let (Request::Saga(request, reply), Some(partition)) = (request, self.partition) else {
+    async fn handle(&mut self, order: Order, _: &mut Context<Self>) -> ActorResult {
+        let Some(partition) = self.partition else {
             return Ok(());
         };
         let host = &self.sagas.host;
@@ -315,9 +299,9 @@ impl Actor for PartitionActor {
             Ok(ownership) => {
                 self.ownership = Some(ownership);
                 let queue = &self.sagas.queues[usize::from(partition)];
-                drop(queue.send((request, reply)).await);
+                drop(queue.send(order).await);
             }
-            Err(refusal) => reply.send(Err(refusal)),
+            Err(refusal) => order.reply.send(Err(refusal)),
         }
         Ok(())
     }
@@ -330,7 +314,7 @@ impl Actor for PartitionActor {
         Ok(())
     }
 
-    fn describe(_: &Request) -> &'static str {
+    fn describe(_: &Order) -> &'static str {
         "Saga"
     }
 

@@ -10,7 +10,7 @@
 //! | `RECORDS`, keyspace, index | the record of a step |
 //!
 //! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga. An unfinished saga also
-//! has a mark, for which entities [keep](crate::durable::inbox) the outcomes of its steps.
+//! has a mark, for which entities keep the outcomes of its steps.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,11 +21,9 @@ use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, StepGraph};
 use serde::{Deserialize, Serialize};
 
 use super::wire::SagaResult;
-use crate::durable::host::HostedType;
-use crate::durable::records::{END, Position, SAGAS, decode, successor};
-use crate::durable::schedule::{millis, system_time};
-use crate::durable::shard::Ownership;
-use crate::durable::wire::Refusal;
+use crate::durable::{
+    END, HostedType, Ownership, Position, Refusal, SAGAS, decode, millis, successor, system_time,
+};
 use crate::saga::{Aborted, HistoryEvent, HistoryEventKind, WaitingStep};
 
 const HEAD: u8 = 0;

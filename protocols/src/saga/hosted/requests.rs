@@ -9,15 +9,12 @@ use bytes::Bytes;
 use greenroom_protocols_core::saga::{Input, SagaOutcome, SignalState};
 use tokio::time::Instant;
 
-use super::PARTITIONS;
 use super::active::Active;
 use super::partition::{Event, MAX_SLEEP, SagaPartition, Slot};
 use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
 use super::wire::{Action, Answer, Caller, Denial, SagaRequest};
-use crate::durable::records::{decode, encode, last_number};
-use crate::durable::shard::Commit;
-use crate::durable::wire::{Refusal, Response};
-use crate::durable::writer::RETRY_DELAYS;
+use crate::durable::sagas::PARTITIONS;
+use crate::durable::{Commit, RETRY_DELAYS, Refusal, Response, decode, encode, last_number};
 use crate::host::Retry;
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
 

@@ -1,29 +1,28 @@
-//! Runs [sagas](crate::saga) on the shards, writes and timers of an entity type.
+//! What entities need to know about sagas: their limits, their shards, and [`SagaRecipient`].
 //!
-//! # Design
-//!
-//! The sagas of one name are divided into 16 partitions, each of which is a task on the owner of
-//! its shard. A saga is not an entity of its own, because the sagas of a partition share the
-//! numbering by which receivers prune their idempotency tables, and each numbering has an entry in
-//! each table.
-//!
-//! A saga is in memory while one of its steps can be repeated. Once it only waits, all that remains
-//! of it is its log and one timer in the queue of the shard.
+//! The [sagas](crate::saga) of one name run on the shards of an entity type of their own. That code
+//! builds on this module, and registers itself with the runtime.
 
-mod active;
-mod client;
-mod host;
-mod partition;
-mod requests;
-mod stored;
-mod wire;
+use std::any::Any;
 
-pub(crate) use client::SagaClient;
+use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use greenroom_protocols_core::sharding::shard_of;
-pub(super) use host::SagaHost;
-pub(super) use wire::SagaRequest;
-pub(crate) use wire::{Action, Answer, SagaResult};
+
+use super::wire::{Messages, Receipt, Refusal};
+
+/// The sagas of one name on this node, as the recipient of messages and timers.
+pub(crate) trait SagaRecipient: Any + Send + Sync {
+    /// Returns the schema version of the inputs that this release encodes.
+    fn input_version(&self) -> u32;
+
+    /// Delivers the timers of the saga `id`, or the starts that entities have committed for it.
+    fn deliver<'a>(
+        &'a self,
+        id: &'a str,
+        channels: Vec<Messages>,
+    ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>>;
+}
 
 /// The number of partitions. It is part of the stored format.
 pub(crate) const PARTITIONS: u8 = 16;
@@ -33,7 +32,7 @@ pub(crate) fn partition_of(id: &str) -> u8 {
 }
 
 /// Returns the key of the entity that stands for `partition`.
-const fn key_of(partition: u8) -> &'static str {
+pub(crate) const fn key_of(partition: u8) -> &'static str {
     const KEYS: [&str; PARTITIONS as usize] = [
         "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15",
     ];
@@ -41,7 +40,7 @@ const fn key_of(partition: u8) -> &'static str {
 }
 
 /// Returns the shard in which the saga `id` runs and is stored.
-pub(super) fn shard_of_saga(id: &str, shard_count: u32) -> u32 {
+pub(crate) fn shard_of_saga(id: &str, shard_count: u32) -> u32 {
     shard_of(key_of(partition_of(id)), shard_count)
 }
 
@@ -68,6 +67,6 @@ pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<(), Co
 }
 
 /// Returns the most bytes of an input, a signal or a result. A commit can hold two of them.
-pub(super) const fn max_value_size(max_write_size: usize) -> usize {
+pub(crate) const fn max_value_size(max_write_size: usize) -> usize {
     max_write_size / 16 * 7
 }

@@ -1,0 +1,23 @@
+//! Runs [sagas](crate::saga) on the shards, writes and timers of an entity type.
+//!
+//! # Design
+//!
+//! The sagas of one name are divided into 16 partitions, each of which is a task on the owner of
+//! its shard. A saga is not an entity of its own, because the sagas of a partition share the
+//! numbering by which receivers prune their idempotency tables, and each numbering has an entry in
+//! each table.
+//!
+//! A saga is in memory while one of its steps can be repeated. Once it only waits, all that remains
+//! of it is its log and one timer in the queue of the shard.
+
+mod active;
+mod client;
+mod host;
+mod partition;
+mod requests;
+mod stored;
+mod wire;
+
+pub(super) use client::SagaClient;
+pub(super) use host::SagaHost;
+pub(super) use wire::{Action, Answer, SagaResult};
