@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use greenroom_protocols_core::sharding::shard_of;
 
-use super::records::{Address, Destination};
 use super::sagas::shard_of_saga;
 use super::store::EntityStore;
+use super::store::records::{Address, Destination};
 
 /// The [partition](EntityStore::partition_of) of each shard. Cheap to clone.
 #[derive(Clone, Default)]

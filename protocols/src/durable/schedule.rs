@@ -172,7 +172,7 @@ mod cron {
     use jiff::Timestamp;
     use jiff::tz::TimeZoneDatabase;
 
-    use super::InvalidSchedule;
+    use crate::durable::schedule::InvalidSchedule;
 
     /// Longer than any useful expression, and short enough to be stored with each timer.
     const MAX_EXPRESSION_LEN: usize = 1_024;
@@ -209,7 +209,7 @@ mod cron {
 
 #[cfg(not(feature = "cron"))]
 mod cron {
-    use super::InvalidSchedule;
+    use crate::durable::schedule::InvalidSchedule;
 
     pub(super) fn parse(_: &str, _: &str) -> Result<fn(u64) -> Option<u64>, InvalidSchedule> {
         let text = "this node cannot run a cron timer; build it with the `cron` feature";

@@ -1,14 +1,17 @@
 //! [`Request`]: what callers and the delivery send to the actor of an entity.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::Reply;
 use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
-use super::records::{Body, CallId, Inbox, Position};
-use super::session::Finished;
+use super::store::records::{Body, CallId, Inbox, Position};
+
+/// The timeout of a request, which is the same as for an ask.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) type Response<T> = Reply<Result<T, Refusal>>;
 
@@ -90,6 +93,35 @@ impl Command {
             Identity::Request(id) => Some(id),
             Identity::Call(_) | Identity::Step(..) => None,
         }
+    }
+}
+
+/// The calls of a session that need no stored reply.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub(super) struct Finished {
+    /// Each call with a lower number was sent only once, or has timed out.
+    pub(super) below: u64,
+    /// The calls with this deadline or an earlier one have timed out.
+    pub(super) deadline: u64,
+}
+
+impl Finished {
+    pub(super) fn extend(&mut self, other: Self) {
+        self.below = self.below.max(other.below);
+        self.deadline = self.deadline.max(other.deadline);
+    }
+}
+
+impl From<(u64, u64)> for Finished {
+    fn from((below, deadline): (u64, u64)) -> Self {
+        Self { below, deadline }
+    }
+}
+
+impl From<Finished> for (u64, u64) {
+    fn from(finished: Finished) -> Self {
+        (finished.below, finished.deadline)
     }
 }
 
@@ -240,6 +272,10 @@ pub(super) fn shorten(mut text: String) -> String {
     const MAX_LEN: usize = 2_000;
     text.truncate(text.floor_char_boundary(MAX_LEN));
     text
+}
+
+pub(crate) fn not_owned() -> Refusal {
+    Refusal::Unavailable("the entity's node has lost its shard".to_owned())
 }
 
 impl Refusal {

@@ -11,22 +11,22 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use greenroom::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
-use crate::durable::client::{CommandError, DurableEntities, Target, key_text};
-use crate::durable::entity::DurableEntity;
-use crate::durable::feed::{Feed, HEAD_INTERVAL};
-use crate::durable::records::{
-    ShardKey, StoredCursor, decode, decode_feed_row, feed_from, last_number,
-};
+use crate::durable::client::calls::{DurableEntities, Target};
+use crate::durable::entity::definition::DurableEntity;
+use crate::durable::entity::keys::key_text;
+use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::unix_millis;
+use crate::durable::shard::feed::{Feed, HEAD_INTERVAL};
+use crate::durable::shard::queue::PROJECTION_KEY_PREFIX;
 use crate::durable::store::Scan;
+use crate::durable::store::records::{
+    ShardKey, StoredCursor, decode, decode_feed_row, feed_from, last_number,
+};
 use crate::durable::wire::{Control, ProjectionRequest, Request};
 
 /// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(35);
-
-/// The start of the reserved keys that stand for projections.
-pub(super) const KEY_PREFIX: &str = "greenroom.projection.";
 
 /// The most shards that are asked at once.
 const CONCURRENT_SHARDS: usize = 64;
@@ -266,7 +266,7 @@ impl EntityRuntime {
         let sharding = self.sharding();
         let mut keys = BTreeMap::new();
         for number in 0_u64.. {
-            let key = format!("{KEY_PREFIX}{name}.{number}");
+            let key = format!("{PROJECTION_KEY_PREFIX}{name}.{number}");
             keys.entry(sharding.shard_of(&key)).or_insert(key);
             if keys.len() == sharding.shard_count() as usize {
                 break;

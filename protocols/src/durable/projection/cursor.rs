@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::definition::{Definition, Mode};
 use super::outbox::undelivered;
-use crate::durable::host::{HostedType, State};
-use crate::durable::records::{ShardKey, StoredCursor, encode};
-use crate::durable::shard::{AwaitedWrite, Commit, Ownership, Shard};
+use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
+use crate::durable::store::records::{ShardKey, StoredCursor, encode};
 use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
 
 /// The number of items that are read first. It is small, because their size is not known yet.

@@ -15,10 +15,10 @@ use super::control::ProjectionRef;
 use super::outbox::{Outbox, SendHandler};
 #[cfg(feature = "postgres")]
 use super::postgres::{Database, ProjectionTransaction};
-use crate::durable::entity::{DurableEntity, NoEvents};
-use crate::durable::feed::{Content, Item};
+use crate::durable::entity::definition::{DurableEntity, NoEvents};
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::system_time;
+use crate::durable::shard::feed::{Content, Item};
 #[cfg(feature = "postgres")]
 use crate::postgres_client::Postgres;
 

@@ -1,5 +1,7 @@
 //! Projections: handlers that follow the feed of an entity type.
 //!
+//! This folder owns the projections that this node runs, and their cursors.
+//!
 //! # Design
 //!
 //! A projection has a *cursor* in each shard, which the shard's owner advances and stores with its
@@ -8,7 +10,7 @@
 //! the cursor is a copy that is never ahead of it.
 
 mod control;
-mod cursor;
+pub(super) mod cursor;
 mod definition;
 mod outbox;
 #[cfg(feature = "postgres")]
@@ -16,9 +18,7 @@ mod postgres;
 mod runner;
 
 pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};
-pub(super) use cursor::{Cursor, RunningProjection};
 pub use definition::{Change, FeedItem, Projection};
 pub use outbox::Outbox;
-pub(super) use outbox::is_projection;
 #[cfg(feature = "postgres")]
 pub use postgres::ProjectionTransaction;

@@ -16,17 +16,18 @@ use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use parking_lot::Mutex;
 
-use super::control::KEY_PREFIX;
 use super::cursor::{RunningProjection, store};
 use super::definition::Definition;
 use super::runner::Part;
-use crate::durable::context::{Changes, Outgoing};
-use crate::durable::dispatcher::{MessageDispatcher, Route};
-use crate::durable::entity::DurableEntity;
-use crate::durable::feed::{Content, Item};
-use crate::durable::host::{HostedType, State};
-use crate::durable::records::{Position, Queued, StoredCursor};
-use crate::durable::shard::{Commit, Ownership, Shard};
+use crate::durable::delivery::dispatcher::MessageDispatcher;
+use crate::durable::entity::context::{Changes, Outgoing};
+use crate::durable::entity::definition::DurableEntity;
+use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::feed::{Content, Item};
+use crate::durable::shard::queue::{PROJECTION_KEY_PREFIX, Route, is_projection};
+use crate::durable::shard::state::{Ownership, Shard};
+use crate::durable::store::records::{Position, Queued, StoredCursor};
 use crate::durable::wire::Refusal;
 
 /// The bytes of a commit that are left for the cursor.
@@ -57,10 +58,6 @@ impl fmt::Debug for Outbox {
     }
 }
 
-pub(in crate::durable) fn is_projection(sender: &str) -> bool {
-    sender.starts_with(KEY_PREFIX)
-}
-
 impl HostedType {
     /// Wakes the projections if the sender of `route` has no further messages.
     pub(in crate::durable) fn on_projection_delivered(&self, state: &State, route: &Route) {
@@ -89,7 +86,7 @@ impl HostedType {
     }
 
     fn set_delivery_error(&self, state: &mut State, route: &Route, error: Option<String>) {
-        let numbered = route.sender.strip_prefix(KEY_PREFIX);
+        let numbered = route.sender.strip_prefix(PROJECTION_KEY_PREFIX);
         if let Some((name, _)) = numbered.and_then(|it| it.rsplit_once('.'))
             && let Some(shard) = state.shards.get_mut(&route.shard)
             && let Some(cursor) = shard.cursors.get_mut(name)

@@ -22,7 +22,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::definition::{Definition, Handler};
 use super::runner::Part;
-use crate::durable::host::HostedType;
+use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::wire::Refusal;
 use crate::postgres_client::{Pool, Postgres, PostgresError, Transaction};
 

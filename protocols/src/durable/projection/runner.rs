@@ -23,9 +23,9 @@ use tokio::time::{sleep, timeout};
 
 use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
-use crate::durable::feed::{Content, Item, MAX_PAGE_SIZE};
-use crate::durable::host::{HostedType, State};
-use crate::durable::shard::{AwaitedWrite, Ownership, Shard};
+use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::shard::feed::{Content, Item, MAX_PAGE_SIZE};
+use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
 use crate::durable::wire::Refusal;
 use crate::host::delay_after;
 

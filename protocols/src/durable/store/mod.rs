@@ -1,5 +1,7 @@
 //! [`EntityStore`]: the storage interface of durable entities.
 //!
+//! This folder owns what is stored: the stores, and the format of the records in them.
+//!
 //! # Design
 //!
 //! A store knows nothing about events, messages or timers. It keeps an ordered map of bytes for
@@ -14,6 +16,7 @@ pub(crate) mod databases;
 mod disk_map;
 #[cfg(feature = "postgres")]
 mod postgres;
+pub(super) mod records;
 mod replicated;
 #[cfg(feature = "postgres")]
 pub(crate) mod shard_move;

@@ -13,9 +13,9 @@ use serde_bytes::{ByteBuf, Bytes};
 use tokio::time::sleep;
 
 use super::disk_map::{DiskMap, encode};
+use super::records::FIRST_LASTING_KEY;
 use super::space_alarm::{ALARM_DURATION, AlarmChange, KnownAlarm, SpaceAlarm};
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
-use crate::durable::records::FIRST_LASTING_KEY;
 use crate::journal::StorageError;
 use crate::replicated_log::{
     LogProxy, ProposeError, Query, ReplicatedLog, SnapshotFile, SnapshotReader, SnapshotWriter,

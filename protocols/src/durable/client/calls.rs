@@ -1,0 +1,389 @@
+//! [`DurableEntities`], [`EntityRef`] and [`Call`]: the way from a caller to an entity.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::mem::take;
+use std::ops::RangeInclusive;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use greenroom::codec::{self, CodecError, Stored};
+use greenroom_resilience::deadline::Deadline;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use crate::durable::entity::context::EntityContext;
+use crate::durable::entity::definition::{CommandTarget, DurableEntity};
+use crate::durable::entity::instance::{MigrateReply, migrate_reply};
+use crate::durable::entity::keys::{check_len, key_text};
+use crate::durable::error::CommandError;
+use crate::durable::runtime::{EntityRuntime, Unanswered};
+use crate::durable::schedule::millis;
+use crate::durable::store::records::{StepOutcome, decode};
+use crate::durable::wire::{
+    Command, DEFAULT_TIMEOUT, Identity, Refusal, Request, Response, StepAction, StepId,
+};
+use crate::host::Retry;
+
+const RESEND_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(2)..=Duration::from_millis(200);
+
+/// With the key of an entity, it fits into a key of the store.
+const MAX_REQUEST_ID_LEN: usize = 256;
+
+/// A handle to all durable entities of type `E`, on whichever node they run. Cheap to clone.
+pub struct DurableEntities<E> {
+    pub(in crate::durable) runtime: EntityRuntime,
+    entity: PhantomData<fn(E)>,
+}
+
+/// A reference to one durable entity. It has a method for each handler, which returns a [`Call`].
+pub struct EntityRef<E> {
+    pub(in crate::durable) target: Target,
+    entity: PhantomData<fn(E)>,
+}
+
+/// An entity of any type.
+#[derive(Clone)]
+pub(in crate::durable) struct Target {
+    /// `None` in a unit test.
+    pub(in crate::durable) runtime: Option<EntityRuntime>,
+    pub(in crate::durable) key: Result<String, CodecError>,
+}
+
+/// The future of a command to a durable entity, which resolves to the handler's reply once its
+/// commit is durable.
+///
+/// The command has a generated request ID. Until the timeout, it is sent again whenever the entity
+/// moves, its node fails or the store is unavailable. It takes effect at most once.
+///
+/// # Cancel safety
+///
+/// If the future is dropped, the command may or may not take effect.
+#[must_use = "a command is not sent unless its call is awaited"]
+pub struct Call<R> {
+    unsent: Option<Unsent>,
+    running: Option<BoxFuture<'static, Result<Bytes, CommandError>>>,
+    reply: PhantomData<fn() -> R>,
+}
+
+/// The call of a saga's step.
+pub(crate) struct StepCall {
+    /// `None` if the call has been polled.
+    unsent: Option<Unsent>,
+    step: StepId,
+}
+
+struct Unsent {
+    entity_type: &'static str,
+    target: Target,
+    payload: Result<Bytes, CodecError>,
+    migrate_reply: MigrateReply,
+    request_id: Option<String>,
+    timeout: Duration,
+}
+
+impl<E: DurableEntity> DurableEntities<E> {
+    pub(in crate::durable) fn new(runtime: &EntityRuntime) -> Self {
+        let runtime = runtime.clone();
+        let entity = PhantomData;
+        Self { runtime, entity }
+    }
+
+    /// Returns a reference to the entity `key`. If the key is [invalid](DurableEntity::Key), each
+    /// call fails with [`CommandError::Invalid`].
+    pub fn get(&self, key: &(impl ToOwned<Owned = E::Key> + ?Sized)) -> EntityRef<E> {
+        EntityRef::new(Some(self.runtime.clone()), &key.to_owned())
+    }
+}
+
+impl<E: DurableEntity> EntityContext<E> {
+    /// Returns a reference to the entity `key` of type `T`, to read from it.
+    ///
+    /// A call is not part of this command's commit, so use [`send`](Self::send) for changes. Calls
+    /// that form a cycle wait until one of them times out.
+    pub fn entity<T: DurableEntity>(
+        &self,
+        key: &(impl ToOwned<Owned = T::Key> + ?Sized),
+    ) -> EntityRef<T> {
+        let runtime = self.scope.link.as_ref().map(|it| it.host.runtime.clone());
+        EntityRef::new(runtime, &key.to_owned())
+    }
+}
+
+impl<E: DurableEntity> EntityRef<E> {
+    pub(in crate::durable) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
+        let key = key_text(key);
+        let entity = PhantomData;
+        Self {
+            target: Target { runtime, key },
+            entity,
+        }
+    }
+
+    /// Returns a call that can only [resolve](StepAction::Resolve) a step.
+    pub(crate) fn without_command(&self) -> Call<()> {
+        self.call_with_payload(Ok(Vec::new()))
+    }
+
+    fn call_with_payload<R>(&self, payload: Result<Vec<u8>, CodecError>) -> Call<R> {
+        let unsent = Unsent {
+            entity_type: E::NAME,
+            target: self.target.clone(),
+            payload: payload.map(Bytes::from),
+            migrate_reply: migrate_reply::<E>,
+            request_id: None,
+            timeout: DEFAULT_TIMEOUT,
+        };
+        Call {
+            unsent: Some(unsent),
+            running: None,
+            reply: PhantomData,
+        }
+    }
+}
+
+impl<E: DurableEntity> CommandTarget<E> for &EntityRef<E> {
+    type Call<R> = Call<R>;
+
+    fn call_command<R>(self, command: E::Command) -> Call<R> {
+        self.call_with_payload(codec::encode_unverified(E::COMMAND_VERSION, &command))
+    }
+}
+
+impl<R> Call<R> {
+    /// Sets how long the command is resent and its reply awaited. The [`Deadline`] of the current
+    /// task also applies. Default: 5 s.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        if let Some(unsent) = &mut self.unsent {
+            unsent.timeout = timeout;
+        }
+        self
+    }
+
+    /// Sets the caller's own request ID, such as an HTTP `Idempotency-Key`, of 1 to 256 bytes.
+    ///
+    /// The first reply is final, even if it is an `Err` or the command changes nothing. A repeat to
+    /// the same entity within the [retention](crate::durable::DurableConfig::request_retention)
+    /// gets that reply and has no effect. Another command with that ID fails with
+    /// [`CommandError::Conflict`]. The command and the reply count toward the [size of the
+    /// commit](crate::durable#commits).
+    #[doc(alias = "idempotency_key")]
+    pub fn request_id(mut self, id: impl Into<String>) -> Self {
+        if let Some(unsent) = &mut self.unsent {
+            unsent.request_id = Some(id.into());
+        }
+        self
+    }
+
+    pub(crate) fn for_step(self, step: StepId) -> StepCall {
+        let unsent = self.unsent;
+        StepCall { unsent, step }
+    }
+}
+
+impl StepCall {
+    /// Returns the type of the entity, and its key if that is valid.
+    pub(crate) fn target(&self) -> Option<(&'static str, Option<&str>)> {
+        let unsent = self.unsent.as_ref()?;
+        Some((unsent.entity_type, unsent.target.key.as_deref().ok()))
+    }
+
+    /// Returns the encoded command, or nothing if it is invalid.
+    pub(crate) fn command(&self) -> Bytes {
+        let payload = self.unsent.as_ref().and_then(|it| it.payload.as_ref().ok());
+        payload.cloned().unwrap_or_default()
+    }
+
+    /// Asks for `action`, and returns the outcome that the step then has.
+    pub(crate) async fn send(self, action: StepAction) -> Result<StepOutcome, CommandError> {
+        let polled = || CodecError::new("the call of a step must not be awaited");
+        let unsent = self
+            .unsent
+            .ok_or_else(polled)
+            .map_err(CommandError::Invalid)?;
+        // There is no such entity, so no attempt has had an effect.
+        if let Err(error) = &unsent.target.key {
+            return Ok(StepOutcome::Refused(error.to_string()));
+        }
+        let migrate_reply = unsent.migrate_reply;
+        let identity = Identity::Step(self.step, action);
+        let (payload, outcome) = unsent.send_as(Some(identity)).await?;
+        let outcome = match decode(&outcome) {
+            Ok(StepOutcome::Done(reply)) => migrate_reply(&payload, reply).map(StepOutcome::Done),
+            outcome => outcome,
+        };
+        outcome.map_err(CommandError::Response)
+    }
+}
+
+impl Unsent {
+    fn send(mut self) -> BoxFuture<'static, Result<Bytes, CommandError>> {
+        Box::pin(async move {
+            let id = self.request_id.take();
+            let checked = id
+                .iter()
+                .try_for_each(|it| check_len("request ID", it, MAX_REQUEST_ID_LEN));
+            checked.map_err(CommandError::Invalid)?;
+            let migrate_reply = self.migrate_reply;
+            let (payload, reply) = self.send_as(id.map(Identity::Request)).await?;
+            migrate_reply(&payload, reply).map_err(CommandError::Response)
+        })
+    }
+
+    /// Returns the payload and the response. Without an `identity`, the call has a generated one.
+    async fn send_as(self, identity: Option<Identity>) -> Result<(Bytes, Bytes), CommandError> {
+        let payload = self.payload.map_err(CommandError::Invalid)?;
+        let mut call = None;
+        let command = |runtime: &EntityRuntime, attempt: Attempt, reply| {
+            let call = call.get_or_insert_with(|| runtime.shared.session.open(attempt.remaining));
+            call.attempts += u32::from(!attempt.replaces_outdated);
+            let command = Command {
+                id: call.id,
+                finished: call.finished,
+                attempt: call.attempts,
+                remaining: millis(attempt.remaining).saturating_add(2),
+                identity: identity.clone().unwrap_or(Identity::Call(attempt.epoch)),
+                payload: payload.clone(),
+            };
+            Request::Command(Box::new(command), reply)
+        };
+        let response = self.target.call(self.entity_type, self.timeout, command);
+        let response = response.await?;
+        Ok((payload, response))
+    }
+}
+
+/// What is known when a request is sent.
+#[derive(Clone, Copy)]
+pub(in crate::durable) struct Attempt {
+    /// The time until the caller gives up.
+    remaining: Duration,
+    /// The latest epoch of the entity's shard that the caller has heard of, or 0.
+    epoch: u64,
+    /// Whether the previous attempt was refused as outdated, and so can never take effect.
+    replaces_outdated: bool,
+}
+
+impl Target {
+    /// Sends requests until one is answered or the time is up.
+    pub(in crate::durable) async fn call<T: Send + 'static>(
+        &self,
+        entity_type: &str,
+        timeout: Duration,
+        mut request: impl FnMut(&EntityRuntime, Attempt, Response<T>) -> Request,
+    ) -> Result<T, CommandError> {
+        let key = self
+            .key
+            .as_ref()
+            .map_err(|it| CommandError::Invalid(it.clone()))?;
+        let no_runtime =
+            || CommandError::Unavailable("a unit test has no other entities".to_owned());
+        let runtime = self.runtime.as_ref().ok_or_else(no_runtime)?;
+        let timeout = Deadline::current().map_or(timeout, |it| it.remaining().min(timeout));
+        let started_at = Instant::now();
+        let mut retry = Retry::new(RESEND_DELAYS, runtime.system());
+        let mut remaining = timeout;
+        let mut was_unknown = false;
+        let mut cause = None;
+        let mut epoch = 0;
+        let mut replaces_outdated = false;
+        while !remaining.is_zero() {
+            let attempt = runtime.ask(entity_type, key, remaining, |it| {
+                epoch = epoch.max(runtime.sharding().last_epoch(entity_type, key).unwrap_or(0));
+                let attempt = Attempt {
+                    remaining,
+                    epoch,
+                    replaces_outdated: take(&mut replaces_outdated),
+                };
+                request(runtime, attempt, it)
+            });
+            let Unanswered {
+                refusal,
+                is_unknown,
+            } = match attempt.await {
+                Ok(reply) => return Ok(reply),
+                Err(unanswered) => unanswered,
+            };
+            was_unknown |= is_unknown;
+            remaining = timeout.saturating_sub(started_at.elapsed());
+            match refusal {
+                Refusal::Outdated(current) => {
+                    epoch = current;
+                    replaces_outdated = true;
+                    continue;
+                }
+                Refusal::Unavailable(_) => {}
+                // The caller must not be told that the command had no effect.
+                Refusal::Overloaded(_) if was_unknown => {}
+                Refusal::Failed(text) if is_unknown => return Err(CommandError::Unknown(text)),
+                refusal => return Err(refusal.into()),
+            }
+            // An attempt that merely ran out of time says less than the one before it.
+            if cause.is_none() || !remaining.is_zero() {
+                cause = Some(refusal.text().to_owned());
+            }
+            sleep(retry.next_delay().min(remaining)).await;
+            remaining = timeout.saturating_sub(started_at.elapsed());
+        }
+        let cause =
+            cause.unwrap_or_else(|| "the timeout is zero or the deadline has passed".to_owned());
+        Err(match was_unknown {
+            true => CommandError::Unknown(cause),
+            false => CommandError::Unavailable(cause),
+        })
+    }
+}
+
+impl<R: Serialize + DeserializeOwned> Future for Call<R> {
+    type Output = Result<R, CommandError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Some(unsent) = self.unsent.take() {
+            self.running = Some(unsent.send());
+        }
+        let running = self.running.as_mut().expect("a call is unsent or running");
+        let reply = ready!(running.as_mut().poll(cx))?;
+        let reply = Stored::parse(&reply).and_then(Stored::decode);
+        Poll::Ready(reply.map_err(CommandError::Response))
+    }
+}
+
+impl<E> Clone for DurableEntities<E> {
+    fn clone(&self) -> Self {
+        let runtime = self.runtime.clone();
+        let entity = PhantomData;
+        Self { runtime, entity }
+    }
+}
+
+impl<E> Clone for EntityRef<E> {
+    fn clone(&self) -> Self {
+        let target = self.target.clone();
+        let entity = PhantomData;
+        Self { target, entity }
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for DurableEntities<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DurableEntities").field(&E::NAME).finish()
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for EntityRef<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = self.target.key.as_deref().unwrap_or("<invalid>");
+        write!(f, "EntityRef({}/{key})", E::NAME)
+    }
+}
+
+impl<R> fmt::Debug for Call<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").finish_non_exhaustive()
+    }
+}

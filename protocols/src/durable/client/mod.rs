@@ -1,0 +1,11 @@
+//! The side of the caller, on any node: calls, subscriptions, histories and parked messages.
+//!
+//! This folder owns the open calls of this process, and the polls that its subscribers share.
+
+pub(super) mod calls;
+pub(super) mod history;
+pub(super) mod interception;
+pub(super) mod parked;
+pub(super) mod polls;
+pub(super) mod session;
+pub(super) mod subscription;

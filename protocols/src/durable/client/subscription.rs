@@ -1,0 +1,111 @@
+//! [`Subscription`]: follows the changes of one entity.
+//!
+//! # Design
+//!
+//! The subscriber has the position and asks for what follows it (long polling). So the entity keeps
+//! nothing that a move or a crash could lose, and a slow subscriber holds up nobody. The
+//! subscribers of a node share their requests (`polls`).
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use bytes::Bytes;
+use greenroom::codec;
+use greenroom_resilience::deadline::Deadline;
+use tokio::time::timeout;
+
+use super::calls::{EntityRef, Target};
+use crate::durable::entity::definition::DurableEntity;
+use crate::durable::error::CommandError;
+use crate::durable::wire::Updates;
+
+/// The durable changes of one entity, across passivation, moves and crashes. Created by
+/// [`EntityRef::subscribe`].
+pub struct Subscription<E> {
+    entity: EntityRef<E>,
+    /// The revision after the last event in `events`.
+    revision: Option<u64>,
+    events: VecDeque<Bytes>,
+}
+
+/// An item of a [`Subscription`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Update<State, Event> {
+    /// The whole state, which replaces all earlier updates. It is the first update, and follows
+    /// again if the entity or the subscriber's next event has been deleted. An entity without
+    /// events sends its latest state after each change, and may skip states in between.
+    State(State),
+    /// The event that follows the previous update.
+    Event(Event),
+}
+
+impl<E: DurableEntity> EntityRef<E> {
+    /// Returns a subscription to the entity, which starts at its first [`Subscription::next`].
+    #[must_use]
+    pub fn subscribe(&self) -> Subscription<E> {
+        Subscription {
+            entity: self.clone(),
+            revision: None,
+            events: VecDeque::new(),
+        }
+    }
+}
+
+impl<E: DurableEntity> Subscription<E> {
+    /// Waits for the next update.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the entity cannot be loaded, or has been unavailable for 35 s at most, or if the
+    /// [`Deadline`] of the current task passes. Fails with [`CommandError::Failed`] if the update
+    /// is too large, and with [`CommandError::Overloaded`] if this node follows too many entities;
+    /// see the [limits](crate::durable#subscriptions). The next call continues at the same
+    /// position.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: no update is lost.
+    pub async fn next(&mut self) -> Result<Update<E::State, E::Event>, CommandError> {
+        loop {
+            if let Some(event) = self.events.front() {
+                let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event);
+                let event = event.map_err(CommandError::Response)?;
+                self.events.pop_front();
+                return Ok(Update::Event(event));
+            }
+            match self.poll().await? {
+                Updates::State(revision, state) => {
+                    let state = codec::decode(&state, E::STATE_VERSION, E::migrate_state);
+                    let state = state.map_err(CommandError::Response)?;
+                    self.revision = Some(revision);
+                    return Ok(Update::State(state));
+                }
+                Updates::Events(events) => {
+                    self.revision = self.revision.map(|it| it + events.len() as u64);
+                    self.events = events.into();
+                }
+                Updates::Missed => self.revision = None,
+            }
+        }
+    }
+
+    async fn poll(&self) -> Result<Updates, CommandError> {
+        let Target { runtime, key } = &self.entity.target;
+        let key = key.clone().map_err(CommandError::Invalid)?;
+        let unavailable = |text: &str| CommandError::Unavailable(text.to_owned());
+        let runtime = runtime.as_ref();
+        let runtime = runtime.ok_or_else(|| unavailable("a unit test has no other entities"))?;
+        let poll = runtime.poll_entity((E::NAME, key), self.revision);
+        let Some(deadline) = Deadline::current() else {
+            return poll.await;
+        };
+        let answer = timeout(deadline.remaining(), poll).await;
+        answer.map_err(|_| unavailable("the deadline has passed before the next update"))?
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for Subscription<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Subscription").field(&self.entity).finish()
+    }
+}

@@ -1,0 +1,586 @@
+//! [`MessageDispatcher`]: decides which messages and due timers to send next. It does no I/O.
+//!
+//! # Design
+//!
+//! A *channel* holds the messages from one sender to one recipient, or a single timer. Only its
+//! first messages are sent, which keeps their order. A channel takes *turns*: each has one at any
+//! time, unless it is parked. A turn waits in the *lane* of the destination type, so one type that
+//! is down delays no other. Lanes are ordered by start-time fair queuing (Goyal et al., 1996) over
+//! the senders. The turn then waits at the *link* to its recipient, which has at most one batch in
+//! flight, so a slow recipient is never sent what it already has.
+//!
+//! A partition of the store can fail on either side: the recipient cannot commit, or the sender
+//! cannot read its messages. Lanes and links are therefore separate for each [`Path`], and the
+//! recipients in each partition have a [`Backlog`] of their own.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom_machine::SeededRng;
+
+use crate::durable::config::DurableConfig;
+use crate::durable::partitions::Partitions;
+use crate::durable::shard::queue::{Pending, Route};
+use crate::durable::store::records::{Address, Destination, Position};
+use crate::durable::wire::{Receipt, Refusal};
+use crate::host::delay_after;
+
+/// The size of the bodies that are kept in memory. Others are read again when they are sent.
+const CACHE_SIZE: usize = 32 << 20;
+
+/// The size at which a batch ends, which is well below the limit of a remote message.
+const BATCH_SIZE: usize = 256 << 10;
+
+/// The first and the longest mean delay before a recipient that was unavailable is tried again.
+/// With the jitter, a recovery is noticed within 2 s.
+const UNAVAILABLE_DELAYS: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_millis(1_300);
+
+/// The mean delay of a channel whose recipient is at its own backlog limit.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(500);
+
+/// The number of such delays in a row that count as one failure. Entities that wait for room in
+/// each other's backlogs would otherwise wait forever.
+const OVERLOADS_PER_FAILURE: u32 = 40;
+
+/// How many times `max_backlog` can be parked. It only bounds the memory.
+const PARKED_FACTOR: usize = 4;
+
+/// The partitions of the store that have a sender and its recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Path {
+    from: usize,
+    to: usize,
+}
+
+/// The identity of a link.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(in crate::durable) struct LinkId {
+    pub(in crate::durable) to: Address,
+    path: Path,
+}
+
+struct Channel {
+    path: Path,
+    queue: VecDeque<Pending>,
+    /// Distinguishes this channel's turn from that of an earlier one with the same route.
+    ticket: u64,
+    /// The failures of the first message.
+    failures: u32,
+    /// How often the first message has found no room in its recipient's backlog.
+    overloads: u32,
+    is_parked: bool,
+}
+
+#[derive(Debug)]
+pub(in crate::durable) struct Turn {
+    pub(in crate::durable) route: Arc<Route>,
+    path: Path,
+    ticket: u64,
+}
+
+enum Ready {
+    Channel(Turn),
+    Link(LinkId),
+}
+
+#[derive(Default)]
+struct Lane {
+    /// By virtual time, and then by arrival.
+    ready: BTreeMap<(u64, u64), Ready>,
+    in_flight: usize,
+}
+
+#[derive(Default)]
+struct Link {
+    waiting: VecDeque<Turn>,
+    /// Whether a batch is in flight, or the link is delayed or ready.
+    is_busy: bool,
+    outages: u32,
+}
+
+#[derive(Default)]
+struct SenderShare {
+    messages: usize,
+    channels: usize,
+    virtual_time: u64,
+}
+
+/// What waits for the recipients in one partition.
+#[derive(Default)]
+struct Backlog {
+    senders: HashMap<Arc<str>, SenderShare>,
+    messages: usize,
+    timers: usize,
+    /// Of `messages`, those in parked channels.
+    parked_messages: usize,
+    parked_timers: usize,
+    /// The turns of timers in the lanes.
+    ready_timers: usize,
+    /// Whether the recipient of the last batch was unavailable.
+    is_unavailable: bool,
+}
+
+/// The messages that are sent to one recipient in one request.
+#[derive(Debug)]
+pub(in crate::durable) struct DeliveryBatch {
+    pub(in crate::durable) link: LinkId,
+    pub(in crate::durable) channels: Vec<(Turn, Vec<Pending>)>,
+}
+
+/// What the completion of a batch means for the store.
+#[derive(Debug)]
+pub(in crate::durable) enum Effect {
+    Delivered(u32, Position),
+    Failed {
+        route: Arc<Route>,
+        message: Pending,
+        attempts: u32,
+        error: String,
+        is_parked: bool,
+    },
+}
+
+/// What becomes of the first message of a channel that is no longer parked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::durable) enum Continuation {
+    Retry,
+    /// It is sent with an empty body.
+    Empty,
+    Remove,
+}
+
+pub(in crate::durable) struct MessageDispatcher {
+    config: DurableConfig,
+    partitions: Partitions,
+    // Nothing depends on the order of the hash maps.
+    channels: HashMap<Arc<Route>, Channel>,
+    backlogs: Vec<Backlog>,
+    links: HashMap<LinkId, Link>,
+    lanes: BTreeMap<(Destination, Path), Lane>,
+    delayed: BTreeMap<(Duration, u64), Ready>,
+    virtual_time: u64,
+    counter: u64,
+    cached_size: usize,
+    jitter: SeededRng,
+}
+
+impl MessageDispatcher {
+    pub(in crate::durable) fn new(
+        config: DurableConfig,
+        partitions: &Partitions,
+        seed: u64,
+    ) -> Self {
+        Self {
+            config,
+            partitions: partitions.clone(),
+            channels: HashMap::new(),
+            backlogs: partitions.defaults(),
+            links: HashMap::new(),
+            lanes: BTreeMap::new(),
+            delayed: BTreeMap::new(),
+            virtual_time: 0,
+            counter: 0,
+            cached_size: 0,
+            jitter: SeededRng::new(seed),
+        }
+    }
+
+    /// Adds a durable message or a due timer. A timer that is already here is ignored.
+    pub(in crate::durable) fn insert(
+        &mut self,
+        route: Route,
+        mut pending: Pending,
+        is_parked: bool,
+    ) {
+        let channel = self.channels.get_mut(&route);
+        let path = Path {
+            from: self.partitions.of_shard(route.shard),
+            to: self.partitions.of_recipient(&route.to),
+        };
+        let backlog = &mut self.backlogs[path.to];
+        let sender = backlog
+            .senders
+            .entry(Arc::clone(&route.sender))
+            .or_default();
+        match route.timer {
+            Some(_) if channel.is_some() => return,
+            Some(_) => backlog.timers += 1,
+            None => {
+                backlog.messages += 1;
+                sender.messages += 1;
+            }
+        }
+        let is_parked = channel.as_ref().map_or(is_parked, |it| it.is_parked);
+        match route.timer {
+            Some(_) => backlog.parked_timers += usize::from(is_parked),
+            None => backlog.parked_messages += usize::from(is_parked),
+        }
+        if is_parked || self.cached_size + pending.size > CACHE_SIZE {
+            pending.body = None;
+        }
+        self.cached_size += cached_size(&pending);
+        if let Some(channel) = channel {
+            return channel.queue.push_back(pending);
+        }
+        sender.channels += 1;
+        let route = Arc::new(route);
+        let ticket = self.next_number();
+        let channel = Channel {
+            path,
+            queue: VecDeque::from([pending]),
+            ticket,
+            failures: 0,
+            overloads: 0,
+            is_parked,
+        };
+        self.channels.insert(Arc::clone(&route), channel);
+        if !is_parked {
+            self.make_ready(Ready::Channel(Turn {
+                route,
+                path,
+                ticket,
+            }));
+        }
+    }
+
+    /// Removes the first message of a channel, and the channel if that was its last one.
+    pub(in crate::durable) fn remove_first(&mut self, route: &Route) -> Option<Position> {
+        let channel = self.channels.get_mut(route)?;
+        let pending = channel.queue.pop_front()?;
+        let backlog = &mut self.backlogs[channel.path.to];
+        let sender = backlog.senders.get_mut(&route.sender)?;
+        channel.failures = 0;
+        channel.overloads = 0;
+        self.cached_size -= cached_size(&pending);
+        match route.timer {
+            Some(_) => {
+                backlog.timers -= 1;
+                backlog.parked_timers -= usize::from(channel.is_parked);
+            }
+            None => {
+                backlog.messages -= 1;
+                sender.messages -= 1;
+                backlog.parked_messages -= usize::from(channel.is_parked);
+            }
+        }
+        if channel.queue.is_empty() {
+            self.channels.remove(route);
+            sender.channels -= 1;
+            if sender.channels == 0 {
+                backlog.senders.remove(&route.sender);
+            }
+        }
+        Some(pending.position)
+    }
+
+    /// Removes the channels of the shards that this node has lost.
+    pub(in crate::durable) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
+        let lost = self.channels.keys().filter(|route| is_lost(route.shard));
+        for route in lost.cloned().collect::<Vec<_>>() {
+            while self.remove_first(&route).is_some() {}
+        }
+    }
+
+    /// Continues a parked channel.
+    pub(in crate::durable) fn unpark(&mut self, route: Route, continuation: Continuation) {
+        match continuation {
+            Continuation::Retry => {}
+            Continuation::Empty => {
+                let channel = self.channels.get_mut(&route);
+                if let Some(first) = channel.and_then(|it| it.queue.front_mut()) {
+                    self.cached_size -= cached_size(first);
+                    first.body = Some(Arc::default());
+                    first.size = 0;
+                }
+            }
+            Continuation::Remove => drop(self.remove_first(&route)),
+        }
+        if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.is_parked) {
+            channel.is_parked = false;
+            channel.failures = 0;
+            let backlog = &mut self.backlogs[channel.path.to];
+            match route.timer {
+                Some(_) => backlog.parked_timers -= 1,
+                None => backlog.parked_messages -= channel.queue.len(),
+            }
+            let route = Arc::new(route);
+            let path = channel.path;
+            let ticket = channel.ticket;
+            self.make_ready(Ready::Channel(Turn {
+                route,
+                path,
+                ticket,
+            }));
+        }
+    }
+
+    /// Returns whether a message may be added to `route`, with the limits multiplied by `factor`.
+    ///
+    /// A channel has half of its sender's share, so one that is parked leaves room for the others.
+    /// Parked channels have a backlog of their own, so they hold up no other sender.
+    pub(in crate::durable) fn has_room(&self, route: &Route, factor: usize) -> bool {
+        let limit = self.config.max_backlog.saturating_mul(factor);
+        let channel = self.channels.get(route);
+        let backlog = &self.backlogs[self.partitions.of_recipient(&route.to)];
+        let total = match channel.is_some_and(|it| it.is_parked) {
+            true => backlog.parked_messages,
+            false => backlog.messages - backlog.parked_messages,
+        };
+        let of_sender = backlog
+            .senders
+            .get(&route.sender)
+            .map_or(0, |it| it.messages);
+        let of_channel = channel.map_or(0, |it| it.queue.len());
+        total < limit
+            && backlog.parked_messages < limit.saturating_mul(PARKED_FACTOR)
+            && of_sender < limit.div_ceil(10)
+            && of_channel < limit.div_ceil(20)
+    }
+
+    /// Returns whether any message or due timer of `sender` is undelivered.
+    pub(in crate::durable) fn has_sender(&self, sender: &str) -> bool {
+        self.backlogs
+            .iter()
+            .any(|it| it.senders.contains_key(sender))
+    }
+
+    /// Returns whether a message of `sender` is parked. It takes linear time.
+    pub(in crate::durable) fn has_parked(&self, sender: &str) -> bool {
+        (self.channels.iter()).any(|(route, it)| it.is_parked && *route.sender == *sender)
+    }
+
+    /// Returns whether the last batch to the partition of `to` found its recipient unavailable.
+    pub(in crate::durable) fn is_unavailable(&self, to: &Address) -> bool {
+        self.backlogs[self.partitions.of_recipient(to)].is_unavailable
+    }
+
+    /// Returns how many due timers to read from `partition`. Those that wait for a slow entity or
+    /// for a retry do not count as ready, so they hold up no others.
+    pub(in crate::durable) fn timers_wanted(&self, partition: usize) -> usize {
+        let backlog = &self.backlogs[partition];
+        let window = self.config.max_concurrent_recipients.saturating_mul(2);
+        let limit = self.config.max_backlog;
+        let room = limit.saturating_sub(backlog.timers - backlog.parked_timers);
+        let is_full = backlog.parked_timers >= limit.saturating_mul(PARKED_FACTOR);
+        match is_full || backlog.ready_timers > window / 2 {
+            true => 0,
+            false => room.min(window - backlog.ready_timers),
+        }
+    }
+
+    /// Returns the number of messages and due timers.
+    pub(in crate::durable) fn len(&self) -> usize {
+        self.backlogs.iter().map(|it| it.messages + it.timers).sum()
+    }
+
+    /// Returns the first message of each channel and whether it is parked, in no particular order.
+    pub(in crate::durable) fn heads(&self) -> impl Iterator<Item = (&Route, &Pending, bool)> {
+        let channels = self.channels.iter();
+        channels.filter_map(|(route, it)| Some((&**route, it.queue.front()?, it.is_parked)))
+    }
+
+    /// Returns when a delay ends.
+    pub(in crate::durable) fn poll_timeout(&self) -> Option<Duration> {
+        self.delayed.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// Returns the next batch to send. Each must be passed to [`complete`](Self::complete).
+    pub(in crate::durable) fn poll(&mut self, now: Duration) -> Option<DeliveryBatch> {
+        while let Some(due) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
+            let ready = due.remove();
+            self.make_ready(ready);
+        }
+        loop {
+            let limit = self.config.max_concurrent_recipients;
+            let mut open = self.lanes.values_mut().filter(|it| it.in_flight < limit);
+            let ((time, _), ready) = open.find_map(|lane| lane.ready.pop_first())?;
+            self.virtual_time = self.virtual_time.max(time);
+            let id = match ready {
+                Ready::Link(id) => id,
+                Ready::Channel(turn) => {
+                    let to = turn.route.to.clone();
+                    let path = turn.path;
+                    self.backlogs[path.to].ready_timers -= usize::from(turn.route.timer.is_some());
+                    let id = LinkId { to, path };
+                    let link = self.links.entry(id.clone()).or_default();
+                    link.waiting.push_back(turn);
+                    if std::mem::replace(&mut link.is_busy, true) {
+                        continue;
+                    }
+                    id
+                }
+            };
+            let channels = self.take_waiting(&id);
+            if channels.is_empty() {
+                self.links.remove(&id);
+            } else {
+                self.lane(&id.to, id.path).in_flight += 1;
+                return Some(DeliveryBatch { link: id, channels });
+            }
+        }
+    }
+
+    /// Divides a batch evenly among the channels that wait for the link `id`.
+    fn take_waiting(&mut self, id: &LinkId) -> Vec<(Turn, Vec<Pending>)> {
+        let mut batch = Vec::new();
+        let mut room = self.config.max_in_flight;
+        let mut size = 0;
+        let Some(link) = self.links.get_mut(id) else {
+            return batch;
+        };
+        let share = (room / link.waiting.len().max(1)).max(1);
+        while room > 0
+            && size < BATCH_SIZE
+            && let Some(turn) = link.waiting.pop_front()
+        {
+            let channel = self.channels.get(&turn.route);
+            let Some(channel) = channel.filter(|it| it.ticket == turn.ticket) else {
+                continue;
+            };
+            let fits = |it: &&Pending| {
+                let has_room = size < BATCH_SIZE;
+                size += it.size;
+                has_room
+            };
+            let messages = channel.queue.iter().take(share).take_while(fits);
+            let messages: Vec<_> = messages.cloned().collect();
+            room -= messages.len();
+            batch.push((turn, messages));
+        }
+        batch
+    }
+
+    /// Handles the receipts for `batch`, or `None` if its recipient was unavailable.
+    pub(in crate::durable) fn complete(
+        &mut self,
+        now: Duration,
+        batch: DeliveryBatch,
+        receipts: Option<Vec<Receipt>>,
+    ) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        let mut channels = batch.channels.into_iter();
+        let is_unavailable = receipts.is_none();
+        for (receipt, (turn, sent)) in receipts.into_iter().flatten().zip(&mut channels) {
+            self.settle(now, turn, sent, receipt, &mut effects);
+        }
+        self.backlogs[batch.link.path.to].is_unavailable = is_unavailable;
+        self.lane(&batch.link.to, batch.link.path).in_flight -= 1;
+        let link = self.links.entry(batch.link.clone()).or_default();
+        channels
+            .rev()
+            .for_each(|(turn, _)| link.waiting.push_front(turn));
+        if is_unavailable {
+            link.outages = link.outages.saturating_add(1);
+            let delay = delay_after(link.outages, UNAVAILABLE_DELAYS, self.jitter.next_u64());
+            self.delay(now.saturating_add(delay), Ready::Link(batch.link));
+        } else if link.waiting.is_empty() {
+            self.links.remove(&batch.link);
+        } else {
+            link.outages = 0;
+            self.make_ready(Ready::Link(batch.link));
+        }
+        effects
+    }
+
+    /// Returns for how many attempts in a row the recipient of a link has been unavailable.
+    pub(in crate::durable) fn outages(&self, id: &LinkId) -> u32 {
+        self.links.get(id).map_or(0, |link| link.outages)
+    }
+
+    fn settle(
+        &mut self,
+        now: Duration,
+        turn: Turn,
+        sent: Vec<Pending>,
+        Receipt { handled, refusal }: Receipt,
+        effects: &mut Vec<Effect>,
+    ) {
+        if (self.channels.get(&turn.route)).is_none_or(|it| it.ticket != turn.ticket) {
+            return;
+        }
+        for _ in 0..handled.min(sent.len()) {
+            let position = self.remove_first(&turn.route);
+            effects.extend(position.map(|it| Effect::Delivered(turn.route.shard, it)));
+        }
+        let Some(channel) = self.channels.get_mut(&turn.route) else {
+            return;
+        };
+        let refusal = match refusal {
+            Some(Refusal::Overloaded(error)) if turn.route.timer.is_none() => {
+                channel.overloads += 1;
+                Some(match channel.overloads % OVERLOADS_PER_FAILURE {
+                    0 => Refusal::Failed(error),
+                    _ => Refusal::Overloaded(error),
+                })
+            }
+            refusal => refusal,
+        };
+        let delay = match (refusal, sent.into_iter().nth(handled)) {
+            (Some(Refusal::Failed(error)), Some(message)) => {
+                channel.failures += 1;
+                channel.is_parked = channel.failures >= self.config.max_attempts;
+                effects.push(Effect::Failed {
+                    route: Arc::clone(&turn.route),
+                    message,
+                    attempts: channel.failures,
+                    error,
+                    is_parked: channel.is_parked,
+                });
+                if channel.is_parked {
+                    let backlog = &mut self.backlogs[turn.path.to];
+                    match turn.route.timer {
+                        Some(_) => backlog.parked_timers += 1,
+                        None => backlog.parked_messages += channel.queue.len(),
+                    }
+                    return;
+                }
+                let delays = self.config.retry_delays.clone();
+                delay_after(channel.failures, delays, self.jitter.next_u64())
+            }
+            (Some(_), _) => delay_after(1, OVERLOAD_DELAY..=OVERLOAD_DELAY, self.jitter.next_u64()),
+            (None, _) => return self.make_ready(Ready::Channel(turn)),
+        };
+        self.delay(now.saturating_add(delay), Ready::Channel(turn));
+    }
+
+    fn delay(&mut self, until: Duration, ready: Ready) {
+        let number = self.next_number();
+        self.delayed.insert((until, number), ready);
+    }
+
+    fn make_ready(&mut self, ready: Ready) {
+        let mut time = self.virtual_time + 1;
+        let number = self.next_number();
+        let (to, path) = match &ready {
+            Ready::Link(id) => (&id.to, id.path),
+            Ready::Channel(Turn { route, path, .. }) => {
+                let backlog = &mut self.backlogs[path.to];
+                backlog.ready_timers += usize::from(route.timer.is_some());
+                if let Some(sender) = backlog.senders.get_mut(&route.sender) {
+                    time = time.max(sender.virtual_time + 1);
+                    sender.virtual_time = time;
+                }
+                (&route.to, *path)
+            }
+        };
+        self.lane(to, path).ready.insert((time, number), ready);
+    }
+
+    fn lane(&mut self, to: &Address, path: Path) -> &mut Lane {
+        self.lanes
+            .entry((to.destination.clone(), path))
+            .or_default()
+    }
+
+    const fn next_number(&mut self) -> u64 {
+        self.counter += 1;
+        self.counter
+    }
+}
+
+fn cached_size(pending: &Pending) -> usize {
+    pending.body.as_ref().map_or(0, |_| pending.size)
+}

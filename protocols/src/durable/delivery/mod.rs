@@ -1,0 +1,10 @@
+//! The delivery of messages and timers, from the queue of a shard to their recipients.
+//!
+//! This folder owns the backlog of durable messages and due timers, which of them are parked, and
+//! the records by which a recipient recognizes a repeat.
+
+pub(super) mod dispatcher;
+pub(super) mod inbox;
+mod parked;
+mod sender;
+mod timers;

@@ -1,0 +1,79 @@
+//! How the sender of a parked message retries or discards it.
+
+use std::sync::Arc;
+
+use super::dispatcher::Continuation;
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::queue::Route;
+use crate::durable::shard::state::Ownership;
+use crate::durable::store::records::{
+    Destination, Position, Queued, ShardKey, StoredParked, decode, encode,
+};
+use crate::durable::wire::Refusal;
+
+impl HostedType {
+    /// Adds what discards a parked message to `commit`.
+    ///
+    /// An earlier attempt may still be on its way. So an entity is sent an empty message in its
+    /// place, after which it takes that attempt for a repeat.
+    pub(in crate::durable) async fn discard(
+        &self,
+        ownership: Ownership,
+        position: Position,
+        parked: &StoredParked,
+        commit: &mut Commit,
+    ) -> Result<Continuation, Refusal> {
+        let key = ShardKey::Queue(position).encode();
+        let sharding = self.runtime.sharding();
+        let is_hosted = match &parked.to.destination {
+            Destination::Entities(name) => sharding.has_owner(name, &parked.to.key),
+            Destination::Sagas(_) | Destination::Cleanup => false,
+        };
+        let entry = self.get(ownership, key.clone()).await?;
+        let mut entry = entry.as_deref().map(decode::<Queued>).transpose()?;
+        match &mut entry {
+            // A timer's entity knows that it is cancelled.
+            Some(Queued::Message { body, .. })
+                if is_hosted && !position.is_timer() && !body.is_discarded() =>
+            {
+                *body = Arc::default();
+            }
+            _ => entry = None,
+        }
+        Ok(match entry {
+            Some(entry) => {
+                commit.put(key, encode(&entry));
+                Continuation::Empty
+            }
+            None => {
+                commit.delete(key);
+                Continuation::Remove
+            }
+        })
+    }
+
+    /// Stores `commit`, and lets the channel of a parked message continue.
+    pub(in crate::durable) fn unpark(
+        &self,
+        ownership: Ownership,
+        commit: Commit,
+        position: Position,
+        parked: StoredParked,
+        continuation: Continuation,
+    ) -> Result<u64, Refusal> {
+        let mut state = self.state.lock();
+        let sequence = self.push(&mut state, ownership, commit)?;
+        state.shard(ownership)?.parked.remove(&position);
+        let route = Route {
+            shard: ownership.shard,
+            sender: parked.sender,
+            to: parked.to,
+            timer: position.is_timer().then_some(position),
+        };
+        state.dispatcher.unpark(route.clone(), continuation);
+        self.on_projection_unparked(&mut state, &route);
+        self.wake.delivery.notify_one();
+        Ok(sequence)
+    }
+}

@@ -1,0 +1,169 @@
+//! The task of a [`HostedType`] that reads the due entries of its shards' queues from the store.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use tokio::time::timeout;
+
+use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::queue::dispatchable;
+use crate::durable::shard::state::{Ownership, lower};
+use crate::durable::shard::writes::RETRY_DELAYS;
+use crate::durable::store::Page;
+use crate::durable::store::records::{Position, Queued, ShardKey, decode};
+use crate::durable::wire::Refusal;
+use crate::host::Retry;
+
+/// The longest sleep before a timer, because a step of the wall clock causes no event.
+const CLOCK_CHECK_INTERVAL: u64 = 1_000;
+
+/// The fewest entries that are read from a shard at once.
+const MIN_PAGE_LEN: usize = 64;
+
+impl HostedType {
+    pub(in crate::durable) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
+        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
+        loop {
+            let now = self.wall_time();
+            let (due, limit, wake_at) = self.state.lock().take_due(partition, now);
+            if due.is_empty() {
+                let woken = self.wake.partitions[partition].timers.notified();
+                match wake_at {
+                    None => woken.await,
+                    Some(wake_at) => {
+                        let delay = (wake_at - now).min(CLOCK_CHECK_INTERVAL);
+                        _ = timeout(Duration::from_millis(delay), woken).await;
+                    }
+                }
+                continue;
+            }
+            let mut loads = Vec::new();
+            for (ownership, from) in due {
+                loads.push(self.load_due(ownership, from, now, limit));
+            }
+            match join_all(loads).await.into_iter().all(|is_loaded| is_loaded) {
+                true => retry.reset(),
+                false => retry.wait().await,
+            }
+        }
+    }
+
+    /// Dispatches up to `limit` entries from `from` to `now`. Returns whether that succeeded.
+    async fn load_due(&self, ownership: Ownership, from: Position, now: u64, limit: usize) -> bool {
+        let later = ShardKey::queue_from(Position::first_at(now + 1));
+        let due = ShardKey::Queue(from).encode()..later.start.clone();
+        let pages = join(
+            self.scan(ownership, due, limit),
+            self.scan(ownership, later, 1),
+        )
+        .await;
+        let result = match pages {
+            (Ok(due), Ok(later)) => self.dispatch_due(ownership, &due, &later),
+            (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
+        };
+        let Err(refusal) = result else {
+            return true;
+        };
+        if let Refusal::Failed(error) = refusal
+            && let Some(suppressed) = self.admit_warning("timers")
+        {
+            let entity_type = &*self.name;
+            let shard = ownership.shard;
+            tracing::error!(
+                entity_type,
+                shard,
+                error,
+                suppressed,
+                "cannot read timers; retrying"
+            );
+        }
+        if let Ok(shard) = self.state.lock().shard(ownership) {
+            lower(&mut shard.next_due, from);
+        }
+        false
+    }
+
+    fn dispatch_due(&self, ownership: Ownership, due: &Page, later: &Page) -> Result<(), Refusal> {
+        let position = |key: &[u8]| match ShardKey::decode(key)? {
+            ShardKey::Queue(position) => Ok(position),
+            _ => Err(Refusal::failed(
+                "the store returned a key outside the range",
+            )),
+        };
+        let next = match (due.records.last(), later.records.first()) {
+            (Some((last, _)), _) if due.has_more => {
+                let Position { due, id } = position(last)?;
+                Some(Position::from([due, id.generation, id.counter + 1]))
+            }
+            (_, first) => first.map(|(key, _)| position(key)).transpose()?,
+        };
+        let mut entries = Vec::new();
+        for (key, value) in &due.records {
+            entries.push((key, position(key)?, decode::<Queued>(value)?));
+        }
+        let mut state = self.state.lock();
+        for (key, position, entry) in entries {
+            let shard = state.shard(ownership)?;
+            let is_parked = shard.parked.contains(&position);
+            if shard.unwritten(key) == Some(&None) {
+                continue;
+            }
+            let mut commit = Commit::default();
+            match entry {
+                Queued::Expiry(expired) => commit.delete(expired.into()),
+                Queued::ListExpiry(prefix, numbers) => {
+                    for number in numbers {
+                        commit.delete([&prefix, &number.to_be_bytes()[..]].concat());
+                    }
+                }
+                Queued::Trim(trim) => self.trim(shard, trim, &mut commit),
+                Queued::Message { .. } => {
+                    if let Some((route, pending)) = dispatchable(ownership.shard, position, entry) {
+                        state.dispatcher.insert(route, pending, is_parked);
+                    }
+                    continue;
+                }
+            }
+            commit.delete(key.clone());
+            self.push(&mut state, ownership, commit)?;
+        }
+        if let Some(next) = next {
+            // A timer that was set during the read may be earlier.
+            lower(&mut state.shard(ownership)?.next_due, next);
+        }
+        self.wake.delivery.notify_one();
+        Ok(())
+    }
+}
+
+impl State {
+    /// Returns the shards to read with their first positions, how many entries to read from each,
+    /// and the next due time. The caller must restore the shards' `next_due`.
+    fn take_due(
+        &mut self,
+        partition: usize,
+        now: u64,
+    ) -> (Vec<(Ownership, Position)>, usize, Option<u64>) {
+        let wanted = self.dispatcher.timers_wanted(partition);
+        let shards = self
+            .shards
+            .values_mut()
+            .filter(|it| it.partition == partition);
+        let shards = shards.filter_map(|shard| Some((shard.next_due?, shard)));
+        let (mut due, later): (Vec<_>, Vec<_>) = shards.partition(|(next, _)| next.due <= now);
+        let wake_at = later.iter().map(|(next, _)| next.due).min();
+        self.partitions[partition].timers_wake_at = wake_at;
+        self.partitions[partition].timers_need_room = wanted == 0 && !due.is_empty();
+        due.sort_by_key(|(next, _)| *next);
+        due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
+        let limit = wanted / due.len().max(1);
+        let due = due.into_iter().map(|(next, shard)| {
+            shard.next_due = None;
+            (shard.ownership, next)
+        });
+        (due.collect(), limit, wake_at)
+    }
+}

@@ -1,0 +1,573 @@
+//! [`Activation`]: an entity in memory. It turns records into a state, and changes into records.
+
+use std::future::{poll_fn, ready};
+use std::mem::take;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom::Failure;
+use greenroom::codec::CodecError;
+use greenroom::panic::catch_panic;
+use greenroom_resilience::deadline::Deadline;
+use tokio::time::timeout;
+use tracing::field::Empty;
+use tracing::{Span, info_span};
+
+use super::context::{HostLink, Scope};
+use super::definition::Output;
+use super::followers::Followers;
+use super::instance::AnyInstance;
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::schedule::{Tick, system_time};
+use crate::durable::shard::commit::Commit;
+use crate::durable::shard::state::Ownership;
+use crate::durable::store::records::{
+    Address, Body, Destination, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey,
+    StoredEvent, StoredSnapshot, Timer, Trim, decode, digest, encode, successor,
+};
+use crate::durable::wire::{Refusal, Response, Updates};
+
+/// The records in the first and in further pages of a load. The first is short, because it may
+/// have events that the snapshot includes.
+const PAGE_LENS: [usize; 2] = [16, 512];
+
+/// What has caused a command.
+#[derive(Clone, Copy)]
+pub(in crate::durable) enum Origin<'a> {
+    Call {
+        /// The request ID that the caller has set.
+        request_id: Option<&'a str>,
+    },
+    Message {
+        body: &'a Body,
+        timeout: Duration,
+    },
+    Timer {
+        timer: &'a Timer,
+        body: &'a Body,
+        timeout: Duration,
+    },
+}
+
+impl Origin<'_> {
+    /// Creates the span of a handler. A timer starts a new trace, because it can fire days later.
+    pub(in crate::durable) fn span(self, host: &HostedType, key: &str) -> Span {
+        let tracer = host.tracer();
+        let entity_type = &*host.name;
+        if !tracer.is_enabled() {
+            return Span::none();
+        }
+        let span = info_span!(
+            "command",
+            entity_type,
+            key,
+            variant = Empty,
+            otel.name = Empty
+        );
+        match self {
+            Self::Call { .. } => {}
+            Self::Message { body, .. } => tracer.set_parent(&span, body.cause.as_deref().copied()),
+            Self::Timer { body, .. } => tracer.add_link(&span, body.cause.as_deref().copied()),
+        }
+        span
+    }
+}
+
+pub(in crate::durable) struct Activation {
+    pub(in crate::durable) instance: Box<dyn AnyInstance>,
+    /// The number of events, or of changes to a state without events. A deletion counts as one.
+    pub(in crate::durable) revision: u64,
+    pub(in crate::durable) marks: Marks,
+    /// The hash of the stored state, if it has no events.
+    digest: [u64; 2],
+    pub(in crate::durable) followers: Followers,
+}
+
+/// What changes in memory once a commit has been accepted.
+pub(in crate::durable) struct Prepared {
+    revision: u64,
+    marks: Marks,
+    digest: [u64; 2],
+    timers: Vec<(String, Option<Position>)>,
+    updates: Option<Updates>,
+}
+
+pub(in crate::durable) fn run_user_code<T>(
+    code: impl FnOnce() -> Result<T, CodecError>,
+) -> Result<T, Refusal> {
+    Ok(catch_panic(code).map_err(Refusal::failed)??)
+}
+
+impl Activation {
+    /// Reads the entity `key`. Its earlier commits must be acknowledged.
+    pub(in crate::durable) async fn load(
+        host: &HostedType,
+        ownership: Ownership,
+        key: &str,
+    ) -> Result<Box<Self>, Refusal> {
+        let mut this = Box::new(Self {
+            instance: run_user_code(|| (host.entity_type.factory)(key))?,
+            revision: 0,
+            marks: Marks::default(),
+            digest: [0; 2],
+            followers: Followers::default(),
+        });
+        let keys = EntityKeys(key);
+        let mut limit = PAGE_LENS[0];
+        let mut range = keys.state();
+        loop {
+            let page = host.scan(ownership, range.clone(), limit).await?;
+            for (record, value) in &page.records {
+                let record = keys.decode(record)?;
+                let joined = match record {
+                    StateKey::Snapshot => host.join_parts(ownership, keys, value).await?,
+                    _ => None,
+                };
+                let describe = format_args!("entity {}/{key}", host.name);
+                let mut restore = || this.restore(record, joined.as_ref().unwrap_or(value));
+                run_user_code(|| restore().map_err(|error| error.in_record(describe)))?;
+            }
+            match page.records.last() {
+                Some((last, _)) if page.has_more => range.start = successor(last),
+                _ => break,
+            }
+            if range.start > keys.snapshot() {
+                range.start = range.start.max(keys.event(this.revision + 1));
+            }
+            limit = PAGE_LENS[1];
+        }
+        if !this.instance.has_events() {
+            this.digest = digest(&run_user_code(|| this.instance.encode_state())?);
+        }
+        Ok(this)
+    }
+
+    fn restore(&mut self, key: StateKey<'_>, value: &[u8]) -> Result<(), CodecError> {
+        match key {
+            StateKey::Timer(name) => {
+                self.instance
+                    .scope()
+                    .timers
+                    .insert(name.to_owned(), decode(value)?);
+            }
+            StateKey::Marks => {
+                self.marks = decode(value)?;
+                self.revision = self.marks.deleted;
+            }
+            StateKey::Snapshot => {
+                let StoredSnapshot {
+                    revision, state, ..
+                } = decode(value)?;
+                self.revision = revision;
+                self.instance
+                    .restore(state)
+                    .map_err(|it| it.in_record("the snapshot"))?;
+            }
+            StateKey::Event(number) if number <= self.revision => {}
+            StateKey::Event(number) if number == self.revision + 1 => {
+                let replayed = self
+                    .instance
+                    .replay(decode::<StoredEvent<'_>>(value)?.event);
+                replayed.map_err(|it| it.in_record(format_args!("event {number}")))?;
+                self.revision = number;
+            }
+            StateKey::Event(_) => {
+                let text = format!("event {} is missing from the store", self.revision + 1);
+                return Err(CodecError::new(text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the handler of `command`. Its changes stay in the scope.
+    pub(in crate::durable) async fn run(
+        &mut self,
+        link: HostLink,
+        command: &[u8],
+        origin: Origin<'_>,
+        span: &Span,
+    ) -> Result<Output, Refusal> {
+        let scope = self.instance.scope();
+        scope.now = link.host.wall_time();
+        scope.tick = None;
+        let (limit, setting) = match origin {
+            Origin::Call { .. } => (link.host.config.call_timeout, "call_timeout"),
+            Origin::Message { timeout, .. } | Origin::Timer { timeout, .. } => {
+                (timeout, "delivery_timeout")
+            }
+        };
+        scope.link = Some(link);
+        // First, so that the handler can replace or cancel the next tick.
+        if let Origin::Timer { timer, body, .. } = origin {
+            begin_tick(scope, timer, body)?;
+        }
+        let instance = &mut *self.instance;
+        let (name, mut handler) = match catch_panic(move || instance.handle(command, span)) {
+            Ok(Ok(handler)) => handler,
+            Ok(Err(error)) => ("", Box::pin(ready(Err(error.into()))) as _),
+            Err(panic) => ("", Box::pin(ready(Err(panic))) as _),
+        };
+        let poll = |cx: &mut std::task::Context<'_>| {
+            let poll = catch_panic(|| span.in_scope(|| handler.as_mut().poll(cx)));
+            poll.unwrap_or_else(|panic| Poll::Ready(Err(panic)))
+        };
+        let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
+        drop(handler);
+        let scope = self.instance.scope();
+        if let (Err(_), Some(link)) = (&result, &scope.link) {
+            link.host.on_handler_timeout(name, limit, setting);
+        }
+        let changes = scope.changes.get_mut();
+        // A panic or a cancellation may have left the fields of the entity inconsistent.
+        changes.is_dirty |= result
+            .as_ref()
+            .map_or(true, |it| it.as_ref().is_err_and(Failure::is_panic));
+        let late = || format!("the handler of `{name}` has exceeded `{setting}` ({limit:?})");
+        match changes.error.take() {
+            // The caller resends it, whereas a message is retried after a failure too.
+            Some(error) if changes.lacks_sagas && matches!(origin, Origin::Call { .. }) => {
+                Err(Refusal::Unavailable(error.to_string()))
+            }
+            Some(error) => Err(Refusal::failed(error)),
+            None => result
+                .unwrap_or_else(|_| Err(Failure::message(late())))
+                .map_err(Refusal::failed),
+        }
+    }
+
+    /// Drops the changes that were not committed, and returns whether the state is still valid.
+    pub(in crate::durable) fn discard_changes(&mut self) -> bool {
+        !take(self.instance.scope().changes.get_mut()).is_dirty
+    }
+
+    /// Adds the records for the changes of a handler to `commit`.
+    pub(in crate::durable) fn prepare(
+        &mut self,
+        host: &HostedType,
+        ownership: Ownership,
+        key: &Arc<str>,
+        commit: &mut Commit,
+    ) -> Result<Prepared, Refusal> {
+        let mut prepared = Prepared {
+            revision: self.revision,
+            marks: self.marks,
+            digest: self.digest,
+            timers: Vec::new(),
+            updates: None,
+        };
+        let scope = self.instance.scope();
+        let now = scope.now;
+        let keys = EntityKeys(key);
+        let changes = scope.changes.get_mut();
+        let events = take(&mut changes.events);
+        let messages = take(&mut changes.messages);
+        let timers = take(&mut changes.timers);
+        let is_dirty = changes.is_dirty;
+        let is_deleted = changes.is_deleted;
+        let has_messages = !messages.is_empty();
+        let enqueue = |commit: &mut Commit, due, to, body| {
+            let id = host.next_id(ownership);
+            let sender = Arc::clone(key);
+            let body = Arc::new(body);
+            let since = now.max(due);
+            let entry = Queued::Message {
+                sender,
+                to,
+                since,
+                body,
+            };
+            commit.enqueue_message(ownership.shard, Position { due, id }, entry)
+        };
+        for (to, body) in messages {
+            enqueue(commit, 0, to, body);
+        }
+        let mut count = scope.timers.len();
+        for (name, body) in timers {
+            let to = Address {
+                destination: Destination::Entities(Arc::clone(&host.name)),
+                key: Arc::clone(key),
+            };
+            if let Some(&position) = scope.timers.get(&name) {
+                commit.delete(ShardKey::Queue(position).encode());
+                commit.delete(keys.timer(&name));
+                commit.remove_timer(ownership.shard, Arc::clone(key), to.clone(), position);
+                count -= 1;
+            }
+            let position = body.map(|body| {
+                let scheduled = body.timer.as_ref().map_or(0, |timer| timer.scheduled);
+                let position = enqueue(commit, scheduled.max(now).max(1), to, body);
+                commit.put(keys.timer(&name), encode(&position));
+                count += 1;
+                position
+            });
+            prepared.timers.push((name, position));
+        }
+        if count > host.config.max_timers.max(scope.timers.len()) {
+            return Err(Refusal::failed(format_args!(
+                "the entity would have {count} timers; cancel some, or raise `max_timers`"
+            )));
+        }
+        let has_more_timers = count > scope.timers.len();
+        if is_dirty {
+            self.prepare_state(key, events, &mut prepared, commit)?;
+        }
+        commit.needs_space =
+            !is_deleted && (prepared.revision > self.revision || has_messages || has_more_timers);
+        Ok(prepared)
+    }
+
+    fn prepare_state(
+        &mut self,
+        key: &Arc<str>,
+        events: Vec<Vec<u8>>,
+        prepared: &mut Prepared,
+        commit: &mut Commit,
+    ) -> Result<(), Refusal> {
+        let keys = EntityKeys(key);
+        let scope = self.instance.scope();
+        let existed = self.revision > self.marks.deleted;
+        let is_deleted = scope.changes.get_mut().is_deleted;
+        let entry = FeedEntry {
+            entity: key,
+            first: self.revision + 1,
+            events: events.len() as u64,
+            is_deletion: is_deleted && (existed || !events.is_empty()),
+            time: scope.now,
+        };
+        for event in &events {
+            prepared.revision += 1;
+            let number = prepared.revision;
+            let time = entry.time;
+            commit.put(keys.event(number), encode(&StoredEvent { time, event }));
+        }
+        let has_events = self.instance.has_events();
+        let has_followers = !self.followers.is_empty();
+        if has_events && entry.len() > 0 {
+            commit.add_to_feed(&entry);
+        }
+        if has_events && !is_deleted {
+            let events = || Updates::Events(events.into_iter().map(Bytes::from).collect());
+            prepared.updates = has_followers.then(events);
+        } else {
+            let state = run_user_code(|| self.instance.encode_state())?;
+            prepared.digest = digest(&state);
+            if entry.is_deletion {
+                prepared.delete(key, has_events.then_some(entry.time), commit);
+            } else if !is_deleted && prepared.digest != self.digest {
+                prepared.revision += 1;
+                commit.put(
+                    keys.snapshot(),
+                    snapshot_record(prepared.revision, 0, &state),
+                );
+            }
+            let is_awaited = has_followers && prepared.revision > self.revision;
+            prepared.updates = is_awaited.then(|| Updates::State(prepared.revision, state.into()));
+        }
+        if !existed && prepared.revision > prepared.marks.deleted {
+            commit.put(keys.listing(), Vec::new());
+        }
+        Ok(())
+    }
+
+    /// Adds a snapshot to `commit` if one is due. If it does not fit, returns the commits that
+    /// store it afterward. Without a snapshot, loading is only slower.
+    pub(in crate::durable) fn add_snapshot(
+        &mut self,
+        host: &HostedType,
+        key: &Arc<str>,
+        prepared: &mut Prepared,
+        commit: &mut Commit,
+    ) -> Vec<Commit> {
+        let interval = host.config.snapshot_interval;
+        let revision = prepared.revision;
+        let is_due = revision / interval > self.revision / interval;
+        if !is_due || !self.instance.has_events() || revision == prepared.marks.deleted {
+            return Vec::new();
+        }
+        let state = match run_user_code(|| self.instance.encode_state()) {
+            Ok(state) => state,
+            Err(refusal) => {
+                if let Some(suppressed) = host.admit_warning("snapshot") {
+                    let entity_type = &*host.name;
+                    let key = &**key;
+                    let error = refusal.text();
+                    tracing::warn!(
+                        entity_type,
+                        key,
+                        error,
+                        suppressed,
+                        "snapshot failed; the events are kept"
+                    );
+                }
+                return Vec::new();
+            }
+        };
+        let keys = EntityKeys(key);
+        let mut last = Commit::default();
+        let mut commits = Vec::new();
+        // Half, which leaves room for the keys.
+        let part_size = (host.max_commit_size() / 2).max(1);
+        let (inline, parts): (&[u8], &[u8]) = match state.len() <= part_size {
+            true => (&state, &[]),
+            false => (&[], &state),
+        };
+        for (index, part) in (0..).zip(parts.chunks(part_size)) {
+            let mut commit = Commit::default();
+            commit.put(keys.part(revision, index), part.to_vec());
+            commits.push(commit);
+        }
+        // The writes of a shard are applied in order, so the parts are there before this record.
+        last.put(
+            keys.snapshot(),
+            snapshot_record(revision, commits.len() as u32, inline),
+        );
+        last.delete_range(keys.part(0, 0)..keys.part(revision, 0));
+        if host.config.event_retention.is_some() {
+            let first = prepared.marks.trimmed + 1;
+            prepared.trim(key, first, self.instance.scope().now, &mut last);
+        }
+        match commits.is_empty() && commit.size + last.size <= host.max_commit_size() {
+            true => commit.append(last),
+            false => commits.push(last),
+        }
+        commits
+    }
+
+    /// Makes an accepted commit part of the state. Returns the responses to subscribers.
+    pub(in crate::durable) fn finish(
+        &mut self,
+        prepared: Prepared,
+    ) -> Vec<(Response<Updates>, Updates)> {
+        self.revision = prepared.revision;
+        self.digest = prepared.digest;
+        self.marks = prepared.marks;
+        let scope = self.instance.scope();
+        scope.changes.get_mut().is_dirty = false;
+        for (name, position) in prepared.timers {
+            match position {
+                Some(position) => scope.timers.insert(name, position),
+                None => scope.timers.remove(&name),
+            };
+        }
+        if scope.timers.is_empty() {
+            // An emptied map keeps its node.
+            drop(take(&mut scope.timers));
+        }
+        let Some(updates) = prepared.updates else {
+            return Vec::new();
+        };
+        let followers = self.followers.take();
+        followers.map(|it| (it, updates.clone())).collect()
+    }
+}
+
+impl Prepared {
+    /// Adds the deletion of the entity `key` to `commit`. `time` is set if the entity has events.
+    fn delete(&mut self, key: &Arc<str>, time: Option<u64>, commit: &mut Commit) {
+        let keys = EntityKeys(key);
+        let first = self.marks.deleted + 1;
+        self.revision += 1;
+        self.marks.deleted = self.revision;
+        commit.delete(keys.listing());
+        commit.delete(keys.snapshot());
+        commit.delete_range(keys.part(0, 0)..keys.part(u64::MAX, 0));
+        match time {
+            Some(time) => self.trim(key, first, time, commit),
+            None => commit.put(keys.marks(), encode(&self.marks)),
+        }
+    }
+
+    /// Schedules the deletion of the events from `first` on.
+    fn trim(&mut self, key: &Arc<str>, first: u64, time: u64, commit: &mut Commit) {
+        self.marks.trimmed = self.revision;
+        commit.put(EntityKeys(key).marks(), encode(&self.marks));
+        commit.schedule_trim(Trim {
+            entity: Arc::clone(key),
+            events: first..self.revision + 1,
+            offset: 0,
+            time,
+            is_deletion: self.revision == self.marks.deleted,
+        });
+    }
+}
+
+/// Sets the tick of `timer` in `scope`, and replaces the timer by its next tick, if it has one.
+fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body) -> Result<(), Refusal> {
+    let (next, missed) = match &timer.repeat {
+        Some(repeat) => repeat
+            .advance(timer.scheduled, scope.now)
+            .map_err(Refusal::failed)?,
+        None => (None, 0),
+    };
+    let next = next.map(|scheduled| Body {
+        payload: body.payload.clone(),
+        timer: Some(Box::new(Timer {
+            scheduled,
+            ..timer.clone()
+        })),
+        cause: body.cause.clone(),
+    });
+    scope.changes.get_mut().set_timer(&timer.name, next);
+    scope.tick = Some(Box::new(Tick {
+        name: timer.name.clone(),
+        due: system_time(timer.scheduled),
+        missed,
+    }));
+    Ok(())
+}
+
+fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {
+    encode(&StoredSnapshot {
+        revision,
+        parts,
+        state,
+    })
+}
+
+impl HostedType {
+    fn on_handler_timeout(&self, handler: &'static str, limit: Duration, setting: &str) {
+        *self
+            .state
+            .lock()
+            .counters
+            .timeouts
+            .entry(handler)
+            .or_default() += 1;
+        if let Some(suppressed) = self.admit_warning("handler timeout") {
+            let entity_type = &*self.name;
+            tracing::warn!(
+                entity_type,
+                handler,
+                ?limit,
+                suppressed,
+                "cancelled a handler that blocks its entity; give what it awaits a timeout, or \
+                 raise `{setting}`"
+            );
+        }
+    }
+
+    /// Returns the record `snapshot` with the state from its parts, if it has any.
+    async fn join_parts(
+        &self,
+        ownership: Ownership,
+        keys: EntityKeys<'_>,
+        snapshot: &[u8],
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let StoredSnapshot {
+            revision, parts, ..
+        } = decode(snapshot)?;
+        let mut state = Vec::new();
+        for index in 0..parts {
+            let part = self.get(ownership, keys.part(revision, index)).await?;
+            state.extend(part.ok_or_else(|| {
+                let entity = format_args!("{}/{}", self.name, keys.0);
+                Refusal::failed(format_args!(
+                    "part {index} of the snapshot of {entity} is missing"
+                ))
+            })?);
+        }
+        Ok((parts > 0).then(|| snapshot_record(revision, 0, &state)))
+    }
+}

@@ -1,0 +1,720 @@
+//! [`EntityActor`]: handles the requests to one entity.
+//!
+//! # Design
+//!
+//! A handler's failure is not a failure of the actor. Its changes are discarded, so a supervisor
+//! has nothing to repair, and a restart delay would hold up the entity's other callers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::OptionFuture;
+use greenroom::panic::catch_panic;
+use greenroom::{Actor, ActorResult, Context, StopReason};
+use tokio::time::Instant;
+
+use super::activation::{Activation, Origin, run_user_code};
+use super::context::HostLink;
+use super::definition::Output;
+use super::followers::fit_message;
+use crate::durable::delivery::dispatcher::Continuation;
+use crate::durable::delivery::inbox::Sender;
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::schedule::millis;
+use crate::durable::shard::commit::{Commit, ResendableCall};
+use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::store::records::{
+    EntityKeys, Inbox, Queued, ShardKey, StepOutcome, StoredCall, StoredEvent, StoredParked,
+    StoredRequest, Timer, decode, encode, last_number,
+};
+use crate::durable::wire::{
+    Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ParkedRequest,
+    ProjectionRequest, Receipt, Refusal, Request, Resolution, Response, StepAction, StepId,
+    Updates, not_owned,
+};
+
+/// The longest timeout of a call that is remembered in memory. A longer one is looked up in the
+/// store, like a caller's own request ID.
+const MAX_RESIDENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How much longer than its timeout such a call is stored, because the wall clocks can differ.
+const CLOCK_MARGIN: Duration = Duration::from_secs(60);
+
+/// The time after which an entity returns the rest of a delivery, to serve its other requests.
+const DELIVERY_TIME_SLICE: Duration = Duration::from_millis(100);
+
+/// Below the limit of a remote message, so that a call works alike from every node.
+const MAX_REPLY_SIZE: usize = 4_000_000;
+
+/// The most events in one response to a subscriber.
+const MAX_UPDATES: usize = 256;
+
+pub(in crate::durable) struct EntityActor {
+    host: Arc<HostedType>,
+    key: Arc<str>,
+    /// The claim of the shard under which the other fields are valid.
+    ownership: Ownership,
+    /// The write with the last commit, which each response waits for. At first it is the last one
+    /// of the shard, because an earlier actor may have left commits.
+    last_write: AwaitedWrite,
+    /// The end of the shard's feed after the last commit, if that is known.
+    feed_end: Option<u64>,
+    activation: Option<Box<Activation>>,
+}
+
+impl Actor for EntityActor {
+    type Msg = Request;
+
+    // Boxed, so that the task of an idle entity is small.
+    fn handle(
+        &mut self,
+        request: Request,
+        ctx: &mut Context<Self>,
+    ) -> impl Future<Output = ActorResult> + Send {
+        Box::pin(async move {
+            match request {
+                Request::Command(command, reply) => {
+                    let result = self.on_command(&command).await;
+                    self.respond(reply, result);
+                }
+                Request::Deliver(delivery, reply) => {
+                    let result = Box::pin(self.on_delivery(&delivery)).await;
+                    self.respond(reply, result);
+                }
+                Request::Follow(follow, reply) => {
+                    Box::pin(self.on_follow(*follow, reply, ctx)).await;
+                }
+                Request::Resolve(request, reply) => {
+                    let result = Box::pin(self.on_resolve(*request)).await;
+                    self.respond(reply, result);
+                }
+                Request::Project(request, reply) => match self.enter().await {
+                    Ok(()) => self.on_control(&request, reply),
+                    Err(refusal) => reply.send(Err(refusal)),
+                },
+                Request::CleanUp(cleanup, reply) => {
+                    let result = Box::pin(self.on_cleanup(*cleanup)).await;
+                    self.respond(reply, result);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The next owner would fence the unfinished writes, and their callers would have to ask again.
+    async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+        drop(self.host.flush(self.ownership, self.last_write).await);
+        Ok(())
+    }
+
+    fn describe(request: &Request) -> &'static str {
+        match request {
+            Request::Command(..) => "Command",
+            Request::Deliver(..) => "Deliver",
+            Request::Follow(..) => "Follow",
+            Request::Resolve(..) => "Resolve",
+            Request::Project(..) => "Project",
+            Request::CleanUp(..) => "CleanUp",
+        }
+    }
+
+    /// A delivery has messages from many traces, each of which gets a span of its own.
+    fn is_traced(request: &Request) -> bool {
+        matches!(request, Request::Command(..))
+    }
+}
+
+impl EntityActor {
+    pub(in crate::durable) fn new(host: &Arc<HostedType>, key: &str) -> Self {
+        let shard = host.runtime.sharding().shard_of(key);
+        Self {
+            host: Arc::clone(host),
+            key: key.into(),
+            ownership: Ownership {
+                shard,
+                ..Ownership::default()
+            },
+            last_write: AwaitedWrite::Last,
+            feed_end: None,
+            activation: None,
+        }
+    }
+
+    async fn enter(&mut self) -> Result<(), Refusal> {
+        let ownership = self.host.enter(self.ownership.shard).await?;
+        if ownership != self.ownership {
+            (self.ownership, self.last_write, self.activation) =
+                (ownership, AwaitedWrite::Last, None);
+            self.feed_end = None;
+        }
+        Ok(())
+    }
+
+    /// Sends `result` once everything that it can reveal is durable.
+    fn respond<T: Send + 'static>(&self, reply: Response<T>, result: Result<T, Refusal>) {
+        let leased = self.host.leased_epoch(self.ownership.shard);
+        match (result, leased) {
+            (Err(refusal @ Refusal::Unavailable(_)), _) | (_, Err(refusal)) => {
+                reply.send(Err(refusal))
+            }
+            (_, Ok(epoch)) if epoch != self.ownership.owner.epoch => reply.send(Err(not_owned())),
+            (result, Ok(_)) => {
+                let send = |written: Result<(), Refusal>| reply.send(written.and(result));
+                self.host.after_write(self.ownership, self.last_write, send);
+            }
+        }
+    }
+
+    /// Takes the loaded state, or loads it. It is dropped unless the caller puts it back, so no
+    /// error can leave a state that differs from the commits.
+    async fn take_activation(&mut self) -> Result<Box<Activation>, Refusal> {
+        if let Some(activation) = self.activation.take() {
+            return Ok(activation);
+        }
+        self.host.flush(self.ownership, self.last_write).await?;
+        self.last_write = AwaitedWrite::Nothing;
+        let loaded = Box::pin(Activation::load(&self.host, self.ownership, &self.key)).await;
+        loaded.inspect_err(|refusal| self.log_failure("cannot load an entity", refusal))
+    }
+
+    fn log_failure(&self, what: &'static str, refusal: &Refusal) {
+        if let Refusal::Failed(error) = refusal
+            && let Some(suppressed) = self.host.admit_warning(what)
+        {
+            let entity_type = &*self.host.name;
+            let key = &*self.key;
+            tracing::error!(entity_type, key, error, suppressed, "{what}");
+        }
+    }
+
+    /// Runs a handler and commits its changes. `finish` adds to the commit, or prevents it. If the
+    /// reply is an `Err`, the commit has nothing else.
+    async fn execute(
+        &mut self,
+        command: &[u8],
+        origin: Origin<'_>,
+        finish: impl FnOnce(&Self, &mut Commit, &Output) -> Result<(), Refusal>,
+    ) -> Result<Output, Refusal> {
+        let mut activation = self.take_activation().await?;
+        let link = HostLink {
+            host: Arc::clone(&self.host),
+            ownership: self.ownership,
+            last_write: self.last_write,
+        };
+        let span = origin.span(&self.host, &self.key);
+        let result = activation.run(link, command, origin, &span).await;
+        let _entered = span.enter();
+        if let Some(cause) = self.host.tracer().current() {
+            activation
+                .instance
+                .scope()
+                .changes
+                .get_mut()
+                .set_cause(cause);
+        }
+        let result =
+            result.inspect_err(|it| self.log_failure("the handler of an entity failed", it));
+        let is_rejected = result.as_ref().is_ok_and(|it| it.rejection.is_some());
+        let result = match result {
+            Ok(output) if output.reply.len() > MAX_REPLY_SIZE => {
+                Err(Refusal::failed(format_args!(
+                    "the reply takes {} bytes, but the limit is {MAX_REPLY_SIZE}; send less",
+                    output.reply.len()
+                )))
+            }
+            Ok(output) => {
+                let finish = |this: &Self, commit: &mut Commit| finish(this, commit, &output);
+                let committed = match output.rejection {
+                    None => self.commit(&mut activation, origin, finish),
+                    Some(_) => self.commit_records(finish),
+                };
+                committed.map(|()| output)
+            }
+            Err(refusal) => Err(refusal),
+        };
+        self.host
+            .log_execution(&self.key, command, origin, is_rejected, &result);
+        if activation.discard_changes() {
+            self.activation = Some(activation);
+        }
+        result
+    }
+
+    fn commit(
+        &mut self,
+        activation: &mut Activation,
+        origin: Origin<'_>,
+        finish: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let host = &self.host;
+        let mut commit = Commit::default();
+        let mut prepared = activation.prepare(host, self.ownership, &self.key, &mut commit)?;
+        finish(self, &mut commit)?;
+        if commit.size > 0 {
+            host.check_size(&commit)?;
+            let snapshot = activation.add_snapshot(host, &self.key, &mut prepared, &mut commit);
+            let is_message = matches!(origin, Origin::Message { .. });
+            let committed = host.commit(self.ownership, commit, is_message)?;
+            self.last_write = AwaitedWrite::Sequence(committed.sequence);
+            self.feed_end = Some(committed.feed_end);
+            for part in snapshot {
+                self.last_write = AwaitedWrite::Sequence(host.add_to_write(self.ownership, part)?);
+            }
+        }
+        for (follower, updates) in activation.finish(prepared) {
+            self.respond(follower, Ok(updates));
+        }
+        Ok(())
+    }
+
+    /// Commits the records that `add` adds, which are not part of the entity's state.
+    fn commit_records(
+        &mut self,
+        add: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut commit = Commit::default();
+        add(self, &mut commit)?;
+        if commit.size > 0 {
+            self.host.check_size(&commit)?;
+            let sequence = self.host.add_to_write(self.ownership, commit)?;
+            self.last_write = AwaitedWrite::Sequence(sequence);
+        }
+        Ok(())
+    }
+
+    async fn on_command(&mut self, command: &Command) -> Result<Bytes, Refusal> {
+        self.enter().await?;
+        let keys = EntityKeys(&self.key);
+        let epoch = self.ownership.owner.epoch;
+        let is_resident = command.remaining <= millis(MAX_RESIDENT_TIMEOUT);
+        let key = match &command.identity {
+            Identity::Step(step, action) => {
+                let outcome = Box::pin(self.on_step(step, *action, &command.payload)).await?;
+                return Ok(encode(&outcome).into());
+            }
+            Identity::Request(id) => Some(keys.request(id.as_bytes())),
+            Identity::Call(known) if *known < epoch => return Err(Refusal::Outdated(epoch)),
+            // An earlier attempt had more time left, and may have taken this path.
+            Identity::Call(_) if !is_resident || command.attempt > 1 => {
+                // No text starts with this byte.
+                Some(keys.request(&[&[0xff][..], &encode(&command.id)].concat()))
+            }
+            Identity::Call(_) => None,
+        };
+        let stored = self.stored_reply(command, is_resident, key.as_ref()).await;
+        self.host.log_lookup(&self.key, command, &stored);
+        if let Some(reply) = stored? {
+            self.host.state.lock().counters.duplicates += 1;
+            return Ok(reply);
+        }
+        let store_reply = |this: &Self, commit: &mut Commit, output: &Output| {
+            this.store_reply(commit, command, is_resident, key, &output.reply);
+            Ok(())
+        };
+        let output = self.execute(&command.payload, Origin::of_call(command), store_reply);
+        Ok(output.await?.reply.into())
+    }
+
+    /// Adds `reply` to `commit`, unless no other attempt of `command` needs it.
+    fn store_reply(
+        &self,
+        commit: &mut Commit,
+        command: &Command,
+        is_resident: bool,
+        key: Option<Vec<u8>>,
+        reply: &[u8],
+    ) {
+        let remaining = Duration::from_millis(command.remaining);
+        let has_changes = commit.size > 0;
+        let (key, payload, retention) = match (&command.identity, key) {
+            (Identity::Request(_), Some(key)) => {
+                let retention = self.host.config.request_retention.max(remaining);
+                (key, &command.payload[..], retention)
+            }
+            // Nothing in memory would stop an earlier attempt of a call that lasts this long.
+            (_, Some(key)) if !is_resident && (has_changes || command.attempt > 1) => {
+                (key, &[][..], remaining.saturating_add(CLOCK_MARGIN))
+            }
+            _ if has_changes => {
+                let call = StoredCall {
+                    remaining: command.remaining,
+                    reply,
+                };
+                commit.call = Some(ResendableCall {
+                    id: command.id,
+                    remaining,
+                });
+                return commit.put(ShardKey::Call(command.id).encode(), encode(&call));
+            }
+            _ => return,
+        };
+        let expires_at = self.host.wall_time().saturating_add(millis(retention));
+        let position = self.host.expiry_position(self.ownership, expires_at);
+        commit.enqueue(position, encode(&Queued::Expiry(key.clone().into())));
+        let command = payload;
+        commit.put(key, encode(&StoredRequest { command, reply }));
+    }
+
+    /// Returns the reply to an earlier attempt. `key` is that of the record which may have it.
+    async fn stored_reply(
+        &mut self,
+        command: &Command,
+        is_resident: bool,
+        key: Option<&Vec<u8>>,
+    ) -> Result<Option<Bytes>, Refusal> {
+        let host = &self.host;
+        let ownership = self.ownership;
+        let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
+        if host.check_call(ownership, command, remaining)? {
+            let call = host
+                .get(ownership, ShardKey::Call(command.id).encode())
+                .await?;
+            let expired = || Refusal::Unavailable("the call has timed out".to_owned());
+            let call = call.ok_or_else(expired)?;
+            return Ok(Some(Bytes::copy_from_slice(
+                decode::<StoredCall<'_>>(&call)?.reply,
+            )));
+        }
+        let Some(key) = key else {
+            return Ok(None);
+        };
+        let Some(stored) = host.get(ownership, key.clone()).await? else {
+            return Ok(None);
+        };
+        let stored: StoredRequest<'_> = decode(&stored)?;
+        let is_repeat = || (host.entity_type.is_repeat)(stored.command, &command.payload);
+        match stored.command.is_empty() || run_user_code(is_repeat)? {
+            true => Ok(Some(Bytes::copy_from_slice(stored.reply))),
+            false => Err(Refusal::Conflict),
+        }
+    }
+
+    /// Returns the outcome that `step` has after `action`.
+    async fn on_step(
+        &mut self,
+        step: &StepId,
+        action: StepAction,
+        command: &[u8],
+    ) -> Result<StepOutcome, Refusal> {
+        let entity_type = &*step.sender_type;
+        let sender_key = &*step.sender;
+        let key = EntityKeys(&self.key).step(entity_type, sender_key, step.saga, step.index);
+        let record = |outcome| Inbox::Step {
+            saga: step.saga,
+            since: step.started_at,
+            outcome,
+        };
+        let mut stored = match self.host.read_inbox(self.ownership, key.clone()).await? {
+            Some(Inbox::Step { outcome, .. }) => Some(outcome),
+            _ => None,
+        };
+        let sender = Sender::new(entity_type, sender_key);
+        let is_new = stored.is_none();
+        let host = &self.host;
+        let cancelled = record(StepOutcome::Cancelled);
+        if is_new && host.is_obsolete(self.ownership, sender, &cancelled).await? {
+            stored = Some(StepOutcome::Cancelled);
+        }
+        let put = |this: &Self, commit: &mut Commit, record: &Inbox| {
+            if is_new {
+                this.host
+                    .schedule_cleanup(commit, this.ownership, &this.key, &key);
+            }
+            commit.put(key.clone(), encode(record));
+            Ok(())
+        };
+        let outcome_of = |output: &Output| match (action, &output.rejection) {
+            (StepAction::Execute, Some(reason)) => Ok(StepOutcome::Refused(reason.clone())),
+            (StepAction::Compensate, _) => accept(output).map(|()| StepOutcome::Cancelled),
+            _ => accept(output).map(|()| StepOutcome::Done(output.reply.clone().into())),
+        };
+        let outcome = match (stored, action) {
+            (None, StepAction::Resolve | StepAction::Compensate) => {
+                self.commit_records(|this, commit| put(this, commit, &cancelled))?;
+                StepOutcome::Cancelled
+            }
+            (None, _) | (Some(StepOutcome::Done(_)), StepAction::Compensate) => {
+                let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                    // A saga that has begun must be able to finish, or to compensate.
+                    commit.needs_space = false;
+                    put(this, commit, &record(outcome_of(output)?))
+                };
+                let origin = Origin::Call { request_id: None };
+                return outcome_of(&self.execute(command, origin, finish).await?);
+            }
+            (Some(outcome), _) => {
+                self.host.state.lock().counters.duplicates += 1;
+                outcome
+            }
+        };
+        self.host.log_skipped_step(&self.key, command, &outcome);
+        Ok(outcome)
+    }
+
+    async fn on_delivery(&mut self, delivery: &Delivery) -> Result<Vec<Receipt>, Refusal> {
+        self.enter().await?;
+        let Delivery {
+            sender_type,
+            channels,
+            timeout,
+        } = delivery;
+        let limit = Duration::from_millis(*timeout);
+        let mut reads = Vec::new();
+        for Messages { sender, messages } in channels {
+            let is_timer = messages.iter().all(|it| it.position.is_timer());
+            let key = (!is_timer).then(|| EntityKeys(&self.key).inbox(sender_type, sender));
+            reads.push(key.map(|key| self.host.read_inbox(self.ownership, key)));
+        }
+        let mut receipts = Vec::new();
+        let mut slice_end = None;
+        for (Messages { sender, messages }, read) in channels.iter().zip(reads) {
+            let sender = Sender::new(sender_type, sender);
+            let mut inbox = OptionFuture::from(read).await.transpose()?.flatten();
+            let mut receipt = Receipt::default();
+            for message in messages {
+                if slice_end.is_some_and(|end| Instant::now() >= end) {
+                    receipts.extend((receipt.handled > 0).then_some(receipt));
+                    return Ok(receipts);
+                }
+                let id = message.position.id;
+                if !matches!(inbox, Some(Inbox::Messages { last, .. }) if id <= last) {
+                    slice_end.get_or_insert_with(|| Instant::now() + DELIVERY_TIME_SLICE);
+                    let handled = match message.position.is_timer() {
+                        true => self.on_timer(message, limit).await,
+                        false => self.on_message(sender, message, &mut inbox, limit).await,
+                    };
+                    receipt.refusal = handled.err();
+                } else {
+                    self.host
+                        .log_repeated_message(&self.key, &message.body.payload);
+                }
+                match receipt.refusal {
+                    None => receipt.handled += 1,
+                    Some(refusal @ Refusal::Unavailable(_)) => return Err(refusal),
+                    Some(_) => break,
+                }
+            }
+            receipts.push(receipt);
+        }
+        Ok(receipts)
+    }
+
+    /// Handles a message that `inbox`, the record of its sender, does not include.
+    async fn on_message(
+        &mut self,
+        sender: Sender<'_>,
+        message: &Message,
+        inbox: &mut Option<Inbox>,
+        limit: Duration,
+    ) -> Result<(), Refusal> {
+        let last = message.position.id;
+        let since = message.since;
+        let is_new = inbox.is_none();
+        let since = inbox.as_ref().map_or(since, |it| it.since().max(since));
+        let record = Inbox::Messages { last, since };
+        if is_new
+            && self
+                .host
+                .is_obsolete(self.ownership, sender, &record)
+                .await?
+        {
+            self.host
+                .log_repeated_message(&self.key, &message.body.payload);
+            return Ok(());
+        }
+        let consume = |this: &Self, commit: &mut Commit| {
+            let key = EntityKeys(&this.key).inbox(sender.entity_type, sender.key);
+            if is_new {
+                this.host
+                    .schedule_cleanup(commit, this.ownership, &this.key, &key);
+            }
+            commit.put(key, encode(&record));
+            Ok(())
+        };
+        if message.body.is_discarded() {
+            self.commit_records(consume)?;
+        } else {
+            let origin = Origin::Message {
+                body: &message.body,
+                timeout: limit,
+            };
+            let finish = |this: &Self, commit: &mut Commit, output: &Output| {
+                accept(output).and_then(|()| consume(this, commit))
+            };
+            self.execute(&message.body.payload, origin, finish).await?;
+        }
+        *inbox = Some(record);
+        Ok(())
+    }
+
+    async fn on_timer(&mut self, tick: &Message, limit: Duration) -> Result<(), Refusal> {
+        let activation = self.take_activation().await?;
+        let body = &*tick.body;
+        let timers = &self.activation.insert(activation).instance.scope().timers;
+        let is_set = |timer: &&Timer| timers.get(&timer.name) == Some(&tick.position);
+        match body.timer.as_deref().filter(is_set) {
+            Some(timer) => {
+                let origin = Origin::Timer {
+                    timer,
+                    body,
+                    timeout: limit,
+                };
+                let handled = self.execute(&body.payload, origin, |_, _, output| accept(output));
+                handled.await.map(drop)
+            }
+            // The timer has fired already, or was cancelled or replaced.
+            None => Ok(()),
+        }
+    }
+
+    fn on_control(&self, request: &ProjectionRequest, reply: Response<()>) {
+        self.host
+            .control(self.ownership, &self.key, self.feed_end, request, reply);
+    }
+
+    /// Runs in the actor, so that no message or step changes the record meanwhile.
+    async fn on_cleanup(&mut self, cleanup: Cleanup) -> Result<(), Refusal> {
+        self.enter().await?;
+        let finished = self.host.finish_cleanup(self.ownership, &self.key, cleanup);
+        let commit = finished.await?;
+        self.commit_records(|_, records| {
+            *records = commit;
+            Ok(())
+        })
+    }
+
+    async fn on_follow(
+        &mut self,
+        Follow { after, waiter }: Follow,
+        reply: Response<Updates>,
+        ctx: &mut Context<Self>,
+    ) {
+        let loaded = match self.enter().await {
+            Ok(()) => self.take_activation().await,
+            Err(refusal) => Err(refusal),
+        };
+        let activation = match loaded {
+            Ok(activation) => self.activation.insert(activation),
+            Err(refusal) => return reply.send(Err(refusal)),
+        };
+        let name = Arc::clone(&self.host.name);
+        let key = Arc::clone(&self.key);
+        let reply = reply.adapt(move |updates: Result<_, _>| fit_message(updates?, &name, &key));
+        let revision = activation.revision;
+        if let Some(session) = waiter.filter(|_| after == Some(revision)) {
+            let polls = &self.host.runtime.shared.waiting_polls;
+            return activation.followers.add(polls, session, reply);
+        }
+        let updates = match after {
+            Some(after) if after == revision => Ok(Updates::Events(Vec::new())),
+            Some(after)
+                if (activation.marks.deleted..revision).contains(&after)
+                    && activation.instance.has_events() =>
+            {
+                let host = Arc::clone(&self.host);
+                let key = Arc::clone(&self.key);
+                let ownership = self.ownership;
+                let last_write = self.last_write;
+                // If no task can start, the subscriber gets no reply and asks again.
+                return drop(ctx.spawn_task(async move {
+                    let read = async {
+                        host.flush(ownership, last_write).await?;
+                        host.read_events(ownership, &key, after, revision).await
+                    };
+                    reply.send(read.await);
+                }));
+            }
+            _ => match catch_panic(|| activation.instance.encode_state()) {
+                Ok(state) => state
+                    .map(|it| Updates::State(revision, it.into()))
+                    .map_err(Into::into),
+                Err(panic) => Err(Refusal::failed(panic)),
+            },
+        };
+        self.respond(reply, updates);
+    }
+
+    /// Retries or discards a parked message of this entity, and returns whether there was one.
+    async fn on_resolve(
+        &mut self,
+        ParkedRequest {
+            position,
+            resolution,
+        }: ParkedRequest,
+    ) -> Result<bool, Refusal> {
+        self.enter().await?;
+        let key = ShardKey::Parked(position).encode();
+        let parked = self.host.get(self.ownership, key.clone()).await?;
+        let parked = parked.as_deref().map(decode::<StoredParked>).transpose()?;
+        let Some(parked) = parked.filter(|parked| parked.sender == self.key) else {
+            return Ok(false);
+        };
+        let mut commit = Commit::default();
+        commit.delete(key);
+        let mut continuation = Continuation::Retry;
+        if resolution == Resolution::Discard {
+            let discarded = (self.host).discard(self.ownership, position, &parked, &mut commit);
+            continuation = discarded.await?;
+            // A timer that is parked is the one with its name, because replacing it unparks it.
+            if let Some(name) = &parked.timer {
+                commit.delete(EntityKeys(&self.key).timer(name));
+                self.activation = None;
+            }
+        }
+        let sequence = self
+            .host
+            .unpark(self.ownership, commit, position, parked, continuation)?;
+        self.last_write = AwaitedWrite::Sequence(sequence);
+        Ok(true)
+    }
+}
+
+/// Turns an `Err` that no caller would see into a failure, so that its command is retried.
+fn accept(output: &Output) -> Result<(), Refusal> {
+    match &output.rejection {
+        Some(error) => Err(Refusal::failed(format_args!(
+            "the handler returned an error: {error}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl HostedType {
+    /// Reads the next durable events of the entity `key`, from `after` up to `last`.
+    async fn read_events(
+        &self,
+        ownership: Ownership,
+        key: &str,
+        after: u64,
+        last: u64,
+    ) -> Result<Updates, Refusal> {
+        /// Well below the limit of a remote message.
+        const MAX_SIZE: usize = 1 << 20;
+        let keys = EntityKeys(key).events(after + 1..last + 1);
+        let page = self.scan(ownership, keys.clone(), MAX_UPDATES).await?;
+        if page
+            .records
+            .first()
+            .is_none_or(|(first, _)| *first != keys.start)
+        {
+            return Ok(Updates::Missed);
+        }
+        let mut events = Vec::new();
+        let mut size = 0;
+        for (number, (record, value)) in (after + 1..).zip(page.records) {
+            // A later trim can run before an earlier one.
+            if last_number(&record)? != number {
+                break;
+            }
+            events.push(Bytes::copy_from_slice(
+                decode::<StoredEvent<'_>>(&value)?.event,
+            ));
+            size += value.len();
+            if size >= MAX_SIZE {
+                break;
+            }
+        }
+        Ok(Updates::Events(events))
+    }
+}

@@ -1,0 +1,365 @@
+//! [`EntityContext`]: the state of an entity, and the changes that one command makes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use greenroom::Failure;
+use greenroom::codec::{self, CodecError};
+use greenroom::trace::TraceParent;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::definition::{CommandTarget, DurableEntity, NoEvents};
+use super::keys::key_text;
+use crate::durable::error::CommandError;
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::sagas::{check_id, check_size, max_value_size, sagas_not_started};
+use crate::durable::schedule::{Schedule, Tick, system_time, unix_millis};
+use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::store::records::{Address, Body, Destination, Position, Timer};
+
+/// The longest name of a timer, which has room for a UUID and a prefix.
+const MAX_TIMER_NAME_LEN: usize = 128;
+
+/// The state of a durable entity, and the changes that the current command makes.
+///
+/// The methods only record changes. When the handler returns, all of them are stored in one atomic
+/// commit, or none if it returns an `Err` or panics. If a change is invalid, for example because
+/// an event cannot be encoded, the command fails in the same way, and its caller gets the reason.
+pub struct EntityContext<E: DurableEntity> {
+    pub(in crate::durable) key: E::Key,
+    pub(in crate::durable) state: E::State,
+    pub(in crate::durable) scope: Scope,
+}
+
+/// What connects a running handler to the shard of its entity.
+pub(in crate::durable) struct HostLink {
+    pub(in crate::durable) host: Arc<HostedType>,
+    pub(in crate::durable) ownership: Ownership,
+    /// The write with the entity's last commit.
+    pub(in crate::durable) last_write: AwaitedWrite,
+}
+
+/// The part of a context that does not depend on the entity's type.
+#[derive(Default)]
+pub(in crate::durable) struct Scope {
+    /// `None` in a unit test.
+    pub(in crate::durable) link: Option<HostLink>,
+    /// In milliseconds since the Unix epoch.
+    pub(in crate::durable) now: u64,
+    pub(in crate::durable) tick: Option<Box<Tick>>,
+    /// The committed timers.
+    pub(in crate::durable) timers: BTreeMap<String, Position>,
+    /// Shared, so that the arguments of a message can borrow from the state.
+    pub(in crate::durable) changes: Mutex<Changes>,
+}
+
+#[derive(Default)]
+pub(in crate::durable) struct Changes {
+    pub(in crate::durable) events: Vec<Vec<u8>>,
+    /// Whether the state in memory may differ from the committed one.
+    pub(in crate::durable) is_dirty: bool,
+    /// Whether the entity is deleted after `events`.
+    pub(in crate::durable) is_deleted: bool,
+    pub(in crate::durable) messages: Vec<(Address, Body)>,
+    /// The timers that are set or cancelled, in order and each once.
+    pub(in crate::durable) timers: Vec<(String, Option<Body>)>,
+    pub(in crate::durable) error: Option<Failure>,
+    /// Whether the error is that this node lacks some sagas, which it may be about to start.
+    pub(in crate::durable) lacks_sagas: bool,
+}
+
+impl Scope {
+    /// Returns the schema version that the inputs of the sagas `name` have in this release.
+    fn saga_version(&self, name: &str) -> Option<u32> {
+        let Some(HostLink { host, .. }) = &self.link else {
+            return Some(1);
+        };
+        let version = host.runtime.sagas(name).map(|it| it.input_version());
+        if version.is_none() {
+            let mut changes = self.changes.lock();
+            changes.lacks_sagas |= changes.error.is_none();
+            changes.fail(Failure::message(sagas_not_started(name)));
+        }
+        version
+    }
+
+    fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
+        const INPUT: &str = "the input of a saga";
+        let store = self.link.as_ref().map(|it| it.host.runtime.store());
+        let limit = store.map_or(usize::MAX, |it| max_value_size(it.max_write_size()));
+        let body = || {
+            let input = input.map_err(|error| error.in_record(INPUT))?;
+            check_id(id)?;
+            check_size(INPUT, input.len(), limit)?;
+            Ok::<_, CodecError>(Body::message(input.into()))
+        };
+        let to = Address {
+            destination: Destination::Sagas(name.into()),
+            key: id.into(),
+        };
+        let mut changes = self.changes.lock();
+        match body() {
+            Ok(body) => changes.messages.push((to, body)),
+            Err(error) => changes.fail(error),
+        }
+    }
+}
+
+impl Changes {
+    pub(in crate::durable) fn set_timer(&mut self, name: &str, body: Option<Body>) {
+        self.timers.retain(|(other, _)| other != name);
+        self.timers.push((name.to_owned(), body));
+    }
+
+    /// Makes `cause` that of the messages and timers that have none.
+    pub(in crate::durable) fn set_cause(&mut self, cause: TraceParent) {
+        let messages = self.messages.iter_mut().map(|(_, body)| body);
+        for body in messages.chain(self.timers.iter_mut().flat_map(|(_, body)| body)) {
+            body.cause.get_or_insert_with(|| Box::new(cause));
+        }
+    }
+
+    /// Notes a change of the state.
+    fn touch(&mut self) {
+        self.is_dirty = true;
+        if self.is_deleted {
+            self.fail(Failure::message(
+                "a command cannot change the state after `delete`",
+            ));
+        }
+    }
+
+    fn fail(&mut self, error: impl Into<Failure>) {
+        self.error.get_or_insert_with(|| error.into());
+    }
+}
+
+impl<E: DurableEntity> EntityContext<E> {
+    /// Returns the key of the entity.
+    pub const fn key(&self) -> &E::Key {
+        &self.key
+    }
+
+    /// Returns the state, including the changes of this command.
+    ///
+    /// Earlier commands may not be durable yet. The reply waits for them, but call
+    /// [`flush`](Self::flush) before revealing the state in any other way.
+    pub const fn state(&self) -> &E::State {
+        &self.state
+    }
+
+    /// Returns the time at which the command started, by the wall clock of the system.
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        system_time(self.scope.now)
+    }
+
+    /// Adds `event` to the commit, applies it, and returns the new state.
+    ///
+    /// The event is applied in its decoded form, so the state is the same after a restart. For
+    /// example, a field with `#[serde(skip)]` has its default.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "an event is built for this call"
+    )]
+    pub fn persist(&mut self, event: E::Event) -> &E::State {
+        let changes = self.scope.changes.get_mut();
+        match codec::round_trip(E::EVENT_VERSION, &event) {
+            Ok((record, event)) => {
+                changes.touch();
+                changes.events.push(record);
+                E::apply(&mut self.state, &event);
+            }
+            Err(error) => changes.fail(error.in_record("an event")),
+        }
+        &self.state
+    }
+
+    /// [Deletes](crate::durable#deletion) the entity with its events and timers. Its next command
+    /// finds the default state. This command can still send messages, but must not change the state
+    /// again.
+    pub fn delete(&mut self) {
+        let changes = self.scope.changes.get_mut();
+        let cancellations = self.scope.timers.keys().map(|name| (name.clone(), None));
+        changes.timers = cancellations.collect();
+        changes.is_dirty = true;
+        changes.is_deleted = true;
+        self.state = E::State::default();
+    }
+
+    /// Adds a [message](crate::durable#messages) for the entity `key` of type `T` to the commit.
+    /// Call the method of the recipient's handler on the result:
+    /// `ctx.send::<Account>(&to).deposit(5)`.
+    pub fn send<T: DurableEntity>(
+        &self,
+        key: &(impl ToOwned<Owned = T::Key> + ?Sized),
+    ) -> Outgoing<'_, T> {
+        Outgoing::message(&self.scope.changes, &key.to_owned())
+    }
+
+    /// Sets the [timer](crate::durable#timers) `name`, which has 1 to 128 bytes, and replaces an
+    /// earlier one. Call the method of the handler on the result: `ctx.set_timer("idle",
+    /// when).expire()`.
+    pub fn set_timer(&self, name: &str, schedule: Schedule) -> Outgoing<'_, E> {
+        let target = || {
+            if !(1..=MAX_TIMER_NAME_LEN).contains(&name.len()) {
+                return Err(Failure::message(format!(
+                    "the name of a timer must have 1 to {MAX_TIMER_NAME_LEN} bytes, but has {}",
+                    name.len()
+                )));
+            }
+            Ok(OutgoingTarget::Timer(Box::new(Timer {
+                name: name.to_owned(),
+                scheduled: unix_millis(schedule.first_tick(self.now())?),
+                repeat: schedule.repeat,
+            })))
+        };
+        Outgoing::new(&self.scope.changes, target())
+    }
+
+    /// Cancels the timer `name`, and returns whether it was set. It does not fire afterward.
+    pub fn cancel_timer(&mut self, name: &str) -> bool {
+        let was_set = self.has_timer(name);
+        if was_set {
+            self.scope.changes.get_mut().set_timer(name, None);
+        }
+        was_set
+    }
+
+    /// Returns whether the timer `name` is set.
+    pub fn has_timer(&self, name: &str) -> bool {
+        match self
+            .scope
+            .changes
+            .lock()
+            .timers
+            .iter()
+            .find(|(other, _)| other == name)
+        {
+            Some((_, body)) => body.is_some(),
+            None => self.scope.timers.contains_key(name),
+        }
+    }
+
+    /// Returns the tick, if a timer has caused this command.
+    pub fn tick(&self) -> Option<&Tick> {
+        self.scope.tick.as_deref()
+    }
+
+    /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
+    /// [sagas](crate::saga::Sagas) `name` that this node has started. `input` must have their type.
+    /// The command fails if this node has not started them, or if `id` or `input` exceeds the
+    /// [limits](crate::saga#limitations).
+    pub fn start_saga<I: Serialize + DeserializeOwned>(&self, name: &str, id: &str, input: &I) {
+        if let Some(version) = self.scope.saga_version(name) {
+            self.scope
+                .start_saga(name, id, codec::encode(version, input));
+        }
+    }
+
+    /// Waits until the commits of all earlier commands are durable. Call it before an effect
+    /// outside the commit that depends on the state, such as a request to another service.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store is unavailable, or another node has taken over the entity.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the writes continue.
+    pub async fn flush(&self) -> Result<(), CommandError> {
+        let Some(link) = &self.scope.link else {
+            return Ok(());
+        };
+        Ok(link.host.flush(link.ownership, link.last_write).await?)
+    }
+}
+
+impl<E: DurableEntity<Event = NoEvents>> EntityContext<E> {
+    /// Returns the state of an entity without events, to change it. The commit stores all of it,
+    /// unless it is unchanged.
+    pub fn state_mut(&mut self) -> &mut E::State {
+        self.scope.changes.get_mut().touch();
+        &mut self.state
+    }
+}
+
+/// A message or a timer for an entity of type `E` that lacks only its command. Call the method of
+/// one of the entity's handlers on it. The handler's reply is not returned.
+#[must_use = "nothing is sent until the method of a handler is called"]
+pub struct Outgoing<'a, E> {
+    changes: &'a Mutex<Changes>,
+    target: Result<OutgoingTarget, Failure>,
+    entity: PhantomData<fn(E)>,
+}
+
+enum OutgoingTarget {
+    Entity(Address),
+    Timer(Box<Timer>),
+}
+
+impl<'a, E: DurableEntity> Outgoing<'a, E> {
+    /// Creates a message to the entity `key`, which is added to `changes`.
+    pub(in crate::durable) fn message(changes: &'a Mutex<Changes>, key: &E::Key) -> Self {
+        let address = |key| Address {
+            destination: Destination::Entities(E::NAME.into()),
+            key: Arc::from(key),
+        };
+        let key = key_text(key).map_err(|it| it.in_record("the key of a recipient"));
+        let target = key.map(|key| OutgoingTarget::Entity(address(key)));
+        Self::new(changes, target.map_err(Failure::from))
+    }
+
+    const fn new(changes: &'a Mutex<Changes>, target: Result<OutgoingTarget, Failure>) -> Self {
+        Self {
+            changes,
+            target,
+            entity: PhantomData,
+        }
+    }
+
+    fn record(self, command: Result<Vec<u8>, CodecError>) {
+        let mut changes = self.changes.lock();
+        match (self.target, command) {
+            (Ok(OutgoingTarget::Entity(to)), Ok(command)) => {
+                changes.messages.push((to, Body::message(command.into())));
+            }
+            (Ok(OutgoingTarget::Timer(timer)), Ok(command)) => {
+                let name = timer.name.clone();
+                let body = Body {
+                    payload: command.into(),
+                    timer: Some(timer),
+                    cause: None,
+                };
+                changes.set_timer(&name, Some(body));
+            }
+            (Err(error), _) => changes.fail(error),
+            (_, Err(error)) => changes.fail(error.in_record("a message or a timer")),
+        }
+    }
+}
+
+impl<E: DurableEntity> CommandTarget<E> for Outgoing<'_, E> {
+    type Call<R> = ();
+
+    fn call_command<R>(self, command: E::Command) {
+        self.record(codec::encode(E::COMMAND_VERSION, &command));
+    }
+}
+
+impl<E: DurableEntity> fmt::Debug for EntityContext<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "EntityContext({}/{})", E::NAME, self.key)
+    }
+}
+
+impl<E> fmt::Debug for Outgoing<'_, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outgoing").finish_non_exhaustive()
+    }
+}

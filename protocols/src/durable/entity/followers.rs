@@ -1,0 +1,162 @@
+//! [`Followers`]: the polls that wait at an entity, and the limits on them and on their answers.
+//!
+//! # Design
+//!
+//! A reply to another node cannot tell that its caller has given up, and takes one of the
+//! connection's slots for asks until it is dropped. So an entity keeps only the last poll of each
+//! node, and the polls of a node can take only a part of those slots.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use crate::durable::wire::{Refusal, Response, Updates};
+
+/// The most polls of one node that wait on this one. It leaves half of the 100,000 pending asks of
+/// a connection to commands.
+const MAX_WAITING_POLLS: usize = 50_000;
+
+/// Below the limit of a remote message, so that a subscription works alike from every node.
+const MAX_UPDATES_SIZE: usize = 4_000_000;
+
+/// The most bytes that the encoding of a response adds to each event.
+const EVENT_OVERHEAD: usize = 5;
+
+/// The number of polls that wait on this node, as a reference count for each session.
+#[derive(Default)]
+pub(in crate::durable) struct WaitingPolls(Mutex<BTreeMap<u64, Weak<()>>>);
+
+impl WaitingPolls {
+    /// Counts a poll of `session` until the result is dropped.
+    fn admit(&self, session: u64) -> Result<Arc<()>, Refusal> {
+        let mut sessions = self.0.lock();
+        match sessions.get(&session).and_then(Weak::upgrade) {
+            Some(count) if Arc::strong_count(&count) <= MAX_WAITING_POLLS => Ok(count),
+            Some(_) => Err(Refusal::Overloaded(format!(
+                "the subscriber's node already follows {MAX_WAITING_POLLS} entities on the \
+                 entity's node; subscribe to fewer, add nodes, or use a projection"
+            ))),
+            None => {
+                let count = Arc::new(());
+                sessions.retain(|_, it| it.strong_count() > 0);
+                sessions.insert(session, Arc::downgrade(&count));
+                Ok(count)
+            }
+        }
+    }
+}
+
+/// The polls that wait for the next change of one entity.
+#[derive(Default)]
+pub(in crate::durable) struct Followers {
+    polls: Vec<WaitingPoll>,
+}
+
+struct WaitingPoll {
+    session: u64,
+    reply: Response<Updates>,
+    /// Counts the poll in [`WaitingPolls`].
+    _count: Arc<()>,
+}
+
+impl Followers {
+    pub(in crate::durable) const fn is_empty(&self) -> bool {
+        self.polls.is_empty()
+    }
+
+    pub(in crate::durable) fn add(
+        &mut self,
+        polls: &WaitingPolls,
+        session: u64,
+        reply: Response<Updates>,
+    ) {
+        let stale = self
+            .polls
+            .extract_if(.., |it| it.session == session || !it.reply.is_awaited());
+        // A delayed poll can replace a later one, whose node must then ask again.
+        stale.for_each(|it| it.reply.send(Ok(Updates::Events(Vec::new()))));
+        match polls.admit(session) {
+            Ok(count) => self.polls.push(WaitingPoll {
+                session,
+                reply,
+                _count: count,
+            }),
+            Err(refusal) => reply.send(Err(refusal)),
+        }
+    }
+
+    pub(in crate::durable) fn take(&mut self) -> impl Iterator<Item = Response<Updates>> + use<> {
+        take(&mut self.polls).into_iter().map(|it| it.reply)
+    }
+}
+
+/// Returns as much of `updates` as fits into one message. The subscriber asks for the rest.
+pub(in crate::durable) fn fit_message(
+    mut updates: Updates,
+    name: &str,
+    key: &str,
+) -> Result<Updates, Refusal> {
+    let too_large = |what, size, remedy| {
+        Err(Refusal::failed(format_args!(
+            "{what} of {name}/{key} takes {size} bytes, but the limit for a subscriber is \
+             {MAX_UPDATES_SIZE}; {remedy}"
+        )))
+    };
+    match &mut updates {
+        Updates::State(_, state) if state.len() > MAX_UPDATES_SIZE => {
+            let remedy = "split the entity, or read its history instead";
+            return too_large("the state", state.len(), remedy);
+        }
+        Updates::Events(events) => {
+            if let Some(event) = events.first().filter(|it| it.len() > MAX_UPDATES_SIZE) {
+                let remedy = "store large values elsewhere, and subscribe again";
+                return too_large("the next event", event.len(), remedy);
+            }
+            let mut size = 0;
+            let fitting = events.iter().take_while(|event| {
+                size += event.len() + EVENT_OVERHEAD;
+                size <= MAX_UPDATES_SIZE + EVENT_OVERHEAD
+            });
+            events.truncate(fitting.count());
+        }
+        Updates::State(..) | Updates::Missed => {}
+    }
+    Ok(updates)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_node_can_have_a_limited_number_of_waiting_polls() {
+        let polls = WaitingPolls::default();
+        let admit = |_| polls.admit(1).unwrap();
+        let mut admitted: Vec<_> = (0..MAX_WAITING_POLLS).map(admit).collect();
+        assert!(matches!(polls.admit(1), Err(Refusal::Overloaded(_))));
+        assert!(polls.admit(2).is_ok());
+        admitted.pop();
+        assert!(polls.admit(1).is_ok());
+        drop(admitted);
+        assert!(polls.admit(3).is_ok());
+        assert_eq!(polls.0.lock().len(), 1);
+    }
+
+    #[test]
+    fn page_of_events_is_cut_to_the_size_of_a_message() {
+        let fit = |sizes: &[usize]| {
+            let events = sizes.iter().map(|&size| vec![0; size].into()).collect();
+            match fit_message(Updates::Events(events), "logs", "a")? {
+                Updates::Events(events) => Ok::<_, Refusal>(events.len()),
+                other => panic!("expected events, got {other:?}"),
+            }
+        };
+        assert_eq!(fit(&[]), Ok(0));
+        assert_eq!(fit(&[1_000_000, 2_000_000, 1_000_000, 1]), Ok(2));
+        assert_eq!(fit(&[MAX_UPDATES_SIZE, 1]), Ok(1));
+        let refusal = fit(&[MAX_UPDATES_SIZE + 1]).unwrap_err();
+        assert!(refusal.text().contains("logs/a takes 4000001 bytes"));
+    }
+}

@@ -1,0 +1,149 @@
+//! [`AnyInstance`]: an entity and its state without their types, so the runtime compiles once.
+
+use std::any::TypeId;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use greenroom::Failure;
+use greenroom::codec::{self, CodecError, Stored};
+use tracing::Span;
+
+use super::context::{EntityContext, Scope};
+use super::definition::{DurableEntity, NoEvents, Output};
+
+/// Creates the instance for the text of a key, with the default state.
+pub(in crate::durable) type Factory =
+    dyn Fn(&str) -> Result<Box<dyn AnyInstance>, CodecError> + Send + Sync;
+
+/// Converts a reply to the current version, given its command.
+pub(crate) type MigrateReply = fn(&[u8], Bytes) -> Result<Bytes, CodecError>;
+
+/// The functions of an entity type that its host needs. They run user code and can panic.
+pub(in crate::durable) struct EntityType {
+    pub(in crate::durable) factory: Box<Factory>,
+    /// Returns whether a command, which is the second argument, [repeats](codec::is_repeat) a
+    /// stored one.
+    pub(in crate::durable) is_repeat: fn(&[u8], &[u8]) -> Result<bool, CodecError>,
+    /// Returns the name of the handler of a command, or `None` if that cannot be decoded.
+    pub(in crate::durable) handler_name: fn(&[u8]) -> Option<&'static str>,
+    pub(in crate::durable) migrate_reply: MigrateReply,
+}
+
+type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
+
+/// Except for `scope` and `has_events`, the methods run user code and can panic.
+pub(in crate::durable) trait AnyInstance: Send {
+    fn scope(&mut self) -> &mut Scope;
+
+    fn has_events(&self) -> bool;
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError>;
+
+    fn replay(&mut self, event: &[u8]) -> Result<(), CodecError>;
+
+    /// Encodes the state. A state without events is replaced by its decoded form, so that it is the
+    /// same after a restart.
+    fn encode_state(&mut self) -> Result<Vec<u8>, CodecError>;
+
+    /// Decodes `command`, records its name in `span`, and returns that name and its handler.
+    fn handle(
+        &mut self,
+        command: &[u8],
+        span: &Span,
+    ) -> Result<(&'static str, Handler<'_>), CodecError>;
+}
+
+struct Instance<E: DurableEntity> {
+    entity: E,
+    context: EntityContext<E>,
+}
+
+pub(in crate::durable) fn erase<E: DurableEntity>(
+    factory: impl Fn(&E::Key) -> E + Send + Sync + 'static,
+) -> EntityType {
+    let factory: Box<Factory> = Box::new(move |key| {
+        let context = EntityContext {
+            key: codec::decode_key(key)?,
+            state: E::State::default(),
+            scope: Scope::default(),
+        };
+        let entity = factory(&context.key);
+        Ok(Box::new(Instance { entity, context }))
+    });
+    let is_repeat =
+        |stored: &[u8], command: &[u8]| codec::is_repeat(stored, command, &decode_command::<E>);
+    EntityType {
+        factory,
+        is_repeat,
+        migrate_reply: migrate_reply::<E>,
+        handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
+    }
+}
+
+fn decode_command<E: DurableEntity>(record: &[u8]) -> Result<E::Command, CodecError> {
+    codec::decode(record, E::COMMAND_VERSION, E::migrate_command)
+}
+
+pub(crate) fn migrate_reply<E: DurableEntity>(
+    command: &[u8],
+    reply: Bytes,
+) -> Result<Bytes, CodecError> {
+    let stored = Stored::parse(&reply)?;
+    if stored.version() == E::REPLY_VERSION {
+        return Ok(reply);
+    }
+    let migrated = E::migrate_reply(&decode_command::<E>(command)?, stored);
+    let migrated = migrated.map_err(|error| error.in_record("the reply"))?;
+    Ok(migrated.map_or(reply, Bytes::from))
+}
+
+impl<E: DurableEntity> AnyInstance for Instance<E> {
+    fn scope(&mut self) -> &mut Scope {
+        &mut self.context.scope
+    }
+
+    fn has_events(&self) -> bool {
+        TypeId::of::<E::Event>() != TypeId::of::<NoEvents>()
+    }
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), CodecError> {
+        self.context.state = codec::decode(state, E::STATE_VERSION, E::migrate_state)?;
+        Ok(())
+    }
+
+    fn replay(&mut self, event: &[u8]) -> Result<(), CodecError> {
+        let event = codec::decode(event, E::EVENT_VERSION, E::migrate_event)?;
+        E::apply(&mut self.context.state, &event);
+        Ok(())
+    }
+
+    fn encode_state(&mut self) -> Result<Vec<u8>, CodecError> {
+        let (record, decoded) = codec::round_trip(E::STATE_VERSION, &self.context.state)?;
+        if !self.has_events() {
+            self.context.state = decoded;
+        }
+        Ok(record)
+    }
+
+    fn handle(
+        &mut self,
+        command: &[u8],
+        span: &Span,
+    ) -> Result<(&'static str, Handler<'_>), CodecError> {
+        let command = decode_command::<E>(command)?;
+        let name = E::describe(&command);
+        if !span.is_none() {
+            name_span(span, E::NAME, name);
+        }
+        Ok((
+            name,
+            Box::pin(self.entity.dispatch(command, &mut self.context)),
+        ))
+    }
+}
+
+/// `tracing-opentelemetry` 0.34 ignores a name that is recorded after the span has been entered.
+fn name_span(span: &Span, entity_type: &str, variant: &str) {
+    span.record("variant", variant);
+    span.record("otel.name", format!("{entity_type} {variant}"));
+}

@@ -1,0 +1,281 @@
+//! The task of a [`HostedType`] that claims the shards that this node is assigned, and drops the
+//! others.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, select};
+
+use super::commit::ResendableCall;
+use super::feed::Feed;
+use super::queue::{Pending, Route, dispatchable};
+use super::reads::MAX_SCANS;
+use super::state::{Ownership, Shard};
+use super::writes::RETRY_DELAYS;
+use crate::durable::projection::cursor::Cursor;
+use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::store::records::{ShardKey, StoredCall, decode, successor};
+use crate::durable::store::{Owner, Rejection, Scan};
+use crate::durable::wire::{Refusal, not_owned};
+use crate::host::Retry;
+
+/// The most shards in one claim, and the most records in one page while a shard is opened.
+const PAGE_LEN: usize = 1_000;
+
+/// The number of failed attempts after which a rejected claim is logged. Until then, this node may
+/// just not have learned of a new owner.
+const QUIET_ATTEMPTS: u32 = 8;
+
+impl HostedType {
+    pub(in crate::durable) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
+        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
+        let mut is_readable = false;
+        loop {
+            let moved = pin!(self.runtime.sharding().routes_changed());
+            let claims = self.follow_routes(partition);
+            if claims.is_empty() {
+                self.state.lock().partitions[partition].claiming_since = None;
+                select(
+                    moved,
+                    pin!(self.wake.partitions[partition].opener.notified()),
+                )
+                .await;
+            } else if !is_readable && let Err(refusal) = self.check_format(partition).await {
+                for (shard, owner) in claims {
+                    let generation = 0;
+                    self.on_open_failed(
+                        Ownership {
+                            shard,
+                            owner,
+                            generation,
+                        },
+                        &refusal,
+                    );
+                }
+                self.changed.notify_waiters();
+                select(moved, pin!(retry.wait())).await;
+            } else if !std::mem::replace(&mut is_readable, true) {
+                // The routes may have changed during the check.
+                retry.reset();
+            } else if self.open(partition, &claims, retry.retries()).await {
+                retry.reset();
+            } else {
+                select(moved, pin!(retry.wait())).await;
+            }
+        }
+    }
+
+    /// Fails if any shard of `partition` has another format. The empty ones must then stay empty,
+    /// so that the release which wrote the others can still use them.
+    async fn check_format(&self, partition: usize) -> Result<(), Refusal> {
+        let runtime = &self.runtime;
+        let shards = 0..runtime.sharding().shard_count();
+        let shards = shards.filter(|it| runtime.partitions().of_shard(*it) == partition);
+        let head = ShardKey::Head.encode();
+        let scan = |shard| Scan {
+            shard,
+            keys: head.clone()..successor(&head),
+            limit: 1,
+            sequence: None,
+        };
+        let mut scans: Vec<_> = shards.map(scan).collect();
+        while !scans.is_empty() {
+            let next = &scans[..scans.len().min(MAX_SCANS)];
+            let pages = match runtime.store().read(&self.name, next).await {
+                Ok(pages) => pages,
+                Err(error) => match error.source().and_then(|it| it.downcast_ref()) {
+                    Some(&Rejection::Moved(first)) if next.iter().any(|it| it.shard >= first) => {
+                        scans.retain(|it| it.shard < first);
+                        continue;
+                    }
+                    _ => return Err(Refusal::Unavailable(self.describe_error("open", error))),
+                },
+            };
+            let mut pages = pages.into_iter();
+            let mut heads = Vec::new();
+            scans.retain(|_| {
+                pages.next().is_none_or(|page| {
+                    let is_unread = page.records.is_empty() && page.has_more;
+                    heads.extend(page.records);
+                    is_unread
+                })
+            });
+            for head in &heads {
+                Feed::from_first_record(Some(head))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the shards of `partition` match the routes, and returns some that are not open yet.
+    ///
+    /// A shard is kept while the lease is lapsed, because the lease may be renewed. Its entities
+    /// handle nothing meanwhile, and the store fences its writes.
+    fn follow_routes(&self, partition: usize) -> Vec<(u32, Owner)> {
+        let runtime = &self.runtime;
+        let epochs = runtime.sharding().assigned_epochs(&self.name);
+        let mut state = self.state.lock();
+        let waiters = state.remove_shards(|it| {
+            let Ownership { shard, owner, .. } = it.ownership;
+            it.partition == partition && epochs[shard as usize] != Some(owner.epoch)
+        });
+        for (shard, epoch) in (0..).zip(epochs).filter_map(|(i, it)| Some((i, it?))) {
+            if runtime.partitions().of_shard(shard) == partition {
+                state.shards.entry(shard).or_insert_with(|| {
+                    let token = runtime.sharding().unique_number(runtime.system());
+                    Shard::new(shard, partition, Owner { epoch, token })
+                });
+            }
+        }
+        let is_closed = |it: &&Shard| it.partition == partition && !it.is_open;
+        let mut closed: Vec<_> = state.shards.values().filter(is_closed).collect();
+        // Shards that cannot be opened must not keep the others from their first attempt.
+        closed.sort_by_key(|shard| shard.error.is_some());
+        let claim = |it: &Shard| (it.ownership.shard, it.ownership.owner);
+        let claims = closed.into_iter().take(PAGE_LEN).map(claim).collect();
+        drop(state);
+        self.changed.notify_waiters();
+        self.wake.partitions[partition].projections.notify_waiters();
+        waiters.into_iter().for_each(|it| it(Err(not_owned())));
+        claims
+    }
+
+    /// Returns whether all shards in `claims` are open now.
+    async fn open(&self, partition: usize, claims: &[(u32, Owner)], failures: u32) -> bool {
+        let runtime = &self.runtime;
+        let claim = runtime
+            .store()
+            .claim(&self.name, runtime.sharding().shard_count(), claims);
+        let now = self.uptime();
+        (self.state.lock().partitions[partition].claiming_since).get_or_insert(now);
+        let results = claim.await;
+        if results.is_ok() {
+            self.state.lock().partitions[partition].claiming_since = None;
+        }
+        let results = &results.map_err(|error| self.describe_error("open", error));
+        let open = async |(index, &(shard, owner)): (usize, &(u32, Owner))| {
+            let ownership = Ownership {
+                shard,
+                owner,
+                generation: 0,
+            };
+            let result = match results.as_ref().map(|results| results[index]) {
+                Ok(Ok(sequence)) => self.load(ownership, sequence).await,
+                Ok(Err(rejection @ Rejection::Fenced(_))) if failures < QUIET_ATTEMPTS => {
+                    Err(Refusal::Unavailable(rejection.to_string()))
+                }
+                Ok(Err(rejection)) => Err(Refusal::failed(rejection)),
+                Err(error) => Err(Refusal::Unavailable(error.clone())),
+            };
+            result
+                .inspect_err(|it| self.on_open_failed(ownership, it))
+                .is_ok()
+        };
+        let opened = join_all(claims.iter().enumerate().map(open).collect::<Vec<_>>()).await;
+        self.changed.notify_waiters();
+        opened.into_iter().all(|is_open| is_open)
+    }
+
+    fn on_open_failed(&self, ownership: Ownership, refusal: &Refusal) {
+        let entity_type = &*self.name;
+        let shard = ownership.shard;
+        let error = refusal.text();
+        if matches!(refusal, Refusal::Failed(_))
+            && let Some(suppressed) = self.admit_warning("claim")
+        {
+            tracing::error!(
+                entity_type,
+                shard,
+                error,
+                suppressed,
+                "cannot open a shard; retrying"
+            );
+        }
+        if let Ok(shard) = self.state.lock().shard(ownership) {
+            shard.error = Some(error.to_owned());
+        }
+    }
+
+    /// Reads the cursors, calls and undelivered messages of a claimed shard, and opens it.
+    async fn load(&self, mut ownership: Ownership, sequence: u64) -> Result<(), Refusal> {
+        let partition = self.partitions().of_shard(ownership.shard);
+        let mut shard = Shard::new(ownership.shard, partition, ownership.owner);
+        shard.acknowledged = sequence;
+        self.state.lock().shard(ownership)?.acknowledged = shard.acknowledged;
+        let mut keys = ShardKey::all();
+        let mut messages = Vec::new();
+        'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
+            let page = self.scan(ownership, keys.clone(), limit).await?;
+            if keys == ShardKey::all() && shard.acknowledged > 0 {
+                shard.feed = Feed::from_first_record(page.records.first())?;
+            }
+            for (key, value) in &page.records {
+                match ShardKey::decode(key)? {
+                    ShardKey::Head => {}
+                    ShardKey::Cursor(name) => {
+                        shard
+                            .cursors
+                            .insert(name.into(), Cursor::new(decode(value)?));
+                    }
+                    ShardKey::Call(id) => {
+                        let remaining = decode::<StoredCall<'_>>(value)?.remaining;
+                        let remaining = Duration::from_millis(remaining);
+                        self.remember_call(&mut shard, ResendableCall { id, remaining }, 0, true);
+                    }
+                    ShardKey::Parked(position) => drop(shard.parked.insert(position)),
+                    ShardKey::Queue(position) if position.is_timer() => {
+                        shard.next_due = Some(position);
+                        break 'pages;
+                    }
+                    ShardKey::Queue(position) => {
+                        let message = dispatchable(ownership.shard, position, decode(value)?);
+                        // The bodies are read again when they are sent, which bounds the memory.
+                        messages.extend(
+                            message.map(|(route, it)| (route, Pending { body: None, ..it })),
+                        );
+                    }
+                }
+            }
+            match page.records.last() {
+                Some((last, _)) if page.has_more => keys.start = successor(last),
+                _ => break,
+            }
+        }
+        self.find_feed_end(ownership, &mut shard.feed).await?;
+        ownership.generation = shard.feed.begin_generation(self.wall_time());
+        shard.ownership = ownership;
+        self.on_feed_grown(&mut shard);
+        let mut state = self.state.lock();
+        state.install(shard, messages)?;
+        // Before the first trim, which must not overtake them.
+        self.register_projections(&mut state, ownership);
+        drop(state);
+        let wakers = &self.wake.partitions[partition];
+        wakers.projections.notify_waiters();
+        for waker in [&self.wake.expiry, &wakers.timers, &self.wake.delivery] {
+            waker.notify_one();
+        }
+        self.changed.notify_waiters();
+        Ok(())
+    }
+}
+
+impl State {
+    fn install(
+        &mut self,
+        mut shard: Shard,
+        messages: Vec<(Route, Pending)>,
+    ) -> Result<(), Refusal> {
+        self.shard(shard.ownership)?;
+        for (route, pending) in messages {
+            let is_parked = shard.parked.contains(&pending.position);
+            self.dispatcher.insert(route, pending, is_parked);
+        }
+        shard.is_open = true;
+        self.shards.insert(shard.ownership.shard, shard);
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! [`Route`] and [`Pending`]: a message or a timer in the queue of a shard, as it is dispatched.
+
+use std::sync::Arc;
+
+use crate::durable::store::records::{Address, Body, Position, Queued};
+
+/// The start of the reserved keys that stand for projections.
+pub(in crate::durable) const PROJECTION_KEY_PREFIX: &str = "greenroom.projection.";
+
+/// The identity of a channel, which has the messages from one sender to one recipient, or one
+/// timer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(in crate::durable) struct Route {
+    pub(in crate::durable) shard: u32,
+    pub(in crate::durable) sender: Arc<str>,
+    pub(in crate::durable) to: Address,
+    pub(in crate::durable) timer: Option<Position>,
+}
+
+#[derive(Debug, Clone)]
+pub(in crate::durable) struct Pending {
+    pub(in crate::durable) position: Position,
+    /// In milliseconds since the Unix epoch.
+    pub(in crate::durable) since: u64,
+    pub(in crate::durable) size: usize,
+    pub(in crate::durable) body: Option<Arc<Body>>,
+}
+
+/// Converts an entry of the queue for the dispatcher, if it is a message or a timer.
+pub(in crate::durable) fn dispatchable(
+    shard: u32,
+    position: Position,
+    entry: Queued,
+) -> Option<(Route, Pending)> {
+    let Queued::Message {
+        sender,
+        to,
+        since,
+        body,
+    } = entry
+    else {
+        return None;
+    };
+    let timer = position.is_timer().then_some(position);
+    let pending = Pending {
+        position,
+        since,
+        size: body.payload.len() + sender.len(),
+        body: Some(body),
+    };
+    Some((
+        Route {
+            shard,
+            sender,
+            to,
+            timer,
+        },
+        pending,
+    ))
+}
+
+pub(in crate::durable) fn is_projection(sender: &str) -> bool {
+    sender.starts_with(PROJECTION_KEY_PREFIX)
+}

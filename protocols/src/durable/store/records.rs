@@ -1,0 +1,636 @@
+//! The stored format: the keys and values that the runtime keeps in each shard.
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | `HEAD` | [`StoredHead`] |
+//! | `HEAD`, name of a projection | [`StoredCursor`] |
+//! | `CALLS`, [`CallId`] | [`StoredCall`] |
+//! | `PARKED`, [`Position`] | [`StoredParked`] |
+//! | `QUEUE`, [`Position`] | [`Queued`] |
+//! | `ENTITIES`, entity, `TIMER`, name | the timer's [`Position`] |
+//! | `ENTITIES`, entity, `MARKS` | [`Marks`] |
+//! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
+//! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
+//! | `ENTITIES`, entity, `INBOX`, sender's type, sender | [`Inbox::Messages`] |
+//! | `ENTITIES`, entity, `INBOX`, sender's type, sender, saga, step | [`Inbox::Step`] |
+//! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
+//! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
+//! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
+//! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one write |
+//! | `KEYS`, entity | nothing; the entity has a state |
+//! | `SAGAS`, ... | the records of [sagas](crate::saga) |
+//!
+//! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
+//! Values are postcard. The order of the tags lets one scan open a shard, and one load an entity.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use greenroom::codec::CodecError;
+use greenroom::trace::TraceParent;
+use serde::{Deserialize, Serialize};
+use siphasher::sip128::SipHasher13;
+
+pub(crate) use super::encode;
+use crate::durable::schedule::Repeat;
+
+/// The version of this format.
+pub(in crate::durable) const FORMAT: u32 = 3;
+
+const HEAD: u8 = 0;
+const CALLS: u8 = 1;
+const PARKED: u8 = 2;
+const QUEUE: u8 = 3;
+const ENTITIES: u8 = 4;
+const FEED: u8 = 5;
+const KEYS: u8 = 6;
+pub(crate) const SAGAS: u8 = 7;
+
+/// The keys below this one are those of the head, cursors, calls and undelivered messages.
+pub(in crate::durable) const FIRST_LASTING_KEY: &[u8] = &[QUEUE, 0, 0, 0, 0, 0, 0, 0, 1];
+
+const TIMER: u8 = 0;
+const MARKS: u8 = 1;
+const SNAPSHOT: u8 = 2;
+const EVENT: u8 = 3;
+const INBOX: u8 = 4;
+const REQUEST: u8 = 5;
+const PART: u8 = 6;
+const UNFINISHED: u8 = 7;
+
+pub(crate) const END: u8 = 0xff;
+
+/// The generated ID of a call, which all its attempts share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "[u64; 3]", into = "[u64; 3]")]
+pub(crate) struct CallId {
+    /// A random number that identifies the caller's process.
+    pub(in crate::durable) session: u64,
+    /// The time at which the caller gives up, in milliseconds of its own uptime.
+    pub(in crate::durable) deadline: u64,
+    pub(in crate::durable) number: u64,
+}
+
+/// The ID of a message or a timer. The IDs of one sender increase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) struct MessageId {
+    /// A number that rises with each owner of the shard.
+    pub(in crate::durable) generation: u64,
+    /// Rises with each ID that this owner creates.
+    pub(in crate::durable) counter: u64,
+}
+
+/// The place of a message or a timer in the queue of its shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "[u64; 3]", into = "[u64; 3]")]
+pub(crate) struct Position {
+    /// In milliseconds since the Unix epoch. It is 0 for a message, so that no clock affects the
+    /// order of messages.
+    pub(crate) due: u64,
+    pub(crate) id: MessageId,
+}
+
+/// The kind and the name of the component that receives a message.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) enum Destination {
+    Entities(Arc<str>),
+    Sagas(Arc<str>),
+    /// The cleanup of an entity's [inbox](crate::durable::delivery::inbox). The body is the key of
+    /// the record.
+    Cleanup,
+}
+
+/// The recipient of a message: an entity by its key, or a saga by its ID.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Address {
+    pub(crate) destination: Destination,
+    pub(crate) key: Arc<str>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Queued {
+    Message {
+        sender: Arc<str>,
+        to: Address,
+        /// When the message was committed or the timer is due, in milliseconds since the epoch.
+        since: u64,
+        body: Arc<Body>,
+    },
+    /// The record with this key is deleted when it is due.
+    Expiry(Bytes),
+    Trim(Trim),
+    /// Like `Expiry`, for several keys. Each has this prefix, and then a number in four bytes.
+    ListExpiry(Bytes, Vec<u32>),
+}
+
+/// A pending deletion of events, and of the items of the feed before `offset`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Trim {
+    pub(in crate::durable) entity: Arc<str>,
+    pub(in crate::durable) events: Range<u64>,
+    /// The offset in the feed that all projections must reach first.
+    pub(in crate::durable) offset: u64,
+    /// When the snapshot was taken or the entity deleted, in milliseconds since the Unix epoch.
+    pub(in crate::durable) time: u64,
+    /// Whether `events` are those of a deleted entity, which do not wait for the retention.
+    pub(in crate::durable) is_deletion: bool,
+}
+
+/// The first record of each shard that has been written.
+#[derive(Serialize, Deserialize)]
+pub(in crate::durable) struct StoredHead {
+    pub(in crate::durable) format: u32,
+    /// The offset of the oldest item that the feed still has.
+    pub(in crate::durable) feed_start: u64,
+    /// An offset near the end of the feed, from which the end is searched.
+    pub(in crate::durable) feed_near_end: u64,
+    /// The generation of the last owner that has written. See [`MessageId`].
+    pub(in crate::durable) generation: u64,
+    /// The latest [`Inbox::since`] of the records that have been removed.
+    pub(in crate::durable) forgotten_until: Option<u64>,
+}
+
+/// The progress of a projection in one shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::durable) struct StoredCursor {
+    /// Increases with each rebuild.
+    pub(in crate::durable) generation: u64,
+    /// The number of the feed's items that have been handled.
+    pub(in crate::durable) offset: u64,
+    pub(in crate::durable) is_paused: bool,
+    /// Why the last attempt failed.
+    pub(in crate::durable) error: Option<String>,
+}
+
+/// Consecutive items of one entity in the feed. The events themselves are stored with the entity.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::durable) struct FeedEntry<'a> {
+    pub(in crate::durable) entity: &'a str,
+    /// The number of the first item.
+    pub(in crate::durable) first: u64,
+    pub(in crate::durable) events: u64,
+    /// Whether the deletion of the entity follows the events, as one more item.
+    pub(in crate::durable) is_deletion: bool,
+    /// In milliseconds since the Unix epoch.
+    pub(in crate::durable) time: u64,
+}
+
+impl FeedEntry<'_> {
+    pub(in crate::durable) fn len(&self) -> u64 {
+        self.events + u64::from(self.is_deletion)
+    }
+}
+
+/// How much of an entity's history is gone. It outlives the entity, so that numbers never repeat.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::durable) struct Marks {
+    /// The revision at which the entity was last deleted.
+    pub(in crate::durable) deleted: u64,
+    /// The last event for which there has been a [`Trim`].
+    pub(in crate::durable) trimmed: u64,
+}
+
+/// The content of a message or a timer. The short names keep it small on the wire.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Body {
+    /// The encoded command, or the input of a saga.
+    #[serde(rename = "p")]
+    pub(crate) payload: Bytes,
+    #[serde(rename = "t")]
+    pub(in crate::durable) timer: Option<Box<Timer>>,
+    /// The span that has sent the message or set the timer.
+    #[serde(rename = "c")]
+    pub(crate) cause: Option<Box<TraceParent>>,
+}
+
+impl Body {
+    pub(in crate::durable) const fn message(payload: Bytes) -> Self {
+        Self {
+            payload,
+            timer: None,
+            cause: None,
+        }
+    }
+
+    /// Returns whether this stands for a discarded message, which has no command.
+    pub(in crate::durable) const fn is_discarded(&self) -> bool {
+        self.payload.is_empty()
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(in crate::durable) struct Timer {
+    pub(in crate::durable) name: String,
+    /// The time that the schedule names. The position is later if that had already passed.
+    pub(in crate::durable) scheduled: u64,
+    pub(in crate::durable) repeat: Option<Repeat>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::durable) struct StoredCall<'a> {
+    /// For how long the call could still be resent when it arrived, in milliseconds.
+    pub(in crate::durable) remaining: u64,
+    #[serde(with = "serde_bytes")]
+    pub(in crate::durable) reply: &'a [u8],
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::durable) struct StoredRequest<'a> {
+    /// A hash would not do, because the next release may encode the same command differently. It
+    /// is empty if the ID was generated.
+    #[serde(with = "serde_bytes")]
+    pub(in crate::durable) command: &'a [u8],
+    #[serde(with = "serde_bytes")]
+    pub(in crate::durable) reply: &'a [u8],
+}
+
+/// What an entity has handled of one sender. Times are those of the sender's wall clock, in
+/// milliseconds since the Unix epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::durable) enum Inbox {
+    /// The messages up to `last`, of which the latest was committed at `since`.
+    Messages { last: MessageId, since: u64 },
+    /// A step of the saga with this number, which started at `since`.
+    Step {
+        saga: u64,
+        since: u64,
+        outcome: StepOutcome,
+    },
+}
+
+/// What has become of a saga step on an entity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum StepOutcome {
+    /// The handler's changes were committed, and this was its reply.
+    Done(Bytes),
+    /// The handler returned an `Err` with this text.
+    Refused(String),
+    /// The step was compensated, or given up before it had arrived.
+    Cancelled,
+}
+
+/// The result of a step on an entity, as its saga stores it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StepReply {
+    /// The type and the command are needed to migrate the reply in a later release.
+    pub(crate) entity_type: String,
+    pub(crate) command: Bytes,
+    pub(crate) reply: Bytes,
+}
+
+impl StepReply {
+    /// The first byte, which no record of the codec starts with.
+    const TAG: u8 = 0;
+
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(&(Self::TAG, self)).into()
+    }
+
+    /// Returns `None` if `result` is that of another kind of step.
+    pub(crate) fn decode(result: &[u8]) -> Result<Option<Self>, CodecError> {
+        result.strip_prefix(&[Self::TAG]).map(decode).transpose()
+    }
+}
+
+impl Inbox {
+    pub(in crate::durable) const fn since(&self) -> u64 {
+        match *self {
+            Self::Messages { since, .. } | Self::Step { since, .. } => since,
+        }
+    }
+
+    /// Returns the key of the record that `sender` has for as long as it can repeat this.
+    pub(in crate::durable) fn sender_record(&self, sender: &str) -> Vec<u8> {
+        match *self {
+            Self::Messages { last, .. } => ShardKey::Queue(Position { due: 0, id: last }).encode(),
+            Self::Step { saga, .. } => EntityKeys(sender).unfinished_saga(saga),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::durable) struct StoredSnapshot<'a> {
+    /// The number of events or changes that the state includes.
+    pub(in crate::durable) revision: u64,
+    /// The number of records that hold the state instead of `state`.
+    pub(in crate::durable) parts: u32,
+    #[serde(with = "serde_bytes")]
+    pub(in crate::durable) state: &'a [u8],
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::durable) struct StoredEvent<'a> {
+    /// In milliseconds since the Unix epoch.
+    pub(in crate::durable) time: u64,
+    #[serde(with = "serde_bytes")]
+    pub(in crate::durable) event: &'a [u8],
+}
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::durable) struct StoredParked {
+    pub(in crate::durable) sender: Arc<str>,
+    pub(in crate::durable) to: Address,
+    pub(in crate::durable) timer: Option<String>,
+    pub(in crate::durable) parked_at: u64,
+    pub(in crate::durable) attempts: u32,
+    pub(in crate::durable) error: String,
+}
+
+pub(crate) fn decode<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, CodecError> {
+    postcard::from_bytes(value).map_err(|error| {
+        let name = std::any::type_name::<T>();
+        CodecError::new(format!("a stored `{name}` is corrupt: {error}"))
+    })
+}
+
+/// Returns a hash of `bytes` that is the same in every release.
+pub(in crate::durable) fn digest(bytes: &[u8]) -> [u64; 2] {
+    let hash = SipHasher13::new().hash(bytes);
+    [hash.h1, hash.h2]
+}
+
+/// Returns the lowest key that is greater than `key`.
+pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+fn numbers_key(tag: u8, numbers: [u64; 3]) -> Vec<u8> {
+    [&[tag], numbers.map(u64::to_be_bytes).as_flattened()].concat()
+}
+
+fn corrupt(key: &[u8]) -> CodecError {
+    CodecError::new(format!("the stored key {key:?} is corrupt"))
+}
+
+fn decode_text<'a>(key: &[u8], text: &'a [u8]) -> Result<&'a str, CodecError> {
+    str::from_utf8(text).map_err(|_| corrupt(key))
+}
+
+/// Returns the number at the end of the key of an event or a row of the feed.
+pub(crate) fn last_number(key: &[u8]) -> Result<u64, CodecError> {
+    let number = key.last_chunk().ok_or_else(|| corrupt(key))?;
+    Ok(u64::from_be_bytes(*number))
+}
+
+/// Returns the key of the row of the feed that ends at `offset`.
+pub(in crate::durable) fn feed_row(offset: u64) -> Vec<u8> {
+    [&[FEED][..], &offset.to_be_bytes()].concat()
+}
+
+/// Returns the keys of the rows with the items from `offset` on.
+pub(in crate::durable) fn feed_from(offset: u64) -> Range<Vec<u8>> {
+    successor(&feed_row(offset))..vec![KEYS]
+}
+
+/// Returns the entries of a row of the feed, each with the offset of its first item.
+pub(in crate::durable) fn decode_feed_row<'a>(
+    key: &[u8],
+    mut value: &'a [u8],
+) -> Result<Vec<(u64, FeedEntry<'a>)>, CodecError> {
+    let mut entries = Vec::new();
+    while !value.is_empty() {
+        let (entry, rest) = postcard::take_from_bytes(value)
+            .map_err(|error| CodecError::new(format!("a row of the feed is corrupt: {error}")))?;
+        entries.push((0, entry));
+        value = rest;
+    }
+    let mut end = last_number(key)?;
+    for (offset, entry) in entries.iter_mut().rev() {
+        end = end
+            .checked_sub(FeedEntry::len(entry))
+            .ok_or_else(|| corrupt(key))?;
+        *offset = end;
+    }
+    Ok(entries)
+}
+
+/// Returns the keys that list the entities after `entity`. No entity has the empty key.
+pub(in crate::durable) fn listed_after(entity: &str) -> Range<Vec<u8>> {
+    successor(&EntityKeys(entity).listing())..vec![KEYS + 1]
+}
+
+/// Returns the entity that a key in the range of [`listed_after`] lists.
+pub(in crate::durable) fn decode_listing(key: &[u8]) -> Result<&str, CodecError> {
+    decode_text(key, key.get(1..).unwrap_or_default())
+}
+
+/// A key that is read when a shard is opened.
+pub(crate) enum ShardKey<'a> {
+    Head,
+    Cursor(&'a str),
+    Call(CallId),
+    Parked(Position),
+    Queue(Position),
+}
+
+impl<'a> ShardKey<'a> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match *self {
+            Self::Head => vec![HEAD],
+            Self::Cursor(name) => [&[HEAD], name.as_bytes()].concat(),
+            Self::Call(id) => numbers_key(CALLS, id.into()),
+            Self::Parked(position) => numbers_key(PARKED, position.into()),
+            Self::Queue(position) => numbers_key(QUEUE, position.into()),
+        }
+    }
+
+    pub(in crate::durable) fn decode(key: &'a [u8]) -> Result<Self, CodecError> {
+        match key {
+            [HEAD] => return Ok(Self::Head),
+            [HEAD, name @ ..] => return decode_text(key, name).map(Self::Cursor),
+            _ => {}
+        }
+        let parts = key
+            .split_first()
+            .map(|(tag, rest)| (*tag, rest.as_chunks()));
+        let Some((tag @ CALLS..=QUEUE, (&[a, b, c], []))) = parts else {
+            return Err(corrupt(key));
+        };
+        let numbers = [a, b, c].map(u64::from_be_bytes);
+        Ok(match tag {
+            CALLS => Self::Call(numbers.into()),
+            PARKED => Self::Parked(numbers.into()),
+            _ => Self::Queue(numbers.into()),
+        })
+    }
+
+    pub(in crate::durable) fn all() -> Range<Vec<u8>> {
+        vec![HEAD]..vec![ENTITIES]
+    }
+
+    /// Returns the keys of the head and the cursors.
+    pub(in crate::durable) fn head_and_cursors() -> Range<Vec<u8>> {
+        vec![HEAD]..vec![CALLS]
+    }
+
+    pub(in crate::durable) fn parked() -> Range<Vec<u8>> {
+        vec![PARKED]..vec![QUEUE]
+    }
+
+    pub(in crate::durable) fn queue_from(position: Position) -> Range<Vec<u8>> {
+        Self::Queue(position).encode()..vec![ENTITIES]
+    }
+
+    /// Returns the keys of the calls from `first` up to and including `last`.
+    pub(in crate::durable) fn calls(first: CallId, last: CallId) -> Range<Vec<u8>> {
+        Self::Call(first).encode()..successor(&Self::Call(last).encode())
+    }
+}
+
+/// Builds the keys of one entity.
+#[derive(Clone, Copy)]
+pub(crate) struct EntityKeys<'a>(pub(crate) &'a str);
+
+/// A record that is read when an entity is loaded.
+#[derive(Clone, Copy)]
+pub(in crate::durable) enum StateKey<'a> {
+    Timer(&'a str),
+    Marks,
+    Snapshot,
+    Event(u64),
+}
+
+impl EntityKeys<'_> {
+    fn key(self, tag: u8, suffix: &[u8]) -> Vec<u8> {
+        [&[ENTITIES], self.0.as_bytes(), &[END, tag], suffix].concat()
+    }
+
+    pub(in crate::durable) fn timer(self, name: &str) -> Vec<u8> {
+        self.key(TIMER, name.as_bytes())
+    }
+
+    pub(in crate::durable) fn listing(self) -> Vec<u8> {
+        [&[KEYS], self.0.as_bytes()].concat()
+    }
+
+    pub(in crate::durable) fn marks(self) -> Vec<u8> {
+        self.key(MARKS, &[])
+    }
+
+    pub(in crate::durable) fn part(self, revision: u64, index: u32) -> Vec<u8> {
+        self.key(
+            PART,
+            &[&revision.to_be_bytes()[..], &index.to_be_bytes()].concat(),
+        )
+    }
+
+    pub(in crate::durable) fn events(self, numbers: Range<u64>) -> Range<Vec<u8>> {
+        self.event(numbers.start)..self.event(numbers.end)
+    }
+
+    pub(in crate::durable) fn snapshot(self) -> Vec<u8> {
+        self.key(SNAPSHOT, &[])
+    }
+
+    pub(in crate::durable) fn event(self, number: u64) -> Vec<u8> {
+        self.key(EVENT, &number.to_be_bytes())
+    }
+
+    pub(in crate::durable) fn inbox(self, sender_type: &str, sender: &str) -> Vec<u8> {
+        let suffix = [sender_type.as_bytes(), &[END], sender.as_bytes()];
+        self.key(INBOX, &suffix.concat())
+    }
+
+    pub(in crate::durable) fn step(
+        self,
+        sender_type: &str,
+        sender: &str,
+        saga: u64,
+        step: u32,
+    ) -> Vec<u8> {
+        let inbox = self.inbox(sender_type, sender);
+        [&inbox[..], &[END], &saga.to_be_bytes(), &step.to_be_bytes()].concat()
+    }
+
+    /// Returns the sender's type and the sender in a key of the inbox.
+    pub(in crate::durable) fn decode_sender(self, key: &[u8]) -> Result<[&str; 2], CodecError> {
+        let suffix = key.strip_prefix(&self.key(INBOX, &[])[..]);
+        let mut texts = suffix.unwrap_or_default().split(|byte| *byte == END);
+        let mut next = || decode_text(key, texts.next().ok_or_else(|| corrupt(key))?);
+        Ok([next()?, next()?])
+    }
+
+    pub(crate) fn unfinished_saga(self, saga: u64) -> Vec<u8> {
+        self.key(UNFINISHED, &saga.to_be_bytes())
+    }
+
+    pub(in crate::durable) fn request(self, id: &[u8]) -> Vec<u8> {
+        self.key(REQUEST, id)
+    }
+
+    /// Returns the keys of the timers, the marks, the snapshot and the events.
+    pub(in crate::durable) fn state(self) -> Range<Vec<u8>> {
+        self.key(TIMER, &[])..self.key(INBOX, &[])
+    }
+
+    /// Decodes a key in the range of [`state`](Self::state).
+    pub(in crate::durable) fn decode(self, key: &[u8]) -> Result<StateKey<'_>, CodecError> {
+        let decoded = match key.get(self.0.len() + 2..) {
+            Some([TIMER, name @ ..]) => str::from_utf8(name).ok().map(StateKey::Timer),
+            Some([MARKS]) => Some(StateKey::Marks),
+            Some([SNAPSHOT]) => Some(StateKey::Snapshot),
+            Some([EVENT, number @ ..]) => {
+                (number.try_into().ok()).map(|it| StateKey::Event(u64::from_be_bytes(it)))
+            }
+            _ => None,
+        };
+        decoded.ok_or_else(|| corrupt(key))
+    }
+}
+
+impl Position {
+    pub(in crate::durable) const fn first_at(due: u64) -> Self {
+        let id = MessageId {
+            generation: 0,
+            counter: 0,
+        };
+        Self { due, id }
+    }
+
+    pub(crate) const fn is_timer(self) -> bool {
+        self.due > 0
+    }
+}
+
+impl From<[u64; 3]> for Position {
+    fn from([due, generation, counter]: [u64; 3]) -> Self {
+        let id = MessageId {
+            generation,
+            counter,
+        };
+        Self { due, id }
+    }
+}
+
+impl From<Position> for [u64; 3] {
+    fn from(position: Position) -> Self {
+        [position.due, position.id.generation, position.id.counter]
+    }
+}
+
+impl From<[u64; 3]> for CallId {
+    fn from([session, deadline, number]: [u64; 3]) -> Self {
+        Self {
+            session,
+            deadline,
+            number,
+        }
+    }
+}
+
+impl From<CallId> for [u64; 3] {
+    fn from(id: CallId) -> Self {
+        [id.session, id.deadline, id.number]
+    }
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.destination {
+            Destination::Entities(name) => write!(f, "{name}/{}", self.key),
+            Destination::Sagas(name) => write!(f, "saga {name}/{}", self.key),
+            Destination::Cleanup => write!(f, "the inbox of {}", self.key),
+        }
+    }
+}
