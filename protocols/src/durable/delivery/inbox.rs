@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::millis;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::state::Ownership;
+use crate::durable::shard::state::{Ownership, Shard};
 use crate::durable::store::Scan;
 use crate::durable::store::records::{
     Address, Body, Destination, EntityKeys, Inbox, Queued, ShardKey, decode, encode, successor,
@@ -70,7 +70,13 @@ impl HostedType {
         sender: Sender<'_>,
         record: &Inbox,
     ) -> Result<bool, Refusal> {
-        let forgotten_until = self.state.lock().shard(ownership)?.feed.forgotten_until();
+        let forgotten_until = self
+            .state
+            .lock()
+            .shards
+            .owned(ownership)?
+            .feed()
+            .forgotten_until();
         if Some(record.since()) > forgotten_until {
             return Ok(false);
         }
@@ -148,7 +154,7 @@ impl HostedType {
         if key.is_empty() {
             return Ok(());
         }
-        let ownership = self.state.lock().shards.get(&shard).map(|it| it.ownership);
+        let ownership = self.state.lock().shards.get(shard).map(Shard::ownership);
         let record = self.read_inbox(ownership.ok_or_else(not_owned)?, key.to_vec());
         let retention = millis(self.config.request_retention);
         let is_old = |it: &Inbox| it.since().saturating_add(retention) <= self.wall_time();
@@ -190,11 +196,8 @@ impl HostedType {
         commit.delete(entry);
         match record.await? {
             Some(record) if Some(&record) == cleanup.obsolete.as_ref() => {
-                self.state
-                    .lock()
-                    .shard(ownership)?
-                    .feed
-                    .forget(record.since());
+                let mut state = self.state.lock();
+                state.shards.feed_mut(ownership)?.forget(record.since());
                 commit.delete(cleanup.key.into());
             }
             Some(_) => self.schedule_cleanup(&mut commit, ownership, entity, &cleanup.key),

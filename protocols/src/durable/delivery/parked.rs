@@ -64,7 +64,7 @@ impl HostedType {
     ) -> Result<u64, Refusal> {
         let mut state = self.state.lock();
         let sequence = self.push(&mut state, ownership, commit)?;
-        state.shard(ownership)?.parked.remove(&position);
+        state.queues.unpark(ownership.shard, position);
         let route = Route {
             shard: ownership.shard,
             sender: parked.sender,

@@ -16,6 +16,7 @@ use crate::durable::sagas::sagas_not_started;
 use crate::durable::schedule::millis;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::queue::{Pending, Route, is_projection};
+use crate::durable::shard::state::Shard;
 use crate::durable::store::records::{
     Body, Destination, Queued, ShardKey, StoredParked, decode, encode,
 };
@@ -45,10 +46,8 @@ impl HostedType {
                     running.push(self.send(batch));
                 }
                 for (partition, wakers) in self.wake.partitions.iter().enumerate() {
-                    if state.partitions[partition].timers_need_room
-                        && state.dispatcher.timers_wanted(partition) > 0
-                    {
-                        state.partitions[partition].timers_need_room = false;
+                    let wanted = state.dispatcher.timers_wanted(partition);
+                    if state.queues.offer_room(partition, wanted) {
                         wakers.timers.notify_one();
                     }
                 }
@@ -158,8 +157,8 @@ impl HostedType {
             .state
             .lock()
             .shards
-            .get(&route.shard)
-            .map(|it| it.ownership);
+            .get(route.shard)
+            .map(Shard::ownership);
         let key = ShardKey::Queue(message.position).encode();
         let read = ownership.map(|ownership| self.get(ownership, key));
         let body = async move {
@@ -269,9 +268,10 @@ impl HostedType {
                 (route.shard, Some(message.position))
             }
         };
-        if let Some(shard) = state.shards.get_mut(&shard) {
-            shard.parked.extend(parked);
-            let ownership = shard.ownership;
+        if let Some(ownership) = state.shards.get(shard).map(Shard::ownership) {
+            if let Some(position) = parked {
+                state.queues.park(shard, position);
+            }
             drop(self.push(state, ownership, commit));
         }
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use tokio::time::timeout;
 
-use crate::durable::runtime::hosted_type::{HostedType, State};
+use super::queues::DueTimers;
+use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::queue::dispatchable;
-use crate::durable::shard::state::{Ownership, lower};
+use crate::durable::shard::state::Ownership;
 use crate::durable::shard::writes::RETRY_DELAYS;
 use crate::durable::store::Page;
 use crate::durable::store::records::{Position, Queued, ShardKey, decode};
@@ -20,15 +21,20 @@ use crate::host::Retry;
 /// The longest sleep before a timer, because a step of the wall clock causes no event.
 const CLOCK_CHECK_INTERVAL: u64 = 1_000;
 
-/// The fewest entries that are read from a shard at once.
-const MIN_PAGE_LEN: usize = 64;
-
 impl HostedType {
     pub(in crate::durable) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         loop {
             let now = self.wall_time();
-            let (due, limit, wake_at) = self.state.lock().take_due(partition, now);
+            let DueTimers {
+                shards: due,
+                limit,
+                wake_at,
+            } = {
+                let mut state = self.state.lock();
+                let wanted = state.dispatcher.timers_wanted(partition);
+                state.queues.take_due(partition, now, wanted)
+            };
             if due.is_empty() {
                 let woken = self.wake.partitions[partition].timers.notified();
                 match wake_at {
@@ -80,8 +86,9 @@ impl HostedType {
                 "cannot read timers; retrying"
             );
         }
-        if let Ok(shard) = self.state.lock().shard(ownership) {
-            lower(&mut shard.next_due, from);
+        let mut state = self.state.lock();
+        if state.shards.owned(ownership).is_ok() {
+            state.queues.mark_unread(ownership.shard, from);
         }
         false
     }
@@ -106,8 +113,8 @@ impl HostedType {
         }
         let mut state = self.state.lock();
         for (key, position, entry) in entries {
-            let shard = state.shard(ownership)?;
-            let is_parked = shard.parked.contains(&position);
+            let shard = state.shards.owned(ownership)?;
+            let is_parked = state.queues.is_parked(ownership.shard, position);
             if shard.unwritten(key) == Some(&None) {
                 continue;
             }
@@ -119,7 +126,11 @@ impl HostedType {
                         commit.delete([&prefix, &number.to_be_bytes()[..]].concat());
                     }
                 }
-                Queued::Trim(trim) => self.trim(shard, trim, &mut commit),
+                Queued::Trim(trim) => {
+                    let slowest = state.projections.slowest_offset(ownership.shard);
+                    let feed = state.shards.feed_mut(ownership)?;
+                    self.trim(ownership, feed, slowest, trim, &mut commit);
+                }
                 Queued::Message { .. } => {
                     if let Some((route, pending)) = dispatchable(ownership.shard, position, entry) {
                         state.dispatcher.insert(route, pending, is_parked);
@@ -131,39 +142,11 @@ impl HostedType {
             self.push(&mut state, ownership, commit)?;
         }
         if let Some(next) = next {
+            state.shards.owned(ownership)?;
             // A timer that was set during the read may be earlier.
-            lower(&mut state.shard(ownership)?.next_due, next);
+            state.queues.mark_unread(ownership.shard, next);
         }
         self.wake.delivery.notify_one();
         Ok(())
-    }
-}
-
-impl State {
-    /// Returns the shards to read with their first positions, how many entries to read from each,
-    /// and the next due time. The caller must restore the shards' `next_due`.
-    fn take_due(
-        &mut self,
-        partition: usize,
-        now: u64,
-    ) -> (Vec<(Ownership, Position)>, usize, Option<u64>) {
-        let wanted = self.dispatcher.timers_wanted(partition);
-        let shards = self
-            .shards
-            .values_mut()
-            .filter(|it| it.partition == partition);
-        let shards = shards.filter_map(|shard| Some((shard.next_due?, shard)));
-        let (mut due, later): (Vec<_>, Vec<_>) = shards.partition(|(next, _)| next.due <= now);
-        let wake_at = later.iter().map(|(next, _)| next.due).min();
-        self.partitions[partition].timers_wake_at = wake_at;
-        self.partitions[partition].timers_need_room = wanted == 0 && !due.is_empty();
-        due.sort_by_key(|(next, _)| *next);
-        due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
-        let limit = wanted / due.len().max(1);
-        let due = due.into_iter().map(|(next, shard)| {
-            shard.next_due = None;
-            (shard.ownership, next)
-        });
-        (due.collect(), limit, wake_at)
     }
 }

@@ -223,7 +223,7 @@ impl EntityRuntime {
             let cursors = shards.iter().filter_map(|it| it.cursors.get(name));
             // The cursors of a projection that has just started are not stored yet.
             let host = self.host(entity_type);
-            let is_new = host.is_some_and(|it| it.state.lock().projections.contains_key(name));
+            let is_new = host.is_some_and(|it| it.state.lock().projections.is_running(name));
             let generation = cursors
                 .map(|it| it.generation)
                 .max()

@@ -14,14 +14,6 @@ use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
 /// The number of items that are read first. It is small, because their size is not known yet.
 const FIRST_PAGE_LEN: usize = 4;
 
-/// What a node knows about a projection that it runs.
-pub(in crate::durable) struct RunningProjection {
-    pub(in crate::durable) failures: u64,
-    starts_at_oldest: bool,
-    /// The key that sends its messages in each shard. It is empty if it sends none.
-    pub(super) senders: Vec<Arc<str>>,
-}
-
 pub(in crate::durable) struct Cursor {
     pub(in crate::durable) stored: StoredCursor,
     /// The time of the oldest item that is not handled, or an estimate of it.
@@ -42,7 +34,7 @@ pub(in crate::durable) struct Cursor {
 }
 
 impl Cursor {
-    pub(in crate::durable) const fn new(stored: StoredCursor) -> Self {
+    pub(super) const fn new(stored: StoredCursor) -> Self {
         Self {
             stored,
             behind_since: None,
@@ -99,19 +91,14 @@ impl HostedType {
         };
         let mut state = self.state.lock();
         let name = &definition.name;
-        if state.projections.contains_key(name) {
+        if !state
+            .projections
+            .add(name, definition.starts_at_oldest, senders)
+        {
             return false;
         }
-        state.projections.insert(
-            Arc::clone(name),
-            RunningProjection {
-                failures: 0,
-                starts_at_oldest: definition.starts_at_oldest,
-                senders,
-            },
-        );
-        let open = state.shards.values().filter(|shard| shard.is_open);
-        for ownership in open.map(|shard| shard.ownership).collect::<Vec<_>>() {
+        let open = state.shards.values().filter(|shard| shard.is_open());
+        for ownership in open.map(Shard::ownership).collect::<Vec<_>>() {
             self.register_projections(&mut state, ownership);
         }
         true
@@ -119,29 +106,24 @@ impl HostedType {
 
     /// Gives each projection of this node a cursor in a shard, unless it has one.
     pub(in crate::durable) fn register_projections(&self, state: &mut State, ownership: Ownership) {
-        for name in state.projections.keys().cloned().collect::<Vec<_>>() {
-            if let Ok(shard) = state.shard(ownership)
-                && !shard.cursors.contains_key(&name)
-            {
-                let commit = store(&name, &StoredCursor::default());
-                shard
-                    .cursors
-                    .insert(name, Cursor::new(StoredCursor::default()));
-                self.on_feed_grown(shard);
+        for name in state.projections.unregistered(ownership.shard) {
+            if state.shards.owned(ownership).is_ok() {
+                let cursor = state.projections.register(ownership.shard, &name);
+                let commit = store(&name, &cursor.stored);
+                self.on_feed_grown(state, ownership.shard);
                 drop(self.push(state, ownership, commit));
             }
         }
     }
 
     /// Wakes the projections that are behind in `shard`.
-    pub(in crate::durable) fn on_feed_grown(&self, shard: &mut Shard) {
-        for cursor in shard.cursors.values_mut() {
-            if cursor.stored.offset < shard.feed.durable && cursor.behind_since.is_none() {
-                cursor.behind_since = Some(self.wall_time());
-                self.wake.partitions[shard.partition]
-                    .projections
-                    .notify_waiters();
-            }
+    pub(in crate::durable) fn on_feed_grown(&self, state: &mut State, shard: u32) {
+        let Some(end) = state.shards.get(shard).map(|it| it.feed().durable) else {
+            return;
+        };
+        let now = || self.wall_time();
+        if state.projections.note_feed_end(shard, end, now) {
+            self.wakers(shard).projections.notify_waiters();
         }
     }
 
@@ -163,7 +145,7 @@ impl HostedType {
         let result = match control {
             Control::CheckRebuild if has_messages => Err(undelivered(name)),
             Control::Wait => self.wait(&mut state, ownership, name, feed_end, &mut reply),
-            Control::CheckRebuild => self.check_rebuild(&mut state, ownership, name),
+            Control::CheckRebuild => self.check_rebuild(&state, ownership, name),
             Control::CheckRemove => self.check_remove(&state, name),
             Control::Remove => self.remove(&mut state, ownership, name),
             _ => self.change(&mut state, ownership, name, control, &mut reply),
@@ -189,10 +171,10 @@ impl HostedType {
         feed_end: Option<u64>,
         reply: &mut Option<Response<()>>,
     ) -> Result<(), Refusal> {
-        let is_running = state.projections.contains_key(name);
-        let shard = state.shard(ownership)?;
-        let target = feed_end.map_or(shard.feed.end, |it| it.min(shard.feed.end));
-        let cursor = shard.cursors.get_mut(name);
+        let is_running = state.projections.is_running(name);
+        let end = state.shards.owned(ownership)?.feed().end;
+        let target = feed_end.map_or(end, |it| it.min(end));
+        let cursor = state.projections.cursor_mut(ownership.shard, name);
         let cursor = cursor.filter(|_| is_running);
         let problem = match cursor {
             None => "does not run on the entity's node".to_owned(),
@@ -223,15 +205,12 @@ impl HostedType {
 
     fn check_rebuild(
         &self,
-        state: &mut State,
+        state: &State,
         ownership: Ownership,
         name: &str,
     ) -> Result<(), Refusal> {
-        let needs_all = state
-            .projections
-            .get(name)
-            .is_some_and(|it| !it.starts_at_oldest);
-        if needs_all && state.shard(ownership)?.feed.start > 0 {
+        let needs_all = state.projections.needs_all_events(name);
+        if needs_all && state.shards.owned(ownership)?.feed().start > 0 {
             return Err(Refusal::failed(format_args!(
                 "the retention has deleted events of {:?}; to rebuild the projection {name:?} \
                  without them, deploy it with `start_at_oldest` first",
@@ -242,7 +221,7 @@ impl HostedType {
     }
 
     fn check_remove(&self, state: &State, name: &str) -> Result<(), Refusal> {
-        if state.projections.contains_key(name) {
+        if state.projections.is_running(name) {
             return Err(Refusal::failed(format_args!(
                 "a node still runs the projection {name:?} of {:?}; deploy a release \
                  without it first",
@@ -254,7 +233,8 @@ impl HostedType {
 
     fn remove(&self, state: &mut State, ownership: Ownership, name: &str) -> Result<(), Refusal> {
         self.check_remove(state, name)?;
-        state.shard(ownership)?.cursors.remove(name);
+        state.shards.owned(ownership)?;
+        state.projections.remove_cursor(ownership.shard, name);
         let mut commit = Commit::default();
         commit.delete(ShardKey::Cursor(name).encode());
         self.push(state, ownership, commit).map(drop)
@@ -268,9 +248,8 @@ impl HostedType {
         control: Control,
         reply: &mut Option<Response<()>>,
     ) -> Result<(), Refusal> {
-        let shard = state.shard(ownership)?;
-        let cursor = shard.cursors.entry(name.into());
-        let cursor = cursor.or_insert_with(|| Cursor::new(StoredCursor::default()));
+        state.shards.owned(ownership)?;
+        let cursor = state.projections.register(ownership.shard, name);
         if let Control::Rebuild(generation) = control
             && generation > cursor.stored.generation
         {
@@ -290,7 +269,7 @@ impl HostedType {
             cursor.stoppers.extend(reply.take());
         }
         let commit = store(name, &cursor.stored);
-        self.on_feed_grown(shard);
+        self.on_feed_grown(state, ownership.shard);
         self.wakers(ownership.shard).projections.notify_waiters();
         self.push(state, ownership, commit)?;
         match control {

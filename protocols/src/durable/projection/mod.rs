@@ -1,6 +1,7 @@
 //! Projections: handlers that follow the feed of an entity type.
 //!
-//! This folder owns the projections that this node runs, and their cursors.
+//! This folder owns the projections that this node runs, and their cursors. Its state is a
+//! [`ProjectionTable`](table::ProjectionTable).
 //!
 //! # Design
 //!
@@ -10,12 +11,13 @@
 //! the cursor is a copy that is never ahead of it.
 
 mod control;
-pub(super) mod cursor;
+mod cursor;
 mod definition;
 mod outbox;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod runner;
+pub(super) mod table;
 
 pub use control::{ProjectionAction, ProjectionRef, ProjectionStatus};
 pub use definition::{Change, FeedItem, Projection};

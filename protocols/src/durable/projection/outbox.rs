@@ -16,10 +16,9 @@ use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use parking_lot::Mutex;
 
-use super::cursor::{RunningProjection, store};
+use super::cursor::store;
 use super::definition::Definition;
 use super::runner::Part;
-use crate::durable::delivery::dispatcher::MessageDispatcher;
 use crate::durable::entity::context::{Changes, Outgoing};
 use crate::durable::entity::definition::DurableEntity;
 use crate::durable::runtime::hosted_type::{HostedType, State};
@@ -88,12 +87,11 @@ impl HostedType {
     fn set_delivery_error(&self, state: &mut State, route: &Route, error: Option<String>) {
         let numbered = route.sender.strip_prefix(PROJECTION_KEY_PREFIX);
         if let Some((name, _)) = numbered.and_then(|it| it.rsplit_once('.'))
-            && let Some(shard) = state.shards.get_mut(&route.shard)
-            && let Some(cursor) = shard.cursors.get_mut(name)
+            && let Some(ownership) = state.shards.get(route.shard).map(Shard::ownership)
+            && let Some(cursor) = state.projections.cursor_mut(route.shard, name)
         {
             cursor.stored.error = error;
             cursor.answer_waiters();
-            let ownership = shard.ownership;
             let commit = store(name, &cursor.stored);
             drop(self.push(state, ownership, commit));
         }
@@ -106,8 +104,14 @@ impl HostedType {
         handler: &SendHandler,
         part: &mut Part,
     ) -> Result<(), Refusal> {
-        let shard = part.ownership.shard as usize;
-        let sender = Arc::clone(&self.state.lock().projections[&definition.name].senders[shard]);
+        let shard = part.ownership.shard;
+        let sender = self
+            .state
+            .lock()
+            .projections
+            .sender(shard, &definition.name)
+            .cloned();
+        let sender = sender.expect("a projection into entities has a sender in each shard");
         let mut commit = Commit::default();
         let mut count = 0;
         let mut result = Ok(());
@@ -163,7 +167,7 @@ impl HostedType {
         }
         self.commit_locked(&mut state, part.ownership, commit, false)?;
         // At once, so that a pause cannot store the earlier offset again.
-        if let Some(cursor) = state.shard(part.ownership)?.cursors.get_mut(name) {
+        if let Some(cursor) = state.projections.cursor_mut(part.ownership.shard, name) {
             cursor.stored = stored;
             cursor.is_delivering = true;
         }
@@ -205,10 +209,13 @@ impl HostedType {
 impl State {
     /// Notes in which shards of `partition` the messages of the projection `name` have arrived.
     pub(super) fn update_deliveries(&mut self, name: &str, partition: usize) {
-        let shards = self.shards.values_mut();
-        let running = self.projections.get(name);
-        for shard in shards.filter(|it| it.partition == partition) {
-            shard.update_delivery(name, running, &self.dispatcher);
+        for shard in self
+            .shards
+            .values()
+            .filter(|it| it.partition() == partition)
+        {
+            self.projections
+                .update_delivery(shard, name, &self.dispatcher);
         }
     }
 
@@ -218,9 +225,9 @@ impl State {
         ownership: Ownership,
         name: &str,
     ) -> Result<(), Refusal> {
-        let shard = self.shards.get_mut(&ownership.shard);
-        let running = self.projections.get(name);
-        match shard.is_some_and(|it| it.update_delivery(name, running, &self.dispatcher)) {
+        let shard = self.shards.get(ownership.shard);
+        let update = |it: &Shard| self.projections.update_delivery(it, name, &self.dispatcher);
+        match shard.is_some_and(update) {
             true => Err(undelivered(name)),
             false => Ok(()),
         }
@@ -231,30 +238,4 @@ pub(super) fn undelivered(name: &str) -> Refusal {
     Refusal::Unavailable(format!(
         "the projection {name:?} has undelivered messages; see `greenroom parked list`"
     ))
-}
-
-impl Shard {
-    /// Returns whether the projection `name` still has undelivered messages.
-    fn update_delivery(
-        &mut self,
-        name: &str,
-        running: Option<&RunningProjection>,
-        dispatcher: &MessageDispatcher,
-    ) -> bool {
-        let Some(cursor) = self.cursors.get_mut(name).filter(|it| it.is_delivering) else {
-            return false;
-        };
-        let Some(running) = running else {
-            return false;
-        };
-        let sender = running.senders.get(self.ownership.shard as usize);
-        let mut unwritten = self.batches.iter().flat_map(|batch| &batch.messages);
-        cursor.is_delivering = sender.is_some_and(|sender| {
-            dispatcher.has_sender(sender) || unwritten.any(|(route, _)| route.sender == *sender)
-        });
-        if !cursor.is_delivering {
-            cursor.answer_waiters();
-        }
-        cursor.is_delivering
-    }
 }

@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::cursor::{Cursor, store};
 use super::definition::{Definition, Handler, Mode};
+use super::table::ProjectionTable;
 use crate::durable::runtime::hosted_type::{HostedType, State};
 use crate::durable::shard::feed::{Content, Item, MAX_PAGE_SIZE};
 use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
@@ -89,10 +90,22 @@ impl HostedType {
             let changed = wake.notified();
             let now = self.uptime();
             let room = definition.concurrency - running.len();
-            self.state
-                .lock()
-                .update_deliveries(&definition.name, partition);
-            let (rounds, retry_at) = self.plan(&definition, partition, room, &mut last_shard);
+            let (rounds, retry_at) = {
+                let state = &mut *self.state.lock();
+                state.update_deliveries(&definition.name, partition);
+                let shards = state
+                    .shards
+                    .values()
+                    .filter(|it| it.partition() == partition);
+                let table = &mut state.projections;
+                table.plan(
+                    &definition,
+                    shards.collect(),
+                    room,
+                    &mut last_shard,
+                    self.uptime(),
+                )
+            };
             running.extend(rounds.into_iter().map(|it| self.run_round(&definition, it)));
             let delay = async {
                 match retry_at {
@@ -107,81 +120,6 @@ impl HostedType {
                 () = delay => {}
             }
         }
-    }
-
-    /// Returns up to `room` rounds, which continue after `last_shard`, and when a retry is due.
-    fn plan(
-        &self,
-        definition: &Definition,
-        partition: usize,
-        room: usize,
-        last_shard: &mut u32,
-    ) -> (Vec<Vec<Part>>, Option<Duration>) {
-        let mut rounds = Vec::<Vec<Part>>::new();
-        let mut retry_at = None;
-        let now = self.uptime();
-        let mut state = self.state.lock();
-        let mut items_left = 0;
-        let shards = state.shards.values_mut();
-        let mut shards: Vec<_> = shards.filter(|it| it.partition == partition).collect();
-        // Items that keep timing out must leave a round for the other shards.
-        let cursors = shards
-            .iter()
-            .filter_map(|it| it.cursors.get(&definition.name));
-        let retrying = cursors
-            .filter(|it| it.is_running && it.failures > 0)
-            .count();
-        let mut retries_left = (definition.concurrency - 1).max(1).saturating_sub(retrying);
-        let served = shards.partition_point(|it| it.ownership.shard <= *last_shard);
-        shards.rotate_left(served);
-        for Shard {
-            ownership,
-            feed,
-            cursors,
-            ..
-        } in shards
-        {
-            let cursor = cursors.get_mut(&definition.name);
-            let is_idle =
-                |it: &&mut Cursor| !it.is_running && !it.is_delivering && !it.stored.is_paused;
-            let Some(cursor) = cursor.filter(is_idle) else {
-                continue;
-            };
-            let behind = feed.durable.saturating_sub(cursor.stored.offset);
-            if behind == 0 && cursor.is_verified {
-                continue;
-            }
-            if cursor.retry_at > now {
-                retry_at = Some(cursor.retry_at.min(retry_at.unwrap_or(Duration::MAX)));
-                continue;
-            }
-            if cursor.failures > 0 {
-                let Some(left) = retries_left.checked_sub(1) else {
-                    continue;
-                };
-                retries_left = left;
-            }
-            let has_room = |it: &Vec<Part>| it.len() < definition.mode.shards_per_round();
-            if items_left == 0 || cursor.failures > 0 || !rounds.last().is_some_and(has_room) {
-                if rounds.len() == room {
-                    break;
-                }
-                rounds.push(Vec::new());
-                items_left = definition.batch_size;
-            }
-            let limit = cursor.page_len.min(items_left).min(behind.max(1) as usize);
-            items_left = if cursor.failures > 0 {
-                0
-            } else {
-                items_left - limit
-            };
-            cursor.is_running = true;
-            *last_shard = ownership.shard;
-            let round = rounds.last_mut().expect("a round was just added");
-            let offsets = feed.start..feed.durable;
-            round.push(Part::new(*ownership, cursor, offsets, limit));
-        }
-        (rounds, retry_at)
     }
 
     async fn run_round(&self, definition: &Definition, mut parts: Vec<Part>) {
@@ -275,16 +213,17 @@ impl HostedType {
     fn finish_part(&self, definition: &Definition, part: &Part) {
         let mut state = self.state.lock();
         let name = &definition.name;
-        let Ok(Shard { feed, cursors, .. }) = state.shard(part.ownership) else {
+        let Ok(shard) = state.shards.owned(part.ownership) else {
             return;
         };
-        let Some(cursor) = cursors.get_mut(name) else {
+        let end = shard.feed().durable;
+        let Some(cursor) = state.projections.cursor_mut(part.ownership.shard, name) else {
             return;
         };
         let before = cursor.stored.clone();
         cursor.is_running = false;
         if before.generation == part.generation {
-            self.advance(definition, cursor, part, feed.durable);
+            self.advance(definition, cursor, part, end);
         }
         let commit = (cursor.stored != before).then(|| store(name, &cursor.stored));
         cursor.answer_waiters();
@@ -297,8 +236,8 @@ impl HostedType {
             .error
             .as_ref()
             .filter(|it| matches!(it, Refusal::Failed(_)));
-        if let Some(running) = state.projections.get_mut(name) {
-            running.failures += u64::from(error.is_some());
+        if error.is_some() {
+            state.projections.count_failure(name);
         }
         let delivered = state.check_delivered(part.ownership, name);
         drop(state);
@@ -365,14 +304,83 @@ impl HostedType {
     }
 }
 
+impl ProjectionTable {
+    /// Returns up to `room` rounds in `shards`, which continue after `last_shard`, and when a retry
+    /// is due.
+    fn plan(
+        &mut self,
+        definition: &Definition,
+        mut shards: Vec<&Shard>,
+        room: usize,
+        last_shard: &mut u32,
+        now: Duration,
+    ) -> (Vec<Vec<Part>>, Option<Duration>) {
+        let mut rounds = Vec::<Vec<Part>>::new();
+        let mut retry_at = None;
+        let mut items_left = 0;
+        // Items that keep timing out must leave a round for the other shards.
+        let cursors = shards
+            .iter()
+            .filter_map(|it| self.cursor(it.ownership().shard, &definition.name));
+        let retrying = cursors
+            .filter(|it| it.is_running && it.failures > 0)
+            .count();
+        let mut retries_left = (definition.concurrency - 1).max(1).saturating_sub(retrying);
+        let served = shards.partition_point(|it| it.ownership().shard <= *last_shard);
+        shards.rotate_left(served);
+        for shard in shards {
+            let ownership = shard.ownership();
+            let feed = shard.feed();
+            let cursor = self.cursor_mut(ownership.shard, &definition.name);
+            let is_idle =
+                |it: &&mut Cursor| !it.is_running && !it.is_delivering && !it.stored.is_paused;
+            let Some(cursor) = cursor.filter(is_idle) else {
+                continue;
+            };
+            let behind = feed.durable.saturating_sub(cursor.stored.offset);
+            if behind == 0 && cursor.is_verified {
+                continue;
+            }
+            if cursor.retry_at > now {
+                retry_at = Some(cursor.retry_at.min(retry_at.unwrap_or(Duration::MAX)));
+                continue;
+            }
+            if cursor.failures > 0 {
+                let Some(left) = retries_left.checked_sub(1) else {
+                    continue;
+                };
+                retries_left = left;
+            }
+            let has_room = |it: &Vec<Part>| it.len() < definition.mode.shards_per_round();
+            if items_left == 0 || cursor.failures > 0 || !rounds.last().is_some_and(has_room) {
+                if rounds.len() == room {
+                    break;
+                }
+                rounds.push(Vec::new());
+                items_left = definition.batch_size;
+            }
+            let limit = cursor.page_len.min(items_left).min(behind.max(1) as usize);
+            items_left = if cursor.failures > 0 {
+                0
+            } else {
+                items_left - limit
+            };
+            cursor.is_running = true;
+            *last_shard = ownership.shard;
+            let round = rounds.last_mut().expect("a round was just added");
+            let offsets = feed.start..feed.durable;
+            round.push(Part::new(ownership, cursor, offsets, limit));
+        }
+        (rounds, retry_at)
+    }
+}
+
 impl State {
     /// Returns whether the projection `name` has been neither paused nor rebuilt during `part`.
-    pub(super) fn may_continue(&mut self, name: &str, part: &Part) -> Result<bool, Refusal> {
-        let stored = self
-            .shard(part.ownership)?
-            .cursors
-            .get(name)
-            .map(|it| &it.stored);
+    pub(super) fn may_continue(&self, name: &str, part: &Part) -> Result<bool, Refusal> {
+        self.shards.owned(part.ownership)?;
+        let cursor = self.projections.cursor(part.ownership.shard, name);
+        let stored = cursor.map(|it| &it.stored);
         Ok(stored.is_some_and(|it| !it.is_paused && it.generation == part.generation))
     }
 }

@@ -5,6 +5,7 @@
 
 pub(super) mod hosted_type;
 mod statistics;
+mod transitions;
 
 use std::any::Any;
 use std::collections::BTreeMap;

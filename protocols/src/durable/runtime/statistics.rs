@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use super::EntityRuntime;
-use super::hosted_type::{HostedType, State};
+use super::hosted_type::HostedType;
 use crate::durable::client::calls::DurableEntities;
 use crate::durable::entity::definition::DurableEntity;
-use crate::durable::projection::control::ProjectionRef;
+use crate::durable::projection::ProjectionRef;
 use crate::durable::schedule::unix_millis;
+use crate::durable::shard::state::Shard;
 use crate::statistics::{Sample, Statistics, samples};
 
 impl<E: DurableEntity> Statistics for DurableEntities<E> {
@@ -34,9 +35,10 @@ impl HostedType {
         let state = self.state.lock();
         let shards = state.shards.values();
         let cursors = || {
-            shards
-                .clone()
-                .filter_map(|it| Some((it.cursors.get(name)?, &it.feed)))
+            shards.clone().filter_map(|it| {
+                let cursor = state.projections.cursor(it.ownership().shard, name)?;
+                Some((cursor, it.feed()))
+            })
         };
         let behind = cursors().map(|(it, feed)| feed.durable.saturating_sub(it.stored.offset));
         let since = cursors().filter_map(|(it, _)| it.behind_since).min();
@@ -52,7 +54,7 @@ impl HostedType {
             /// Shards of this node in which the projection's last attempt failed.
             "greenroom_projection_failing_shards" => failing.count(),
             /// Failed attempts of the projection.
-            "greenroom_projection_failures_total" => state.projections.get(name)?.failures,
+            "greenroom_projection_failures_total" => state.projections.failures(name)?,
         })
     }
 
@@ -63,19 +65,18 @@ impl HostedType {
             .dispatcher
             .heads()
             .filter(|(_, _, is_parked)| !is_parked);
-        let unread = state
-            .shards
-            .values()
-            .filter_map(|it| Some(it.next_due?.due));
+        let numbers = || state.shards.values().map(|it| it.ownership().shard);
+        let unread = numbers().filter_map(|shard| state.queues.next_due(shard));
         let oldest = waiting.map(|(_, it, _)| it.since).chain(unread).min();
         let age = now.saturating_sub(oldest.unwrap_or(now));
-        let unwritten: usize = state.partitions.iter().map(|it| it.unwritten_size).sum();
+        let unwritten = state.shards.unwritten_size();
         let uptime = self.uptime();
-        let ages = (0..state.partitions.len()).map(|it| state.unwritten_age(it, uptime));
-        let parked: usize = state.shards.values().map(|it| it.parked.len()).sum();
-        let cursors = state.shards.values().flat_map(|it| it.cursors.keys());
-        let absent: BTreeSet<_> = cursors
-            .filter(|it| !state.projections.contains_key(*it))
+        let ages = (0..self.partitions().count()).map(|it| state.shards.unwritten_age(it, uptime));
+        let parked = state.queues.parked_count();
+        let cursors = numbers().flat_map(|shard| state.projections.cursors(shard));
+        let names = cursors.map(|(name, _)| name);
+        let absent: BTreeSet<_> = names
+            .filter(|name| !state.projections.is_running(name))
             .collect();
         let mut samples = samples! {
             /// Undelivered messages and due timers in memory, including parked ones.
@@ -118,17 +119,6 @@ impl HostedType {
     }
 }
 
-impl State {
-    /// Returns the age of the oldest write or claim that `partition` has not acknowledged.
-    fn unwritten_age(&self, partition: usize, now: Duration) -> Duration {
-        let partition = &self.partitions[partition];
-        let shards = partition.dirty.iter().filter_map(|it| self.shards.get(it));
-        let writes = shards.filter_map(|it| Some(it.batches.front()?.created_at));
-        let oldest = writes.chain(partition.claiming_since).min();
-        now.saturating_sub(oldest.unwrap_or(now))
-    }
-}
-
 impl EntityRuntime {
     /// Describes a write that `partition` of the store has not acknowledged within `limit`.
     #[doc(hidden)]
@@ -136,8 +126,8 @@ impl EntityRuntime {
     pub fn overdue_write(&self, partition: usize, limit: Duration) -> Option<String> {
         self.hosts().into_iter().find_map(|host| {
             let state = host.state.lock();
-            let outage = state.partitions.get(partition)?.outage.as_ref();
-            let age = state.unwritten_age(partition, host.uptime());
+            let outage = state.shards.outage(partition);
+            let age = state.shards.unwritten_age(partition, host.uptime());
             let name = &host.name;
             let seconds = age.as_secs();
             let cause = outage.map(|it| format!(": {it}")).unwrap_or_default();
@@ -153,8 +143,7 @@ impl EntityRuntime {
     pub fn unusable_types(&self) -> Vec<String> {
         let describe = |host: Arc<HostedType>| {
             let state = host.state.lock();
-            let errors = state.shards.values();
-            let errors = errors.map(|it| it.error.as_deref().filter(|_| !it.is_open));
+            let errors = state.shards.values().map(Shard::open_error);
             let error = *errors.collect::<Option<Vec<_>>>()?.first()?;
             Some(format!(
                 "no shard of {:?} can be opened: {error}",
@@ -173,16 +162,17 @@ impl EntityRuntime {
         for host in self.hosts() {
             let name = &host.name;
             let state = host.state.lock();
-            for (number, shard) in &state.shards {
-                let is_due = shard.next_due.is_some_and(|it| it.due <= due_by);
-                if !shard.is_open || !shard.batches.is_empty() || is_due {
+            for shard in state.shards.values() {
+                let number = shard.ownership().shard;
+                let is_due = state.queues.next_due(number).is_some_and(|it| it <= due_by);
+                if !shard.is_open() || shard.has_unwritten() || is_due {
                     unfinished.push(format!("shard {number} of {name} is opening or busy"));
                 }
-                for (projection, cursor) in &shard.cursors {
+                for (projection, cursor) in state.projections.cursors(number) {
                     let is_behind = cursor.behind_since.is_some_and(|it| it <= due_by);
                     if is_behind
                         && !cursor.stored.is_paused
-                        && state.projections.contains_key(projection)
+                        && state.projections.is_running(projection)
                     {
                         let error = cursor.stored.error.as_deref().unwrap_or("no error");
                         unfinished.push(format!(

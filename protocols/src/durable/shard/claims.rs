@@ -1,6 +1,7 @@
 //! The task of a [`HostedType`] that claims the shards that this node is assigned, and drops the
 //! others.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::error::Error;
 use std::pin::pin;
@@ -15,9 +16,10 @@ use super::queue::{Pending, Route, dispatchable};
 use super::reads::MAX_SCANS;
 use super::state::{Ownership, Shard};
 use super::writes::RETRY_DELAYS;
-use crate::durable::projection::cursor::Cursor;
-use crate::durable::runtime::hosted_type::{HostedType, State};
-use crate::durable::store::records::{ShardKey, StoredCall, decode, successor};
+use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::store::records::{
+    Position, ShardKey, StoredCall, StoredCursor, decode, successor,
+};
 use crate::durable::store::{Owner, Rejection, Scan};
 use crate::durable::wire::{Refusal, not_owned};
 use crate::host::Retry;
@@ -29,7 +31,45 @@ const PAGE_LEN: usize = 1_000;
 /// just not have learned of a new owner.
 const QUIET_ATTEMPTS: u32 = 8;
 
+/// What the store has about a shard that this node has claimed.
+pub(in crate::durable) struct LoadedShard {
+    pub(in crate::durable) shard: Shard,
+    /// The undelivered messages, without their bodies.
+    pub(in crate::durable) messages: Vec<(Route, Pending)>,
+    pub(in crate::durable) parked: BTreeSet<Position>,
+    /// The first entry of the queue that has a due time.
+    pub(in crate::durable) next_due: Option<Position>,
+    /// By the name of the projection.
+    pub(in crate::durable) cursors: Vec<(Arc<str>, StoredCursor)>,
+}
+
 impl HostedType {
+    /// Returns the epoch of `shard`, provided that no other node can own it.
+    pub(crate) fn leased_epoch(&self, shard: u32) -> Result<u64, Refusal> {
+        let epoch = self.runtime.sharding().owned_epoch(&self.name, shard);
+        epoch.ok_or_else(not_owned)
+    }
+
+    /// Waits until an entity of `shard` can handle a request.
+    pub(crate) async fn enter(&self, shard: u32) -> Result<Ownership, Refusal> {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(result) = self.try_enter(shard, self.leased_epoch(shard)?) {
+                return result;
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn try_enter(&self, shard: u32, epoch: u64) -> Option<Result<Ownership, Refusal>> {
+        self.state.lock().shards.try_enter(shard, epoch)
+    }
+
+    /// Fails if the shard has been lost or claimed again since `ownership` began.
+    pub(crate) fn check_owned(&self, ownership: Ownership) -> Result<(), Refusal> {
+        self.state.lock().shards.owned(ownership).map(|_| ())
+    }
+
     pub(in crate::durable) async fn run_opener(self: Arc<Self>, partition: usize) -> Infallible {
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         let mut is_readable = false;
@@ -37,7 +77,7 @@ impl HostedType {
             let moved = pin!(self.runtime.sharding().routes_changed());
             let claims = self.follow_routes(partition);
             if claims.is_empty() {
-                self.state.lock().partitions[partition].claiming_since = None;
+                self.state.lock().shards.end_claim(partition);
                 select(
                     moved,
                     pin!(self.wake.partitions[partition].opener.notified()),
@@ -124,18 +164,13 @@ impl HostedType {
         });
         for (shard, epoch) in (0..).zip(epochs).filter_map(|(i, it)| Some((i, it?))) {
             if runtime.partitions().of_shard(shard) == partition {
-                state.shards.entry(shard).or_insert_with(|| {
+                state.shards.assign(shard, partition, || {
                     let token = runtime.sharding().unique_number(runtime.system());
-                    Shard::new(shard, partition, Owner { epoch, token })
+                    Owner { epoch, token }
                 });
             }
         }
-        let is_closed = |it: &&Shard| it.partition == partition && !it.is_open;
-        let mut closed: Vec<_> = state.shards.values().filter(is_closed).collect();
-        // Shards that cannot be opened must not keep the others from their first attempt.
-        closed.sort_by_key(|shard| shard.error.is_some());
-        let claim = |it: &Shard| (it.ownership.shard, it.ownership.owner);
-        let claims = closed.into_iter().take(PAGE_LEN).map(claim).collect();
+        let claims = state.shards.claims(partition, PAGE_LEN);
         drop(state);
         self.changed.notify_waiters();
         self.wake.partitions[partition].projections.notify_waiters();
@@ -150,10 +185,10 @@ impl HostedType {
             .store()
             .claim(&self.name, runtime.sharding().shard_count(), claims);
         let now = self.uptime();
-        (self.state.lock().partitions[partition].claiming_since).get_or_insert(now);
+        self.state.lock().shards.begin_claim(partition, now);
         let results = claim.await;
         if results.is_ok() {
-            self.state.lock().partitions[partition].claiming_since = None;
+            self.state.lock().shards.end_claim(partition);
         }
         let results = &results.map_err(|error| self.describe_error("open", error));
         let open = async |(index, &(shard, owner)): (usize, &(u32, Owner))| {
@@ -194,7 +229,7 @@ impl HostedType {
                 "cannot open a shard; retrying"
             );
         }
-        if let Ok(shard) = self.state.lock().shard(ownership) {
+        if let Ok(shard) = self.state.lock().shards.owned_mut(ownership) {
             shard.error = Some(error.to_owned());
         }
     }
@@ -204,9 +239,12 @@ impl HostedType {
         let partition = self.partitions().of_shard(ownership.shard);
         let mut shard = Shard::new(ownership.shard, partition, ownership.owner);
         shard.acknowledged = sequence;
-        self.state.lock().shard(ownership)?.acknowledged = shard.acknowledged;
+        self.state.lock().shards.owned_mut(ownership)?.acknowledged = shard.acknowledged;
         let mut keys = ShardKey::all();
         let mut messages = Vec::new();
+        let mut parked = BTreeSet::new();
+        let mut next_due = None;
+        let mut cursors = Vec::new();
         'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
             let page = self.scan(ownership, keys.clone(), limit).await?;
             if keys == ShardKey::all() && shard.acknowledged > 0 {
@@ -215,19 +253,15 @@ impl HostedType {
             for (key, value) in &page.records {
                 match ShardKey::decode(key)? {
                     ShardKey::Head => {}
-                    ShardKey::Cursor(name) => {
-                        shard
-                            .cursors
-                            .insert(name.into(), Cursor::new(decode(value)?));
-                    }
+                    ShardKey::Cursor(name) => cursors.push((Arc::from(name), decode(value)?)),
                     ShardKey::Call(id) => {
                         let remaining = decode::<StoredCall<'_>>(value)?.remaining;
                         let remaining = Duration::from_millis(remaining);
-                        self.remember_call(&mut shard, ResendableCall { id, remaining }, 0, true);
+                        shard.remember_reply(ResendableCall { id, remaining }, self.uptime());
                     }
-                    ShardKey::Parked(position) => drop(shard.parked.insert(position)),
+                    ShardKey::Parked(position) => drop(parked.insert(position)),
                     ShardKey::Queue(position) if position.is_timer() => {
-                        shard.next_due = Some(position);
+                        next_due = Some(position);
                         break 'pages;
                     }
                     ShardKey::Queue(position) => {
@@ -247,35 +281,12 @@ impl HostedType {
         self.find_feed_end(ownership, &mut shard.feed).await?;
         ownership.generation = shard.feed.begin_generation(self.wall_time());
         shard.ownership = ownership;
-        self.on_feed_grown(&mut shard);
-        let mut state = self.state.lock();
-        state.install(shard, messages)?;
-        // Before the first trim, which must not overtake them.
-        self.register_projections(&mut state, ownership);
-        drop(state);
-        let wakers = &self.wake.partitions[partition];
-        wakers.projections.notify_waiters();
-        for waker in [&self.wake.expiry, &wakers.timers, &self.wake.delivery] {
-            waker.notify_one();
-        }
-        self.changed.notify_waiters();
-        Ok(())
-    }
-}
-
-impl State {
-    fn install(
-        &mut self,
-        mut shard: Shard,
-        messages: Vec<(Route, Pending)>,
-    ) -> Result<(), Refusal> {
-        self.shard(shard.ownership)?;
-        for (route, pending) in messages {
-            let is_parked = shard.parked.contains(&pending.position);
-            self.dispatcher.insert(route, pending, is_parked);
-        }
-        shard.is_open = true;
-        self.shards.insert(shard.ownership.shard, shard);
-        Ok(())
+        self.install(LoadedShard {
+            shard,
+            messages,
+            parked,
+            next_due,
+            cursors,
+        })
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 
 use super::commit::Commit;
-use super::state::{Ownership, Shard};
+use super::state::Ownership;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::{MAX_MILLIS, millis};
 use crate::durable::store::records::{
@@ -230,8 +230,8 @@ impl HostedType {
         let keys = feed_from(offsets.start);
         let len = offsets.end - offsets.start;
         let mut items = {
-            let mut state = self.state.lock();
-            let tail = &state.shard(ownership)?.feed.tail;
+            let state = self.state.lock();
+            let tail = &state.shards.owned(ownership)?.feed.tail;
             let first = tail.partition_point(|(key, _)| *key < keys.start);
             items_at(&offsets, tail.range(first..))?
         };
@@ -349,20 +349,27 @@ impl HostedType {
         commit.enqueue(Position { due, id }, encode(&Queued::Trim(trim)));
     }
 
-    /// Adds the next step of `trim` to `commit`, and enqueues the rest.
-    pub(in crate::durable) fn trim(&self, shard: &mut Shard, mut trim: Trim, commit: &mut Commit) {
+    /// Adds the next step of `trim` to `commit`, and enqueues the rest. `slowest` is the lowest
+    /// offset that a projection has in `feed`.
+    pub(in crate::durable) fn trim(
+        &self,
+        ownership: Ownership,
+        feed: &mut Feed,
+        slowest: Option<u64>,
+        mut trim: Trim,
+        commit: &mut Commit,
+    ) {
         let (Some(due), now) = (self.trim_due(&trim), self.wall_time()) else {
             return;
         };
-        let mut cursors = shard.cursors.values();
+
         let next = if due > now {
             due
-        } else if cursors.any(|it| it.stored.offset < trim.offset) {
+        } else if slowest.is_some_and(|offset| offset < trim.offset) {
             now + (now - due).clamp(POSTPONEMENTS[0], POSTPONEMENTS[1])
         } else {
             // The feed goes first, so that it never points to an event that the retention has
             // deleted.
-            let feed = &mut shard.feed;
             if !trim.is_deletion && feed.start < trim.offset {
                 let start = trim.offset.min(feed.start + TRIM_STEP);
                 commit.delete_range(feed_row(feed.start)..feed_row(start + 1));
@@ -382,15 +389,12 @@ impl HostedType {
             now
         };
         if !trim.events.is_empty() {
-            return self.enqueue_trim(commit, shard.ownership, next, trim);
+            return self.enqueue_trim(commit, ownership, next, trim);
         }
         // The items of a deleted entity stay in the feed for the retention, like any others.
         trim.is_deletion = false;
-        if let Some(due) = self
-            .trim_due(&trim)
-            .filter(|_| shard.feed.start < trim.offset)
-        {
-            self.enqueue_trim(commit, shard.ownership, next.max(due), trim);
+        if let Some(due) = self.trim_due(&trim).filter(|_| feed.start < trim.offset) {
+            self.enqueue_trim(commit, ownership, next.max(due), trim);
         }
     }
 }

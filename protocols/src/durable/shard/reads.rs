@@ -18,7 +18,7 @@ use crate::journal::StorageError;
 /// The most scans in one request to the store.
 pub(in crate::durable) const MAX_SCANS: usize = 256;
 
-pub(in crate::durable) type Read = (Scan, oneshot::Sender<Result<Page, Refusal>>);
+pub(super) type Read = (Scan, oneshot::Sender<Result<Page, Refusal>>);
 
 impl HostedType {
     /// Starts to read a page with all acknowledged writes. It has a record, or is complete.
@@ -39,7 +39,7 @@ impl HostedType {
         key: Vec<u8>,
     ) -> impl Future<Output = Result<Option<Vec<u8>>, Refusal>> + use<> {
         let mut state = self.state.lock();
-        let shard = state.shard(ownership).ok();
+        let shard = state.shards.owned(ownership).ok();
         let unwritten = shard.and_then(|shard| shard.unwritten(&key).cloned());
         let value = unwritten.ok_or_else(|| {
             let end = successor(&key);
@@ -67,11 +67,11 @@ impl HostedType {
             shard: ownership.shard,
             keys,
             limit,
-            sequence: Some(state.shard(ownership)?.acknowledged),
+            sequence: Some(state.shards.owned(ownership)?.acknowledged),
         };
         let (sender, receiver) = oneshot::channel();
         let partition = self.partitions().of_shard(ownership.shard);
-        state.partitions[partition].reads.push_back((scan, sender));
+        state.shards.reads(partition).push_back((scan, sender));
         self.wake.partitions[partition].reader.notify_one();
         Ok(receiver)
     }
@@ -79,7 +79,8 @@ impl HostedType {
     pub(in crate::durable) async fn run_reader(self: Arc<Self>, partition: usize) -> Infallible {
         loop {
             let (scans, senders): (Vec<_>, Vec<_>) = {
-                let reads = &mut self.state.lock().partitions[partition].reads;
+                let mut state = self.state.lock();
+                let reads = state.shards.reads(partition);
                 reads.drain(..reads.len().min(MAX_SCANS)).unzip()
             };
             if scans.is_empty() {
@@ -103,12 +104,12 @@ impl HostedType {
     fn on_read_failed(&self, partition: usize, mut reads: Vec<Read>, error: StorageError) {
         let mut state = self.state.lock();
         let mut waiters = Vec::new();
-        reads.extend(state.partitions[partition].reads.drain(..));
+        reads.extend(state.shards.reads(partition).drain(..));
         if let Some(&Rejection::Moved(first)) = error.source().and_then(|it| it.downcast_ref())
             && reads.iter().any(|(scan, _)| scan.shard >= first)
         {
             let others = reads.extract_if(.., |(scan, _)| scan.shard < first);
-            state.partitions[partition].reads.extend(others);
+            state.shards.reads(partition).extend(others);
             waiters =
                 state.remove_shards(|it| it.partition == partition && it.ownership.shard >= first);
             self.wake.partitions[partition].opener.notify_one();
@@ -126,8 +127,8 @@ impl HostedType {
             let text = self.on_lost_writes("read", scan.shard, Rejection::Gap(page.sequence));
             drop(sender.send(Err(Refusal::Unavailable(text))));
         } else if page.records.is_empty() && page.has_more {
-            let reads = &mut self.state.lock().partitions[partition].reads;
-            reads.push_back((scan, sender));
+            let mut state = self.state.lock();
+            state.shards.reads(partition).push_back((scan, sender));
         } else {
             drop(sender.send(Ok(page)));
         }

@@ -1,13 +1,12 @@
 //! [`Shard`]: what the owner of a shard keeps in memory, above all its unacknowledged writes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::commit::Commit;
+use super::commit::{Commit, ResendableCall};
 use super::feed::Feed;
 use super::queue::{Pending, Route};
-use crate::durable::projection::cursor::Cursor;
 use crate::durable::store::records::{CallId, Position, ShardKey, encode, feed_row};
 use crate::durable::store::{Owner, ShardWrite};
 use crate::durable::wire::{Finished, Refusal};
@@ -40,27 +39,27 @@ pub(crate) enum AwaitedWrite {
 }
 
 /// A write, and what follows when it is durable.
-pub(in crate::durable) struct WriteBatch {
-    pub(in crate::durable) write: Arc<ShardWrite>,
-    pub(in crate::durable) size: usize,
+pub(super) struct WriteBatch {
+    pub(super) write: Arc<ShardWrite>,
+    pub(super) size: usize,
     /// The host's uptime at the first commit.
-    pub(in crate::durable) created_at: Duration,
+    pub(super) created_at: Duration,
     /// The number of commits of commands, messages and timers.
-    pub(in crate::durable) commits: u64,
+    pub(super) commits: u64,
     /// Whether the store may have seen the write, so that it must not change.
     is_sealed: bool,
     /// The entries for the feed, which become one record when the write is sealed.
     feed_row: Vec<u8>,
     /// The end of the feed after this write.
-    pub(in crate::durable) feed_end: u64,
-    pub(in crate::durable) waiters: Vec<Waiter>,
-    pub(in crate::durable) messages: Vec<(Route, Pending)>,
-    pub(in crate::durable) first_due: Option<Position>,
+    pub(super) feed_end: u64,
+    pub(super) waiters: Vec<Waiter>,
+    pub(super) messages: Vec<(Route, Pending)>,
+    pub(super) first_due: Option<Position>,
 }
 
 impl WriteBatch {
     /// Returns the write, to which nothing is added afterward.
-    pub(in crate::durable) fn seal(&mut self) -> Arc<ShardWrite> {
+    pub(super) fn seal(&mut self) -> Arc<ShardWrite> {
         self.is_sealed = true;
         if !self.feed_row.is_empty() {
             let key = feed_row(self.feed_end);
@@ -74,46 +73,41 @@ impl WriteBatch {
 }
 
 /// What a host knows about each session, by its ID.
-pub(in crate::durable) type Sessions = BTreeMap<u64, KnownSession>;
+pub(super) type Sessions = BTreeMap<u64, KnownSession>;
 
 #[derive(Default)]
-pub(in crate::durable) struct KnownSession {
+pub(super) struct KnownSession {
     /// The host also raises the deadline to that of a call that it forgets, whatever the clocks of
     /// the two nodes say.
-    pub(in crate::durable) finished: Finished,
+    pub(super) finished: Finished,
     /// The host's uptime since which it has not heard of the session.
-    pub(in crate::durable) idle_since: Option<Duration>,
+    pub(super) idle_since: Option<Duration>,
 }
 
 /// A call that can still be resent.
-pub(in crate::durable) struct RememberedCall {
-    pub(in crate::durable) expires_at: Duration,
-    pub(in crate::durable) attempt: u32,
-    pub(in crate::durable) is_stored: bool,
+pub(super) struct RememberedCall {
+    pub(super) expires_at: Duration,
+    pub(super) attempt: u32,
+    pub(super) is_stored: bool,
 }
 
 pub(in crate::durable) struct Shard {
-    pub(in crate::durable) ownership: Ownership,
+    pub(super) ownership: Ownership,
     /// The partition of the store that has the shard.
-    pub(in crate::durable) partition: usize,
+    pub(super) partition: usize,
     /// Whether the shard is claimed, and its calls and messages are loaded.
-    pub(in crate::durable) is_open: bool,
+    pub(super) is_open: bool,
     /// Why the last attempt to open the shard failed.
-    pub(in crate::durable) error: Option<String>,
+    pub(super) error: Option<String>,
     /// The sequence number of the last write that is known to be durable.
-    pub(in crate::durable) acknowledged: u64,
-    pub(in crate::durable) batches: VecDeque<WriteBatch>,
-    pub(in crate::durable) calls: BTreeMap<CallId, RememberedCall>,
-    pub(in crate::durable) parked: BTreeSet<Position>,
-    /// The timers before this position have been passed to the dispatcher.
-    pub(in crate::durable) next_due: Option<Position>,
-    pub(in crate::durable) feed: Feed,
-    /// The projections that are registered in the shard, by name.
-    pub(in crate::durable) cursors: BTreeMap<Arc<str>, Cursor>,
+    pub(super) acknowledged: u64,
+    pub(super) batches: VecDeque<WriteBatch>,
+    pub(super) calls: BTreeMap<CallId, RememberedCall>,
+    pub(super) feed: Feed,
 }
 
 impl Shard {
-    pub(in crate::durable) fn new(shard: u32, partition: usize, owner: Owner) -> Self {
+    pub(super) fn new(shard: u32, partition: usize, owner: Owner) -> Self {
         Self {
             ownership: Ownership {
                 shard,
@@ -126,23 +120,60 @@ impl Shard {
             acknowledged: 0,
             batches: VecDeque::new(),
             calls: BTreeMap::new(),
-            parked: BTreeSet::new(),
-            next_due: None,
+
             feed: Feed::default(),
-            cursors: BTreeMap::new(),
         }
     }
 
+    pub(in crate::durable) const fn ownership(&self) -> Ownership {
+        self.ownership
+    }
+
+    pub(in crate::durable) const fn partition(&self) -> usize {
+        self.partition
+    }
+
+    pub(in crate::durable) const fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Returns why the shard cannot be opened, unless it is open.
+    pub(in crate::durable) fn open_error(&self) -> Option<&str> {
+        self.error.as_deref().filter(|_| !self.is_open)
+    }
+
+    pub(in crate::durable) const fn feed(&self) -> &Feed {
+        &self.feed
+    }
+
+    /// Returns whether any write is not acknowledged yet.
+    pub(in crate::durable) fn has_unwritten(&self) -> bool {
+        !self.batches.is_empty()
+    }
+
+    /// Returns whether such a write has a message from `sender`.
+    pub(in crate::durable) fn has_unwritten_message(&self, sender: &str) -> bool {
+        let mut messages = self.batches.iter().flat_map(|batch| &batch.messages);
+        messages.any(|(route, _)| *route.sender == *sender)
+    }
+
+    /// Remembers a call whose reply is stored.
+    pub(super) fn remember_reply(&mut self, call: ResendableCall, now: Duration) {
+        let remembered = RememberedCall {
+            expires_at: now.saturating_add(call.remaining),
+            attempt: 0,
+            is_stored: true,
+        };
+        self.calls.insert(call.id, remembered);
+    }
+
     /// Returns the sequence number of the last write, which may not be durable yet.
-    pub(in crate::durable) fn last_sequence(&self) -> u64 {
+    pub(super) fn last_sequence(&self) -> u64 {
         self.acknowledged + self.batches.len() as u64
     }
 
     /// Returns the batch of `write`, unless that is durable.
-    pub(in crate::durable) fn unacknowledged(
-        &mut self,
-        write: AwaitedWrite,
-    ) -> Option<&mut WriteBatch> {
+    pub(super) fn unacknowledged(&mut self, write: AwaitedWrite) -> Option<&mut WriteBatch> {
         let sequence = match write {
             AwaitedWrite::Nothing => return None,
             AwaitedWrite::Sequence(sequence) => sequence.min(self.last_sequence()),
@@ -154,12 +185,7 @@ impl Shard {
 
     /// Adds `commit` to the last write, or to a new one if that is sealed or would exceed
     /// `max_size`. Returns by how much the writes have grown.
-    pub(in crate::durable) fn push(
-        &mut self,
-        commit: Commit,
-        max_size: usize,
-        now: Duration,
-    ) -> usize {
+    pub(super) fn push(&mut self, commit: Commit, max_size: usize, now: Duration) -> usize {
         let mut growth = commit.size;
         let fits = |it: &WriteBatch| !it.is_sealed && it.size + commit.size <= max_size;
         if !self.batches.back().is_some_and(fits) {
@@ -219,7 +245,7 @@ impl Shard {
     ///
     /// The calls of a session are ordered by its deadlines, so none is live before one that has
     /// timed out.
-    pub(in crate::durable) fn expire_calls(
+    pub(super) fn expire_calls(
         &mut self,
         now: Duration,
         sessions: &mut Sessions,

@@ -1,18 +1,25 @@
 //! The tasks of a [`HostedType`] that store its writes, and delete the calls that have expired.
+//!
+//! # Design
+//!
+//! An entity adds its commit to the next write of its shard and continues. One task stores the next
+//! writes of all shards in one request (group commit), and then releases their replies. A write
+//! whose outcome is unknown is repeated until it is known, which its sequence number makes safe. So
+//! the state in memory stays valid until the store names another owner.
 
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::commit::Commit;
-use super::state::{Waiter, lower};
-use crate::durable::runtime::hosted_type::{HostedType, MAX_UNWRITTEN_SIZE, State};
-use crate::durable::store::records::{ShardKey, feed_row};
+use super::state::{AwaitedWrite, Ownership, WRITE_OVERHEAD};
+use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::store::{Rejection, ShardWrite};
-use crate::durable::wire::{Refusal, not_owned};
+use crate::durable::wire::{Command, Refusal, not_owned};
 use crate::host::Retry;
 use crate::journal::{JournalError, StorageError};
 
@@ -22,17 +29,60 @@ pub(crate) const RETRY_DELAYS: RangeInclusive<Duration> =
 /// The shortest time between two deletions of expired calls, so that each deletes many.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// For how long a late attempt of a forgotten call is recognized. A connection that has stalled is
-/// closed much earlier.
-const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
-
 impl HostedType {
+    pub(in crate::durable) fn max_commit_size(&self) -> usize {
+        let size = self.runtime.store().max_write_size();
+        size.saturating_sub(WRITE_OVERHEAD)
+    }
+
+    pub(in crate::durable) fn check_size(&self, commit: &Commit) -> Result<(), Refusal> {
+        let size = commit.size;
+        let limit = self.max_commit_size();
+        if size > limit {
+            return Err(Refusal::failed(format_args!(
+                "the commit takes {size} bytes, but the store's limit is {limit}; store large \
+                 values elsewhere, or split the command"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Calls `waiter` once `write` is durable.
+    pub(in crate::durable) fn after_write(
+        &self,
+        ownership: Ownership,
+        write: AwaitedWrite,
+        waiter: impl FnOnce(Result<(), Refusal>) + Send + 'static,
+    ) {
+        let mut state = self.state.lock();
+        let result = match state.shards.owned_mut(ownership) {
+            Ok(shard) => match shard.unacknowledged(write) {
+                Some(batch) => return batch.waiters.push(Box::new(waiter)),
+                None => Ok(()),
+            },
+            Err(refusal) => Err(refusal),
+        };
+        drop(state);
+        waiter(result);
+    }
+
+    /// Waits like [`after_write`](Self::after_write).
+    pub(crate) async fn flush(
+        &self,
+        ownership: Ownership,
+        write: AwaitedWrite,
+    ) -> Result<(), Refusal> {
+        let (sender, receiver) = oneshot::channel();
+        self.after_write(ownership, write, |result| drop(sender.send(result)));
+        receiver.await.unwrap_or_else(|_| Err(not_owned()))
+    }
+
     pub(in crate::durable) async fn run_writer(self: Arc<Self>, partition: usize) -> Infallible {
         let store = self.runtime.store();
         let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
         loop {
             let max_size = store.max_write_size();
-            let writes = self.state.lock().seal_writes(partition, max_size);
+            let writes = self.state.lock().shards.seal_writes(partition, max_size);
             if writes.is_empty() {
                 self.wake.partitions[partition].writer.notified().await;
                 // Lets the entities that are about to run join this write.
@@ -90,8 +140,8 @@ impl HostedType {
         let mut lost = Vec::new();
         let mut gap = None;
         let mut state = self.state.lock();
-        let was_full = state.partitions[partition].unwritten_size >= MAX_UNWRITTEN_SIZE;
-        state.partitions[partition].outage = None;
+        let was_full = state.shards.is_full(partition);
+        state.shards.end_outage(partition);
         for (write, result) in writes.iter().zip(results) {
             let Err(rejection) = result else {
                 self.acknowledge(&mut state, write, &mut durable);
@@ -114,61 +164,13 @@ impl HostedType {
         lost.into_iter().for_each(|waiter| waiter(Err(not_owned())));
     }
 
-    fn acknowledge(&self, state: &mut State, write: &ShardWrite, waiters: &mut Vec<Waiter>) {
-        let shard = state.shards.get_mut(&write.shard);
-        let Some(shard) = shard.filter(|it| it.ownership.owner == write.owner) else {
-            return;
-        };
-        let Some(batch) = shard.batches.pop_front() else {
-            return;
-        };
-        let partition = &mut state.partitions[shard.partition];
-        shard.acknowledged = write.sequence;
-        if shard.feed.durable < batch.feed_end {
-            shard.feed.durable = batch.feed_end;
-            let key = (!shard.cursors.is_empty()).then(|| feed_row(batch.feed_end));
-            if let Some(key) = key
-                && let Some(Some(row)) = write.changes.get(&key)
-            {
-                shard.feed.remember(key, row);
-            }
-            self.on_feed_grown(shard);
-        }
-        if let Some(position) = batch.first_due {
-            lower(&mut shard.next_due, position);
-            if partition.timers_wake_at.is_none_or(|it| position.due < it) {
-                self.wake.partitions[shard.partition].timers.notify_one();
-            }
-        }
-        // The writes were taken from the front. A shard with more goes to the back.
-        if let Some(index) = partition.dirty.iter().position(|it| *it == write.shard) {
-            partition.dirty.remove(index);
-        }
-        if !shard.batches.is_empty() {
-            partition.dirty.push_back(write.shard);
-        }
-        partition.unwritten_size -= batch.size;
-        state.counters.commits += batch.commits;
-        waiters.extend(batch.waiters);
-        if !batch.messages.is_empty() {
-            self.wake.delivery.notify_one();
-        }
-        for (route, pending) in batch.messages {
-            state.dispatcher.insert(route, pending, false);
-        }
-    }
-
     /// Tells the callers why they have no reply. They ask again, while the writes are repeated.
     fn on_outage(&self, partition: usize, error: String) {
-        let mut state = self.state.lock();
-        let shards = state
+        let waiters = self
+            .state
+            .lock()
             .shards
-            .values_mut()
-            .filter(|it| it.partition == partition);
-        let batches = shards.flat_map(|it| &mut it.batches);
-        let waiters: Vec<_> = batches.flat_map(|it| it.waiters.drain(..)).collect();
-        state.partitions[partition].outage = Some(error.clone());
-        drop(state);
+            .begin_outage(partition, error.clone());
         self.changed.notify_waiters();
         let refusal = Refusal::Unavailable(error);
         waiters.into_iter().for_each(|it| it(Err(refusal.clone())));
@@ -189,40 +191,28 @@ impl HostedType {
     /// Deletes the calls that can no longer be resent, and returns whether others remain.
     fn expire_calls(&self) -> bool {
         let now = self.uptime();
-        let mut expired = Vec::new();
-        let state = &mut *self.state.lock();
-        for shard in state.shards.values_mut() {
-            let ownership = shard.ownership;
-            let calls = shard.expire_calls(now, &mut state.sessions);
-            expired.extend(calls.into_iter().map(|ids| (ownership, ids)));
+        let mut state = self.state.lock();
+        let deletions = state.shards.expire_calls(now);
+        for (ownership, commit) in deletions {
+            drop(self.push(&mut state, ownership, commit));
         }
-        for (ownership, (first, last)) in expired {
-            let mut commit = Commit::default();
-            commit.delete_range(ShardKey::calls(first, last));
-            drop(self.push(state, ownership, commit));
-        }
-        let sessions = &mut state.sessions;
-        sessions.retain(|_, it| now - *it.idle_since.get_or_insert(now) < SESSION_RETENTION);
-        state.shards.values().any(|shard| !shard.calls.is_empty())
+        state.shards.has_calls()
     }
-}
 
-impl State {
-    /// Returns the next write of as many shards of `partition` as fit into `max_size`.
-    fn seal_writes(&mut self, partition: usize, max_size: usize) -> Vec<Arc<ShardWrite>> {
-        let mut writes = Vec::new();
-        let mut size = 0;
-        for shard in &self.partitions[partition].dirty {
-            let shard = self.shards.get_mut(shard);
-            let Some(batch) = shard.and_then(|shard| shard.batches.front_mut()) else {
-                continue;
-            };
-            size += batch.size;
-            if size > max_size && !writes.is_empty() {
-                break;
-            }
-            writes.push(batch.seal());
+    /// Notes an attempt of a call, and returns whether an earlier one has stored its reply.
+    /// `remaining` is `None` for a call that is not remembered in memory.
+    pub(in crate::durable) fn check_call(
+        &self,
+        ownership: Ownership,
+        command: &Command,
+        remaining: Option<Duration>,
+    ) -> Result<bool, Refusal> {
+        let now = self.uptime();
+        let mut state = self.state.lock();
+        let is_stored = state.shards.check_call(ownership, command, remaining, now);
+        if state.shards.take_needs_expiry() {
+            self.wake.expiry.notify_one();
         }
-        writes
+        is_stored
     }
 }

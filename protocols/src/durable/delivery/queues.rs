@@ -1,0 +1,148 @@
+//! [`ShardQueues`]: how far the queue of each shard has been read, and what is parked in it. It
+//! does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::durable::partitions::Partitions;
+use crate::durable::shard::state::{Ownership, lower};
+use crate::durable::store::records::Position;
+
+/// The fewest entries that are read from a shard at once.
+const MIN_PAGE_LEN: usize = 64;
+
+/// The queues of the open shards. Times are in milliseconds since the Unix epoch.
+pub(in crate::durable) struct ShardQueues {
+    shards: BTreeMap<u32, ShardQueue>,
+    /// One for each partition of the store.
+    readers: Vec<TimerReader>,
+}
+
+struct ShardQueue {
+    ownership: Ownership,
+    partition: usize,
+    parked: BTreeSet<Position>,
+    /// The timers before this position have been passed to the dispatcher.
+    next_due: Option<Position>,
+}
+
+/// What the task that reads the timers of a partition waits for.
+#[derive(Default)]
+struct TimerReader {
+    /// The next due time, if any. An earlier timer must wake it.
+    wake_at: Option<u64>,
+    /// Whether timers are due, but the dispatcher wants none.
+    needs_room: bool,
+}
+
+/// The timers to read next.
+pub(super) struct DueTimers {
+    /// The shards to read, with their first positions.
+    pub(super) shards: Vec<(Ownership, Position)>,
+    /// How many entries to read from each.
+    pub(super) limit: usize,
+    /// The next due time of the shards that have nothing due.
+    pub(super) wake_at: Option<u64>,
+}
+
+impl ShardQueues {
+    pub(in crate::durable) fn new(partitions: &Partitions) -> Self {
+        Self {
+            shards: BTreeMap::new(),
+            readers: partitions.defaults(),
+        }
+    }
+
+    pub(in crate::durable) fn open(
+        &mut self,
+        ownership: Ownership,
+        partition: usize,
+        parked: BTreeSet<Position>,
+        next_due: Option<Position>,
+    ) {
+        let queue = ShardQueue {
+            ownership,
+            partition,
+            parked,
+            next_due,
+        };
+        self.shards.insert(ownership.shard, queue);
+    }
+
+    pub(in crate::durable) fn remove_shard(&mut self, shard: u32) {
+        self.shards.remove(&shard);
+    }
+
+    pub(super) fn park(&mut self, shard: u32, position: Position) {
+        if let Some(queue) = self.shards.get_mut(&shard) {
+            queue.parked.insert(position);
+        }
+    }
+
+    /// Returns whether the entry at `position` was parked.
+    pub(in crate::durable) fn unpark(&mut self, shard: u32, position: Position) -> bool {
+        let queue = self.shards.get_mut(&shard);
+        queue.is_some_and(|it| it.parked.remove(&position))
+    }
+
+    pub(super) fn is_parked(&self, shard: u32, position: Position) -> bool {
+        let queue = self.shards.get(&shard);
+        queue.is_some_and(|it| it.parked.contains(&position))
+    }
+
+    pub(in crate::durable) fn parked_count(&self) -> usize {
+        self.shards.values().map(|it| it.parked.len()).sum()
+    }
+
+    /// Returns the first due time in `shard` that has not been read.
+    pub(in crate::durable) fn next_due(&self, shard: u32) -> Option<u64> {
+        Some(self.shards.get(&shard)?.next_due?.due)
+    }
+
+    /// Notes a durable timer, and returns whether the reader of its partition must wake up.
+    pub(in crate::durable) fn add_timer(&mut self, shard: u32, position: Position) -> bool {
+        let Some(queue) = self.shards.get_mut(&shard) else {
+            return false;
+        };
+        lower(&mut queue.next_due, position);
+        let wake_at = self.readers[queue.partition].wake_at;
+        wake_at.is_none_or(|it| position.due < it)
+    }
+
+    /// Notes that the timers of `shard` from `position` on have not been read.
+    pub(super) fn mark_unread(&mut self, shard: u32, position: Position) {
+        if let Some(queue) = self.shards.get_mut(&shard) {
+            lower(&mut queue.next_due, position);
+        }
+    }
+
+    /// Selects about `wanted` due timers of `partition`. The caller must
+    /// [mark](Self::mark_unread) in each of the shards what it has not read.
+    pub(super) fn take_due(&mut self, partition: usize, now: u64, wanted: usize) -> DueTimers {
+        let queues = self.shards.values_mut();
+        let queues = queues.filter(|it| it.partition == partition);
+        let queues = queues.filter_map(|queue| Some((queue.next_due?, queue)));
+        let (mut due, later): (Vec<_>, Vec<_>) = queues.partition(|(next, _)| next.due <= now);
+        let wake_at = later.iter().map(|(next, _)| next.due).min();
+        self.readers[partition] = TimerReader {
+            wake_at,
+            needs_room: wanted == 0 && !due.is_empty(),
+        };
+        due.sort_by_key(|(next, _)| *next);
+        due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
+        let limit = wanted / due.len().max(1);
+        let due = due.into_iter().map(|(next, queue)| {
+            queue.next_due = None;
+            (queue.ownership, next)
+        });
+        DueTimers {
+            shards: due.collect(),
+            limit,
+            wake_at,
+        }
+    }
+
+    /// Returns whether the reader of `partition` must wake up, now that `wanted` timers have room.
+    pub(super) fn offer_room(&mut self, partition: usize, wanted: usize) -> bool {
+        wanted > 0 && std::mem::take(&mut self.readers[partition].needs_room)
+    }
+}
