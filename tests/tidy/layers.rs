@@ -89,6 +89,39 @@ const PROTOCOLS_LAYERS: &[&str] = &[
     "backup",
 ];
 
+/// The layers of `protocols/src/durable`, lowest first. `durable/mod.rs` is above all of them.
+const DURABLE_LAYERS: &[&str] = &[
+    "config",
+    "schedule",
+    "store",
+    "wire",
+    "error",
+    "sagas",
+    "partitions",
+    "shard",
+    "delivery",
+    "entity",
+    "client",
+    "projection",
+    "runtime",
+];
+
+/// The folders of `durable` that may also import `runtime`, because their tasks and calls are
+/// methods of its types.
+const DURABLE_TASK_FOLDERS: &[&str] = &["shard", "delivery", "entity", "client", "projection"];
+
+/// The files in those folders that define their state. They may not import `runtime`, so that they
+/// can be tested without a cluster.
+const DURABLE_STATE_FILES: &[&str] = &[
+    "shard/commit.rs",
+    "shard/queue.rs",
+    "shard/state.rs",
+    "shard/table.rs",
+    "delivery/dispatcher.rs",
+    "delivery/queues.rs",
+    "projection/table.rs",
+];
+
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
     "error",
@@ -121,6 +154,7 @@ const SRC_DIR: &str = "actor/src/";
 const PROTOCOLS_DIR: &str = "protocols/src/";
 const CLUSTER_DIR: &str = "cluster/src/";
 const REMOTE_DIR: &str = "actor/src/remote/";
+const DURABLE_DIR: &str = "protocols/src/durable/";
 
 /// Reports the paths in a file that lead to a higher layer.
 pub(crate) fn check_imports(source: &Source) -> Vec<String> {
@@ -137,17 +171,44 @@ pub(crate) fn check_imports(source: &Source) -> Vec<String> {
 
 /// Reports the paths in a module of `remote` that lead to a higher module of `remote`.
 pub(crate) fn check_remote_imports(source: &Source) -> Vec<String> {
-    let (Some((file, _)), Some(from)) = (checked_path(source), remote_module(source)) else {
+    let (Some((file, _)), Some(from)) = (checked_path(source), inner_module(source, REMOTE_DIR))
+    else {
         return Vec::new();
     };
-    let targets = imports(source, file, &["crate::", "super::"])
+    check_order(
+        source,
+        REMOTE_LAYERS,
+        from,
+        inner_imports(source, file, "remote"),
+    )
+}
+
+/// Reports the paths in a module of `durable` that lead to a higher module of `durable`.
+pub(crate) fn check_durable_imports(source: &Source) -> Vec<String> {
+    let (Some((file, _)), Some(from)) = (checked_path(source), inner_module(source, DURABLE_DIR))
+    else {
+        return Vec::new();
+    };
+    let is_state = DURABLE_STATE_FILES.contains(&&source.path[DURABLE_DIR.len()..]);
+    let may_use_runtime = DURABLE_TASK_FOLDERS.contains(&from) && !is_state;
+    let targets = inner_imports(source, file, "durable");
+    let targets = targets.filter(|(_, to)| to != "runtime" || !may_use_runtime);
+    check_order(source, DURABLE_LAYERS, from, targets)
+}
+
+/// Returns the modules of the top-level module `parent` that a file imports, with their lines.
+fn inner_imports(
+    source: &Source,
+    file: &str,
+    parent: &str,
+) -> impl Iterator<Item = (usize, String)> {
+    imports(source, file, &["crate::", "super::"])
         .into_iter()
-        .filter_map(|(line, path)| match path.as_slice() {
-            [root, to, ..] if root == "remote" => Some((line, to.clone())),
-            [root] if root == "remote" => Some((line, root.clone())),
+        .filter_map(move |(line, path)| match path.as_slice() {
+            [root, to, ..] if root == parent => Some((line, to.clone())),
+            [root] if root == parent => Some((line, root.clone())),
             _ => None,
-        });
-    check_order(source, REMOTE_LAYERS, from, targets)
+        })
 }
 
 /// Reports the `targets` of the module `from` that are not below it in `layers`.
@@ -214,8 +275,17 @@ pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
 
 /// Reports the modules of `remote` that have no layer, and the layers that have no module.
 pub(crate) fn check_remote_layer_list(sources: &[Source]) -> Vec<String> {
-    let modules = sources.iter().filter_map(remote_module).collect();
-    compare_with_layers(REMOTE_DIR, &modules, REMOTE_LAYERS)
+    check_inner_layer_list(sources, REMOTE_DIR, REMOTE_LAYERS)
+}
+
+/// Reports the modules of `durable` that have no layer, and the layers that have no module.
+pub(crate) fn check_durable_layer_list(sources: &[Source]) -> Vec<String> {
+    check_inner_layer_list(sources, DURABLE_DIR, DURABLE_LAYERS)
+}
+
+fn check_inner_layer_list(sources: &[Source], dir: &str, layers: &[&str]) -> Vec<String> {
+    let modules = sources.iter().filter_map(|it| inner_module(it, dir));
+    compare_with_layers(dir, &modules.collect(), layers)
 }
 
 fn compare_with_layers(dir: &str, modules: &BTreeSet<&str>, layers: &[&str]) -> Vec<String> {
@@ -227,9 +297,9 @@ fn compare_with_layers(dir: &str, modules: &BTreeSet<&str>, layers: &[&str]) -> 
         .collect()
 }
 
-/// Returns the module of `remote` that a file belongs to, except for tests and `remote/mod.rs`.
-fn remote_module(source: &Source) -> Option<&str> {
-    let file = source.path.strip_prefix(REMOTE_DIR)?;
+/// Returns the module in `dir` that a file belongs to, except for tests and the `mod.rs` of `dir`.
+fn inner_module<'a>(source: &'a Source, dir: &str) -> Option<&'a str> {
+    let file = source.path.strip_prefix(dir)?;
     (file != "mod.rs" && !source.is_test()).then(|| top_level_module(file))
 }
 
@@ -468,6 +538,21 @@ mod tests {
         ] {
             assert!(remote_violations(file, text).is_empty(), "{text}");
         }
+    }
+
+    #[test]
+    fn only_the_tasks_of_durable_may_import_its_runtime() {
+        let count = |file: &str, text: &str| {
+            let source = Source::new(&format!("{DURABLE_DIR}{file}"), text);
+            check_durable_imports(&source).len()
+        };
+        let runtime = "use crate::durable::runtime::EntityRuntime;";
+        assert_eq!(count("shard/writes.rs", runtime), 0);
+        assert_eq!(count("shard/table.rs", runtime), 1);
+        assert_eq!(count("wire.rs", runtime), 1);
+        let delivery = "use crate::durable::delivery::queues::ShardQueues;";
+        assert_eq!(count("shard/writes.rs", delivery), 1);
+        assert_eq!(count("entity/actor.rs", delivery), 0);
     }
 
     #[test]

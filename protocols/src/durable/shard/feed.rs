@@ -362,7 +362,6 @@ impl HostedType {
         let (Some(due), now) = (self.trim_due(&trim), self.wall_time()) else {
             return;
         };
-
         let next = if due > now {
             due
         } else if slowest.is_some_and(|offset| offset < trim.offset) {
