@@ -54,3 +54,6 @@ pub(crate) use store::records::{
 pub(crate) use wire::{
     Message, Messages, Receipt, Refusal, Response, StepAction, StepId, not_owned,
 };
+
+#[cfg(test)]
+mod tests;

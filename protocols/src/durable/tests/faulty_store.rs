@@ -1,0 +1,255 @@
+//! [`FaultyStore`]: an entity store in memory that does whatever its contract allows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom_machine::SeededRng;
+use greenroom_sim::Coverage;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::durable::store::records::{Destination, Position, Queued, ShardKey, decode};
+use crate::durable::store::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite, StoreFuture};
+use crate::journal::StorageError;
+
+/// The number of shards. Each half of them is a partition.
+pub(in crate::durable) const SHARDS: u32 = 4;
+
+/// Small, so that commits fill a write and a snapshot has several parts.
+const MAX_WRITE_SIZE: usize = 4_096;
+
+/// What goes wrong, besides delays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Faults {
+    None,
+    /// Calls fail before or after their effect, and pages are short.
+    Errors,
+    /// Another process also claims shards. The node then loses their unwritten commits, and loads
+    /// them from the store as it does after a restart.
+    ErrorsAndFencing,
+}
+
+/// The records of one shard.
+#[derive(Debug, Default)]
+pub(in crate::durable) struct StoredShard {
+    pub(in crate::durable) sequence: u64,
+    pub(in crate::durable) records: BTreeMap<Vec<u8>, Vec<u8>>,
+    last_write: ShardWrite,
+}
+
+impl StoredShard {
+    /// Applies `write`, which must be the next one or an exact repeat of the last one.
+    pub(in crate::durable) fn apply(&mut self, write: &ShardWrite) {
+        if write.sequence == self.sequence {
+            assert_eq!(*write, self.last_write, "a repeated write must not change");
+            return;
+        }
+        assert_eq!(write.sequence, self.sequence + 1, "writes must have no gap");
+        for keys in &write.deleted_ranges {
+            self.records.retain(|key, _| !keys.contains(key));
+        }
+        for (key, value) in write.changes.clone() {
+            match value {
+                Some(value) => self.records.insert(key, value),
+                None => self.records.remove(&key),
+            };
+        }
+        self.sequence = write.sequence;
+        self.last_write = write.clone();
+    }
+
+    fn undelivered(&self) -> usize {
+        let queue = ShardKey::queue_from(Position::first_at(0));
+        let entries = self
+            .records
+            .range(queue)
+            .map(|(_, it)| decode::<Queued>(it));
+        let messages = entries.filter(|entry| match entry {
+            Ok(Queued::Message { to, .. }) => to.destination != Destination::Cleanup,
+            _ => false,
+        });
+        messages.count() + self.records.range(ShardKey::parked()).count()
+    }
+}
+
+/// Returns the size of a call with `writes`, as [`EntityStore::max_write_size`] defines it.
+pub(in crate::durable) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
+    let mut size = 0;
+    for write in writes {
+        for (key, value) in &write.changes {
+            size += 16 + key.len() + value.as_ref().map_or(0, Vec::len);
+        }
+        for keys in &write.deleted_ranges {
+            size += 16 + keys.start.len() + keys.end.len();
+        }
+    }
+    size
+}
+
+/// A store for one entity type.
+#[derive(Debug)]
+pub(in crate::durable) struct FaultyStore {
+    contents: Mutex<Contents>,
+}
+
+#[derive(Debug)]
+struct Contents {
+    rng: SeededRng,
+    faults: Faults,
+    owners: BTreeMap<u32, Owner>,
+    shards: BTreeMap<u32, StoredShard>,
+    /// The keys that any applied write has had.
+    written_keys: BTreeSet<Vec<u8>>,
+    coverage: Coverage,
+}
+
+impl Contents {
+    /// Returns whether the fault `name` happens now, and counts it.
+    fn happens(&mut self, name: &'static str, probability: f64) -> bool {
+        let happens = self.faults != Faults::None && self.rng.random_bool(probability);
+        self.coverage.add(name, u64::from(happens));
+        happens
+    }
+
+    /// Returns the time that a request or a response takes. A long one lets other calls overtake.
+    fn delay(&mut self) -> Duration {
+        let limit = if self.rng.random_bool(0.1) { 60 } else { 4 };
+        Duration::from_millis(self.rng.random_below(limit))
+    }
+
+    fn claim(&mut self, shard: u32, owner: Owner) -> u64 {
+        self.owners.insert(shard, owner);
+        self.shards.entry(shard).or_default().sequence
+    }
+
+    fn write(&mut self, write: &ShardWrite) -> Result<(), Rejection> {
+        // To fence a repeat leaves the owner without the answer to a write that has taken effect.
+        let is_repeat = self.shards[&write.shard].sequence == write.sequence;
+        let probability = if is_repeat { 0.3 } else { 0.02 };
+        if self.faults == Faults::ErrorsAndFencing && self.happens("fenced write", probability) {
+            self.owners.remove(&write.shard);
+        }
+        if self.owners.get(&write.shard) != Some(&write.owner) {
+            return Err(Rejection::Fenced(write.owner.epoch));
+        }
+        self.coverage.add("repeated write", u64::from(is_repeat));
+        self.written_keys.extend(write.changes.keys().cloned());
+        self.shards.entry(write.shard).or_default().apply(write);
+        Ok(())
+    }
+
+    /// Returns a page that has at least `min_len` records, unless it is complete.
+    fn read(&mut self, scan: &Scan, min_len: usize) -> Page {
+        let limit = match self.happens("short page", 0.3) {
+            true => scan.limit.min(min_len + self.rng.random_below(3) as usize),
+            false => scan.limit,
+        };
+        let shard = self.shards.entry(scan.shard).or_default();
+        let records = shard.records.range(scan.keys.start.clone()..);
+        let records = records.take_while(|(key, _)| **key < scan.keys.end);
+        let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
+        Page {
+            sequence: shard.sequence,
+            records: records.by_ref().take(limit).collect(),
+            has_more: records.next().is_some(),
+        }
+    }
+}
+
+impl FaultyStore {
+    pub(in crate::durable) fn new(seed: u64) -> Self {
+        let contents = Mutex::new(Contents {
+            rng: SeededRng::new(seed),
+            faults: Faults::None,
+            owners: BTreeMap::new(),
+            shards: BTreeMap::new(),
+            written_keys: BTreeSet::new(),
+            coverage: Coverage::default(),
+        });
+        Self { contents }
+    }
+
+    pub(super) fn set_faults(&self, faults: Faults) {
+        self.contents.lock().faults = faults;
+    }
+
+    /// Returns whether `key` has been written, even if it was deleted since.
+    pub(super) fn has_written(&self, key: &[u8]) -> bool {
+        self.contents.lock().written_keys.contains(key)
+    }
+
+    /// Returns the number of stored messages, timers and records of parked ones.
+    pub(super) fn undelivered(&self) -> usize {
+        let contents = self.contents.lock();
+        contents.shards.values().map(StoredShard::undelivered).sum()
+    }
+
+    /// Returns how often each fault has happened.
+    pub(super) fn coverage(&self) -> Coverage {
+        self.contents.lock().coverage.clone()
+    }
+
+    fn call<'a, T: Send + 'a>(
+        &'a self,
+        answer: impl FnOnce(&mut Contents) -> Vec<T> + Send + 'a,
+    ) -> StoreFuture<'a, T> {
+        Box::pin(async move {
+            self.transmit("lost request").await?;
+            let results = answer(&mut self.contents.lock());
+            self.transmit("lost response").await?;
+            Ok(results)
+        })
+    }
+
+    async fn transmit(&self, fault: &'static str) -> Result<(), StorageError> {
+        let delay = self.contents.lock().delay();
+        sleep(delay).await;
+        let is_lost = self.contents.lock().happens(fault, 0.03);
+        match is_lost {
+            true => Err(StorageError::new(fault)),
+            false => Ok(()),
+        }
+    }
+}
+
+impl EntityStore for FaultyStore {
+    fn max_write_size(&self) -> usize {
+        MAX_WRITE_SIZE
+    }
+
+    fn partition_of(&self, shard: u32) -> usize {
+        usize::from(shard >= SHARDS / 2)
+    }
+
+    fn claim<'a>(
+        &'a self,
+        _: &'a str,
+        _: u32,
+        claims: &'a [(u32, Owner)],
+    ) -> StoreFuture<'a, Result<u64, Rejection>> {
+        self.call(move |contents| {
+            let claims = claims.iter().copied();
+            let results = claims.map(|(shard, owner)| Ok(contents.claim(shard, owner)));
+            results.collect()
+        })
+    }
+
+    fn write<'a>(
+        &'a self,
+        _: &'a str,
+        writes: &'a [Arc<ShardWrite>],
+    ) -> StoreFuture<'a, Result<(), Rejection>> {
+        let size = size_of_call(writes);
+        assert!(size <= MAX_WRITE_SIZE, "a call has {size} bytes");
+        self.call(move |contents| writes.iter().map(|it| contents.write(it)).collect())
+    }
+
+    fn read<'a>(&'a self, _: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
+        self.call(move |contents| {
+            let scans = scans.iter().enumerate();
+            let pages = scans.map(|(index, scan)| contents.read(scan, usize::from(index == 0)));
+            pages.collect()
+        })
+    }
+}

@@ -1,0 +1,126 @@
+//! A timer fires once and never early, unless it is replaced, cancelled or discarded.
+
+use greenroom_machine::SeededRng;
+
+use super::node::{Step, TestNode, for_nodes, ms};
+use super::recorder::{Action, Alarm, Entry, LoggedTick};
+use crate::durable::DurableConfig;
+use crate::durable::schedule::millis;
+
+/// Due times are multiples of this, so that more are equal than fit into a page.
+const GRID: u64 = 200;
+
+/// A timer that is set.
+#[derive(Debug)]
+struct Timer {
+    alarm: Alarm,
+    due: u64,
+    /// The later of `due` and the time at which it was set.
+    queued_for: u64,
+}
+
+/// The timers of one entity, in the order in which they were set.
+struct Model<'a> {
+    node: &'a TestNode,
+    timers: Vec<Timer>,
+}
+
+impl Model<'_> {
+    fn replay(&mut self, entry: &Entry) {
+        match &entry.action {
+            Action::SetTimer(alarm) => {
+                self.remove(&alarm.name, "replaced");
+                self.timers.push(Timer {
+                    alarm: alarm.clone(),
+                    due: alarm.due,
+                    queued_for: alarm.due.max(entry.now),
+                });
+            }
+            Action::CancelTimer(name) => self.remove(name, "cancelled"),
+            Action::Ring(alarm) => self.fire(alarm, entry),
+            _ => {}
+        }
+    }
+
+    fn remove(&mut self, name: &str, case: &'static str) {
+        let len = self.timers.len();
+        self.timers.retain(|it| it.alarm.name != name);
+        self.node.count(case, self.timers.len() < len);
+    }
+
+    fn fire(&mut self, alarm: &Alarm, entry: &Entry) {
+        let Some(index) = self.timers.iter().position(|it| it.alarm == *alarm) else {
+            panic!("only a timer that is set may fire: {entry:?}");
+        };
+        let timer = self.timers.remove(index);
+        let due = timer.due;
+        assert!(entry.now >= due, "it must not fire early: {entry:?}");
+        let missed = alarm.period.map_or(0, |period| (entry.now - due) / period);
+        assert_eq!(entry.tick, Some(LoggedTick { due, missed }), "{entry:?}");
+        self.node.count("missed tick", missed > 0);
+
+        // A tick that is on its way when its shard is lost can overtake one whose commit is lost.
+        if !self.node.is_fenced {
+            let is_tied = |it: &Timer| it.queued_for == timer.queued_for && !it.alarm.is_poison;
+            let (earlier, later) = self.timers.split_at(index);
+            let is_first = !earlier.iter().any(is_tied);
+            assert!(is_first, "{timer:?} must not overtake any of {earlier:?}");
+            self.node.count("equal due time", later.iter().any(is_tied));
+        }
+        if let Some(period) = alarm.period
+            && entry.now < alarm.until
+        {
+            let next = due + (missed + 1) * period;
+            self.timers.push(Timer {
+                alarm: timer.alarm,
+                due: next,
+                queued_for: next,
+            });
+        }
+    }
+}
+
+fn random_step(rng: &mut SeededRng, id: u64, start: u64) -> Step {
+    let name = rng.random_below(4).to_string();
+    let mut step = Step::random(rng, Action::CancelTimer(name.clone()));
+    if rng.random_bool(0.85) {
+        let due = (start + millis(step.delay) + rng.random_below(700)) / GRID * GRID;
+        step.action = Action::SetTimer(Alarm {
+            id,
+            name,
+            due,
+            period: rng.random_bool(0.15).then_some(70),
+            until: due + 400,
+            is_poison: rng.random_bool(0.08),
+        });
+    }
+    step
+}
+
+async fn scenario(node: &TestNode, rng: &mut SeededRng) {
+    let start = node.now();
+    let script = (0..150).map(|id| random_step(rng, id, start));
+    node.play(script.collect()).await;
+    node.settle().await;
+    for log in node.logs().await {
+        let timers = Vec::new();
+        let mut model = Model { node, timers };
+        log.iter().for_each(|entry| model.replay(entry));
+        model.timers.retain(|it| !it.alarm.is_poison);
+        assert!(model.timers.is_empty(), "not fired: {:?}", model.timers);
+    }
+}
+
+#[test]
+fn timers_fire_once_and_never_early_under_random_faults() {
+    // With two recipients, only four due timers are read at once.
+    let config = DurableConfig {
+        max_concurrent_recipients: 2,
+        max_attempts: 2,
+        retry_delays: ms(5)..=ms(20),
+        ..DurableConfig::default()
+    };
+    let coverage = for_nodes(0..4, &config, scenario);
+    coverage.require(["lost response", "fenced write", "discarded"].map(|it| (it, 1)));
+    coverage.require(["replaced", "cancelled", "missed tick", "equal due time"].map(|it| (it, 1)));
+}
