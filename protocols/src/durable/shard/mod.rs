@@ -12,3 +12,6 @@ mod scans;
 pub(super) mod state;
 pub(super) mod table;
 pub(super) mod writes;
+
+#[cfg(test)]
+mod tests;
