@@ -11,3 +11,6 @@ mod parked;
 pub(super) mod queues;
 mod sender;
 mod timers;
+
+#[cfg(test)]
+mod tests;
