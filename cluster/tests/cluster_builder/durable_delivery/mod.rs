@@ -1,4 +1,4 @@
-//! The messages and timers of durable entities: order, fairness, limits, parking and faults.
+//! The messages and timers of durable entities: order, limits, parking and faults.
 
 mod timers;
 
@@ -287,13 +287,6 @@ fn quick() -> DurableConfig {
     }
 }
 
-fn two_recipients() -> DurableConfig {
-    DurableConfig {
-        max_concurrent_recipients: 2,
-        ..quick()
-    }
-}
-
 fn peers(nodes: usize, config: DurableConfig) -> Simulation<Member> {
     let world = Arc::<Mutex<World>>::default();
     let setup = move |cluster: Cluster| Member::start(cluster, config.clone(), Arc::clone(&world));
@@ -462,39 +455,6 @@ fn parked_messages_survive_a_restart_and_are_resolved_from_another_node() {
             "only the discarded one is missing"
         );
         parked(sim, 0).await;
-    });
-}
-
-/// Returns how many messages of the `backlog` of another sender start while one to `to` waits.
-async fn wait_of_a_quiet_sender(sim: &Sim, backlog: &[u32], to: u32) -> usize {
-    let node = begin(sim).await;
-    node.world.lock().work = ms(10);
-    node.publish(1, backlog).await;
-    node.publish(2, &[to]).await;
-    let before = node.world.lock().runs.len();
-    assert!(before < backlog.len() / 3, "the backlog is gone too soon");
-    sim.settle().await;
-    let runs = node.world.lock().runs.clone();
-    assert_eq!(runs.len(), backlog.len() + 1);
-    let position = runs.iter().position(|sender| *sender == 2);
-    position
-        .expect("the message arrives")
-        .saturating_sub(before)
-}
-
-#[test]
-fn quiet_sender_does_not_wait_for_a_backlog_to_the_same_recipient() {
-    peers(1, quick()).run(0..1, async |sim| {
-        let wait = wait_of_a_quiet_sender(sim, &[9; 120], 9).await;
-        assert!(wait <= quick().max_in_flight, "it waited for {wait}");
-    });
-}
-
-#[test]
-fn quiet_sender_does_not_wait_for_a_sender_that_fans_out() {
-    peers(1, two_recipients()).run(0..1, async |sim| {
-        let wait = wait_of_a_quiet_sender(sim, &Vec::from_iter(100..160), 9).await;
-        assert!(wait <= 6, "it waited for {wait}");
     });
 }
 

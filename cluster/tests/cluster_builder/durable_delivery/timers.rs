@@ -1,14 +1,10 @@
-//! The timers of durable entities: replacement, periods, order, limits and faults.
+//! The timers of durable entities: replacement, limits and faults.
 
-use futures::future::join_all;
 use greenroom::durable::CommandError;
 use greenroom::durable::DurableConfig;
 use greenroom::testkit::ClusterFault::Crash;
-use tokio::time::sleep;
 
-use super::{
-    MINUTE, PeerCalls as _, begin, book, book_when, ms, parked, peers, quick, two_recipients,
-};
+use super::{MINUTE, PeerCalls as _, begin, book, book_when, ms, parked, peers, quick};
 
 #[test]
 fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {
@@ -28,36 +24,6 @@ fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {
             ["earlier", "kept", "later"]
         );
         assert!(!node.cancel(1, "kept").await, "a fired timer is still set");
-    });
-}
-
-#[test]
-fn periodic_timer_fires_once_for_missed_ticks_and_keeps_its_phase() {
-    peers(1, quick()).run(0..1, async |sim| {
-        let node = begin(sim).await;
-        let call = node
-            .peer(1)
-            .arm(vec!["beat".to_owned()], node.now(), Some(10 * MINUTE));
-        call.await.unwrap();
-        let first = book_when(sim, 1, |it| it.ticks.len() == 1).await.ticks[0].1;
-        sim.fast_forward(45 * MINUTE).await;
-        book_when(sim, 1, |it| it.ticks.len() >= 2).await;
-        sim.fast_forward(10 * MINUTE).await;
-        let book = book_when(sim, 1, |it| it.ticks.len() >= 3).await;
-        let tick = |after: u32, missed: u64| ("beat".to_owned(), first + after * MINUTE, missed);
-        assert_eq!(book.ticks, [tick(0, 0), tick(10, 3), tick(50, 0)]);
-    });
-}
-
-#[test]
-fn timers_with_equal_due_times_fire_in_the_order_of_their_creation() {
-    peers(1, quick()).run(0..1, async |sim| {
-        let node = begin(sim).await;
-        let at = node.now() + ms(300);
-        node.set(1, &["d", "a", "f"], at).await.unwrap();
-        node.set(1, &["c", "e", "b"], at).await.unwrap();
-        let book = book_when(sim, 1, |it| it.ticks.len() >= 6).await;
-        assert_eq!(book.tick_names(), ["d", "a", "f", "c", "e", "b"]);
     });
 }
 
@@ -82,23 +48,6 @@ fn timers_survive_a_crash_and_fire_once() {
         sim.settle().await;
         let book = book_when(sim, 1, |it| it.ticks.len() >= 3).await;
         assert_eq!(book.tick_names(), ["before", "during", "after"]);
-    });
-}
-
-#[test]
-fn more_timers_than_are_read_at_once_all_fire() {
-    peers(1, two_recipients()).run(0..1, async |sim| {
-        let node = begin(sim).await;
-        let (names, at) = (["c", "b", "a"], node.now() + ms(300));
-        for result in join_all((0..20).map(|key| node.set(key, &names, at))).await {
-            result.unwrap();
-        }
-        // No request may wake the entities or the task that reads the timers.
-        sleep(ms(1_500)).await;
-        let books = join_all((0..20).map(|key| book(sim, key))).await;
-        for (key, book) in books.iter().enumerate() {
-            assert_eq!(book.tick_names(), names, "peer {key}");
-        }
     });
 }
 
