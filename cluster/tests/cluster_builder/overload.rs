@@ -308,10 +308,12 @@ fn isolated_entity_acknowledges_no_event_that_is_lost() {
             sim.inject_for(partition, 3 * SECOND).await;
         };
         let (results, ()) = tokio::join!(calls, isolate);
+        // These calls have ended before the partition. The failover may take any time.
+        let usual = results[100..200].iter().map(|(_, it)| *it).max().unwrap();
         let mut counts = vec![Vec::new(); 6];
         for (index, (count, latency)) in results.into_iter().enumerate() {
             counts[index % 6].push(count.unwrap());
-            was_in_flight.set(was_in_flight.get() || latency > SECOND);
+            was_in_flight.set(was_in_flight.get() || latency > 2 * usual);
         }
         // An entity that had lost an acknowledged event would repeat its count.
         for mut counts in counts {
