@@ -70,7 +70,7 @@ async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
         .await;
     let sharding = sharding.expect("sharding starts");
     let trips = start_stuck_saga(system, &sharding).await;
-    let sharding = crate::sharding::bank::host_idle(sharding).await;
+    let sharding = crate::sharding::idle::host_idle(sharding).await;
     let bank = Pipeline::builder("bank").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
     Inspector::default()
         .membership(&membership.expect("membership starts"))

@@ -98,7 +98,7 @@ impl Deployment {
         )
         .await?;
         let shards = Sharding::builder(&node, "shards").coordinator_log(&table);
-        let shards = crate::sharding::bank::host_idle(shards.start(system).await?).await?;
+        let shards = crate::sharding::idle::host_idle(shards.start(system).await?).await?;
         Ok((membership, counter, shards))
     }
 

@@ -233,7 +233,7 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
         .membership(&Membership::builder(node).start(&system).await?)
         .log("shards", &log)
         .log("prices", &prices)
-        .sharding("shop", &crate::sharding::bank::host_idle(sharding).await?)
+        .sharding("shop", &crate::sharding::idle::host_idle(sharding).await?)
         .sagas("trips", &Sagas::open(&runtime, "trips", trips()).await?)
         .coordinator("teller", &coordinator)
         .participant("north", &participant);

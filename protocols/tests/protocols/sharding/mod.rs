@@ -1,7 +1,4 @@
-//! Cluster sharding: entity placement, shard handoff and recovery from node failures.
+//! Cluster sharding on nodes that have failed. The other tests of sharding use `Cluster`.
 
-pub(crate) mod bank;
-mod errors;
-mod handoff;
-mod random_faults;
+pub(crate) mod idle;
 mod storage_failure;

@@ -13,7 +13,8 @@ use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use greenroom_protocols::sharding::Sharding;
 use tokio::time::sleep;
 
-use super::bank::{NODES, host_idle};
+use super::idle::host_idle;
+use crate::replicated_log::support::NODES;
 
 #[test]
 fn node_with_failed_disk_gives_up_shards_and_leadership() {

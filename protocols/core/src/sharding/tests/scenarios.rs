@@ -226,3 +226,20 @@ fn type_is_not_unhosted_before_all_owners_have_renewed_or_expired() {
     assert!(!is_unhosted_within(ms(100)));
     assert!(is_unhosted_within(test_config().lease_duration + ms(500)));
 }
+
+#[test]
+fn node_with_mismatched_shard_count_gets_no_shards() {
+    let mut coordinator = TestCoordinator::new(assigned_map(|_| 1));
+    let mismatched = LeaseRenewal {
+        shard_count: SHARDS + 1,
+        ..renewal(0)
+    };
+    let lease = test_config().lease_duration;
+    let outputs = coordinator.renew_for(lease * 3, &[(1, renewal(0)), (2, mismatched)]);
+    let is_granted = |node: u32| {
+        let mut outputs = outputs.iter();
+        outputs.any(|output| matches!(output, Output::Grant(to, _) if *to == node))
+    };
+    assert!(is_granted(1) && !is_granted(2), "{outputs:?}");
+    assert!(coordinator.0.nodes().all(|it| it.node == 1));
+}
