@@ -31,6 +31,7 @@ mod lease_change;
 mod leases;
 mod ledger;
 mod metrics;
+mod operations;
 mod orders;
 mod overload;
 mod paxos;

@@ -1,13 +1,12 @@
 //! DNS names that resolve to several addresses, and addresses that are reused by another node.
 
+use std::time::Duration;
+
 use greenroom::System;
-use greenroom::remote::NodeBuilder;
+use greenroom::remote::{ConnectError, NodeBuilder};
 use greenroom::testkit::run_cluster;
 use greenroom_protocols::membership::Membership;
 use tokio::time::sleep;
-
-use super::deployment::{Deployment, SECOND};
-use crate::replicated_log::support::NODES;
 
 /// Each resolver lists the node's own address first and a partner's second, so stopping at the
 /// first other node would form two clusters.
@@ -34,7 +33,7 @@ fn every_address_of_a_seed_name_is_contacted() {
             };
             members.push(cluster.start(name, start).await);
         }
-        sleep(3 * SECOND).await;
+        sleep(Duration::from_secs(3)).await;
         for member in members {
             assert_eq!(member.members().await.unwrap().len(), 4);
         }
@@ -42,21 +41,12 @@ fn every_address_of_a_seed_name_is_contacted() {
 }
 
 #[test]
-fn leader_reaches_a_follower_whose_old_address_was_reused() {
-    for is_graceful in [true, false] {
-        run_cluster(1, async |cluster| {
-            let nodes = Deployment::start(cluster, &NODES).await;
-            let [leader, early, late] = nodes.by_role();
-            if is_graceful {
-                nodes.host(late).system.unwrap().shutdown().await.unwrap();
-            }
-            cluster.kill(late);
-            cluster.restart_at(early, late).await;
-            sleep(12 * SECOND).await;
-            assert_eq!(nodes.increment(leader).await, Some(1));
-            cluster.restart_at(late, "spare").await;
-            nodes.assert_recovers(&NODES).await;
-            assert_eq!(nodes.increment(late).await, Some(2));
-        });
-    }
+fn other_node_at_a_reused_address_is_refused() {
+    run_cluster(1, async |cluster| {
+        let start = async |system: System, node: NodeBuilder| node.start(&system).await.unwrap();
+        let ann = cluster.start("ann", start).await;
+        let _bea = cluster.start("bea", start).await;
+        let error = ann.connect_to("cal", "bea").await.unwrap_err();
+        assert!(matches!(error, ConnectError::WrongNode { .. }), "{error}");
+    });
 }

@@ -15,9 +15,9 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use super::deployment::SECOND;
 use super::warnings::Warnings;
 
+const SECOND: Duration = Duration::from_secs(1);
 const FILES: [&str; 3] = ["tls.crt", "tls.key", "ca.crt"];
 const TEMPLATE: &str = "spiffe://example.org/shop/{node}";
 const RELOADED: &str = "TLS credentials reloaded";

@@ -1,6 +1,7 @@
-//! The log lines of a running cluster.
+//! The log lines of replicas, lost messages and entity stores.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use greenroom::durable::DurableConfig;
 use greenroom::prelude::*;
@@ -10,62 +11,12 @@ use greenroom_protocols::replicated_log::MemberKind;
 use tokio::time::sleep;
 use tracing::Level;
 
-use super::deployment::{Deployment, SECOND};
 use super::warnings::Warnings;
 use crate::durable::custom_store::CustomStore;
 use crate::durable::{Sum, start_runtime};
 use crate::replicated_log::support::{Command, NODES, Registers, TestReplicas};
 
-#[test]
-fn killed_leader_logs_the_election_the_failure_and_one_handoff() {
-    let lines = Warnings::with_level(Level::INFO);
-    let _guard = lines.capture();
-    run_cluster(1, async |cluster| {
-        let nodes = Deployment::start(cluster, &NODES).await;
-        sleep(10 * SECOND).await;
-        lines.assert_count(&["member joined", "node=ann", "member=bea"], 1);
-        let [leader, first, second] = nodes.by_role();
-        lines.clear();
-        cluster.kill(leader);
-        sleep(60 * SECOND).await;
-        lines.assert_count(&["became Raft leader", "group=counter", "term="], 1);
-        lines.assert_count(&["Raft leader changed", "group=counter", "leader="], 1);
-        let member = format!("member={leader}");
-        assert!(lines.count(&["member suspected", &member]) >= 1);
-        lines.assert_count(&["member down", &member], 2);
-        lines.assert_count(&["shards assigned", "entity_type=idle", first, second], 1);
-    });
-}
-
-#[test]
-fn isolated_leader_logs_that_it_stepped_down() {
-    let lines = Warnings::with_level(Level::INFO);
-    let _guard = lines.capture();
-    run_cluster(1, async |cluster| {
-        let nodes = Deployment::start(cluster, &NODES).await;
-        let [leader, ..] = nodes.by_role();
-        lines.clear();
-        cluster.isolate(&[leader]);
-        sleep(10 * SECOND).await;
-        let node = format!("node={leader}");
-        lines.assert_count(&["stepped down", "group=counter", &node, "QuorumLost"], 1);
-    });
-}
-
-#[test]
-fn leaving_member_is_logged_by_each_other_member() {
-    let lines = Warnings::with_level(Level::INFO);
-    let _guard = lines.capture();
-    run_cluster(1, async |cluster| {
-        let nodes = Deployment::start(cluster, &NODES).await;
-        let (membership, ..) = nodes.host("cal").services.unwrap();
-        membership.leave().await.unwrap();
-        sleep(5 * SECOND).await;
-        for node in ["node=ann", "node=bea"] {
-            lines.assert_count(&["member left", node, "member=cal"], 1);
-        }
-    });
-}
+const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn snapshots_and_membership_changes_are_logged() {
@@ -89,24 +40,6 @@ fn snapshots_and_membership_changes_are_logged() {
         sleep(20 * SECOND).await;
         assert!(lines.count(&["snapshot installed", "node=dan", "index="]) >= 1);
         lines.assert_count(&["membership changed", &node, "dan:Voter"], 1);
-    });
-}
-
-#[test]
-fn protocol_traffic_to_a_killed_leader_logs_no_dead_letter_warning() {
-    let warnings = Warnings::default();
-    let _guard = warnings.capture();
-    run_cluster(1, async |cluster| {
-        let nodes = Deployment::start(cluster, &NODES).await;
-        let [leader, survivor, _] = nodes.by_role();
-        cluster.kill(leader);
-        // The killed process drops its own mailboxes.
-        sleep(SECOND / 10).await;
-        warnings.clear();
-        sleep(60 * SECOND).await;
-        warnings.assert_count(&["dead letter"], 0);
-        let counts = nodes.host(survivor).system.unwrap().dead_letter_counts();
-        assert!(counts.total() > 0, "{counts:?}");
     });
 }
 

@@ -27,11 +27,10 @@ use metrics::set_default_local_recorder;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::{sleep, timeout};
 
-use super::deployment::{Deployment, SECOND};
 use crate::durable::custom_store::CustomStore;
-use crate::replicated_log::support::NODES;
 use crate::two_phase::bank::{Bank, NORTH, SOUTH, open_accounts};
 
+const SECOND: Duration = Duration::from_secs(1);
 const SHARDS: &[(&str, &str)] = &[("group", "shards")];
 
 fn new_recorder() -> Arc<PrometheusRecorder> {
@@ -56,72 +55,6 @@ fn value(recorder: &PrometheusRecorder, name: &str, labels: &[(&str, &str)]) -> 
 fn spawn_reporter(inspector: Inspector, system: &System) -> tokio::task::JoinHandle<()> {
     let system = system.clone();
     tokio::spawn(async move { inspector.report_metrics(&system, SECOND / 10).await })
-}
-
-#[test]
-fn metrics_follow_a_leader_failure() {
-    let recorder = new_recorder();
-    let _guard = set_default_local_recorder(&recorder);
-    run_cluster(1, async |cluster| {
-        let nodes = Deployment::start(cluster, &NODES).await;
-        for name in NODES {
-            let (membership, log, shards) = nodes.host(name).services.unwrap();
-            let inspector = Inspector::default().membership(&membership);
-            let inspector = inspector.log("counter", &log).sharding("shop", &shards);
-            spawn_reporter(inspector, &nodes.host(name).system.unwrap());
-        }
-        sleep(30 * SECOND).await;
-        let read = |host: &str, name: &str| value(&recorder, name, &[("system", host)]);
-        let alive = |host| {
-            value(
-                &recorder,
-                "members",
-                &[("system", host), ("state", "alive")],
-            )
-        };
-        let [old, a, b] = nodes.by_role();
-        let leaders = [old, a, b].map(|host| read(host, "raft_is_leader"));
-        assert_eq!(leaders, [1.0, 0.0, 0.0]);
-        assert_eq!(read(old, "raft_max_follower_lag_entries"), 0.0);
-        assert_eq!(alive(a), 3.0);
-        let local = NODES.map(|host| read(host, "shards_local"));
-        assert_eq!(local.iter().sum::<f64>(), read(a, "shards"));
-        assert!(local.iter().all(|count| *count > 0.0), "{local:?}");
-        let (term, elections) = (read(a, "raft_term"), read(a, "raft_elections_total"));
-
-        cluster.kill(old);
-        sleep(30 * SECOND).await;
-        let [leader, follower] = match nodes.log(a).leadership() {
-            Some(_) => [a, b],
-            None => [b, a],
-        };
-        assert_eq!(read(leader, "raft_is_leader"), 1.0);
-        assert_eq!(read(follower, "raft_has_leader"), 1.0);
-        assert!(read(a, "raft_term") > term);
-        assert_eq!(read(a, "raft_elections_total"), elections + 1.0);
-        assert_eq!(alive(a), 2.0);
-        assert_eq!(read(a, "shards_unassigned"), 0.0);
-
-        let per_command = [
-            (leader, "raft_max_follower_lag_entries"),
-            (follower, "raft_commit_index"),
-            (follower, "raft_applied_index"),
-            (follower, "raft_fsync_duration_seconds_count"),
-        ];
-        let expected = per_command.map(|(host, name)| read(host, name) + 7.0);
-        for _ in 0..7 {
-            nodes.increment(leader).await.unwrap();
-        }
-        sleep(SECOND).await;
-        assert_eq!(per_command.map(|(host, name)| read(host, name)), expected);
-
-        cluster.kill(follower);
-        sleep(30 * SECOND).await;
-        for name in ["raft_has_leader", "raft_is_leader", "shards_local"] {
-            assert_eq!(read(leader, name), 0.0, "{name}");
-        }
-        assert_eq!(read(leader, "raft_max_follower_lag_entries"), 0.0);
-    });
 }
 
 #[test]

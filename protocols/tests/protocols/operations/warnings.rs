@@ -1,21 +1,15 @@
-//! The warnings that are logged when a cluster cannot form.
+//! The warnings that are logged when nodes cannot connect.
 
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use futures::future::join_all;
 use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::remote::TestCa;
-use greenroom::testkit::run_cluster;
 use parking_lot::Mutex;
-use tokio::time::timeout;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
-
-use super::deployment::{Deployment, SECOND};
-use crate::replicated_log::support::NODES;
 
 /// The captured log lines of one level, WARN by default.
 #[derive(Clone, Default)]
@@ -70,21 +64,6 @@ impl Subscriber for Warnings {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
     fn enter(&self, _: &Id) {}
     fn exit(&self, _: &Id) {}
-}
-
-#[test]
-fn bootstrap_names_the_missing_member_and_the_cause() {
-    let warnings = Warnings::default();
-    let _guard = warnings.capture();
-    run_cluster(1, async |cluster| {
-        let nodes = Deployment::new(&NODES);
-        let starts = ["ann", "bea"].map(|name| cluster.start(name, nodes.program(name)));
-        timeout(40 * SECOND, join_all(starts)).await.unwrap_err();
-        for node in ["node=ann", "node=bea"] {
-            warnings.assert_count(&[node, "counter", "waiting_for=\"cal", "refused"], 2);
-            warnings.assert_count(&[node, "connection failed"], 2);
-        }
-    });
 }
 
 #[tokio::test]

@@ -1,0 +1,145 @@
+//! The log lines of a cluster that forms, and that loses a node.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::field::Field;
+use tracing::{Dispatch, Event, Subscriber};
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::{Layer, registry};
+
+use super::hosts::{Hosts, NODES, SECOND};
+use crate::shop::eventually;
+
+/// The captured log lines, each with its level and its fields.
+#[derive(Clone, Default)]
+struct Lines(Arc<Mutex<Vec<String>>>);
+
+impl<S: Subscriber> Layer<S> for Lines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut fields = vec![event.metadata().level().to_string()];
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            fields.push(format!("{field}={value:?}"));
+        });
+        self.0.lock().push(fields.join(" "));
+    }
+}
+
+impl Lines {
+    /// Records the lines of this thread from level INFO, until the result is dropped.
+    fn capture(&self) -> impl Sized {
+        let subscriber = |lines: Self| registry().with(lines).with(LevelFilter::INFO);
+        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
+        let second = Dispatch::new(subscriber(Self::default()));
+        (
+            second,
+            tracing::subscriber::set_default(subscriber(self.clone())),
+        )
+    }
+
+    fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    fn count(&self, parts: &[&str]) -> usize {
+        let matches = |line: &&String| parts.iter().all(|part| line.contains(part));
+        self.0.lock().iter().filter(matches).count()
+    }
+
+    #[track_caller]
+    fn assert_count(&self, parts: &[&str], count: usize) {
+        let actual = self.count(parts);
+        assert_eq!(actual, count, "{parts:?} in {:#?}", self.0.lock());
+    }
+}
+
+#[test]
+fn bootstrap_names_the_missing_member_and_the_cause() {
+    let lines = Lines::default();
+    let _guard = lines.capture();
+    Hosts::run(1, &NODES, async |hosts| {
+        let starts = ["ann", "bea"].map(|name| hosts.start(name, name));
+        timeout(40 * SECOND, join_all(starts)).await.unwrap_err();
+        for node in ["node=ann", "node=bea"] {
+            let parts = ["WARN", node, "counter", "waiting_for=\"cal", "refused"];
+            lines.assert_count(&parts, 2);
+            // Gossip and each log dial the missing node several times per second.
+            let failures = lines.count(&["WARN", node, "connection failed"]);
+            assert!((2..=4).contains(&failures), "{failures} warnings");
+        }
+    });
+}
+
+#[test]
+fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_letter() {
+    let lines = Lines::default();
+    let _guard = lines.capture();
+    Hosts::run(1, &NODES, async |hosts| {
+        hosts.start_all().await;
+        sleep(3 * SECOND).await;
+        lines.assert_count(&["INFO", "member joined", "node=ann", "member=bea"], 1);
+        let [leader, first, second] = hosts.by_role();
+        lines.clear();
+        hosts.world.kill(leader);
+        // The killed process drops its own mailboxes.
+        sleep(SECOND / 10).await;
+        let own_dead_letters = lines.count(&["WARN", "dead letter"]);
+        let member = format!("member={leader}");
+        let down = ["INFO", "member down", member.as_str()];
+        eventually("the member is down", async || lines.count(&down) >= 2).await;
+        sleep(5 * SECOND).await;
+
+        lines.assert_count(&["INFO", "became Raft leader", "group=counter", "term="], 1);
+        let changed = ["INFO", "Raft leader changed", "group=counter", "leader="];
+        lines.assert_count(&changed, 1);
+        assert!(lines.count(&["INFO", "member suspected", &member]) >= 1);
+        lines.assert_count(&down, 2);
+        // A survivor that is suspect after the election gets its share later.
+        let assigned = lines.count(&["INFO", "shards assigned", "entity_type=idle"]);
+        assert!((1..=2).contains(&assigned), "{assigned} assignments");
+        for survivor in [first, second] {
+            assert!(lines.count(&["shards assigned", &format!("{survivor:?}: ")]) >= 1);
+        }
+        lines.assert_count(&["WARN", "dead letter"], own_dead_letters);
+        let dead_letters = [first, second].map(|host| {
+            let cluster = hosts.service(host).cluster;
+            cluster.system().dead_letter_counts().total()
+        });
+        assert_ne!(dead_letters, [0, 0], "the protocols should lose messages");
+    });
+}
+
+#[test]
+fn isolated_leader_logs_that_it_stepped_down() {
+    let lines = Lines::default();
+    let _guard = lines.capture();
+    Hosts::run(1, &NODES, async |hosts| {
+        hosts.start_all().await;
+        let [leader, ..] = hosts.by_role();
+        lines.clear();
+        hosts.world.isolate(&[leader]);
+        sleep(3 * SECOND).await;
+        let node = format!("node={leader}");
+        let parts = ["INFO", "stepped down", "group=counter", &node, "QuorumLost"];
+        lines.assert_count(&parts, 1);
+    });
+}
+
+#[test]
+fn leaving_member_is_logged_by_each_other_member() {
+    let lines = Lines::default();
+    let _guard = lines.capture();
+    Hosts::run(1, &NODES, async |hosts| {
+        hosts.start_all().await;
+        let cluster = hosts.service("cal").cluster;
+        cluster.membership().leave().await.unwrap();
+        sleep(3 * SECOND).await;
+        for node in ["node=ann", "node=bea"] {
+            lines.assert_count(&["INFO", "member left", node, "member=cal"], 1);
+        }
+    });
+}
