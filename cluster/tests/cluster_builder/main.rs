@@ -38,6 +38,7 @@ mod paxos;
 mod pbft;
 mod projections;
 mod rate_limiter;
+mod recovery;
 mod replicator;
 mod retries;
 mod routing;

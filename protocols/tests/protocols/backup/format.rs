@@ -6,8 +6,7 @@ use greenroom_protocols::backup::{self, BackupError, Restore, verify};
 use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::replicated_log::MemberKind;
 
-use super::online::{open, put};
-use super::service::name;
+use super::online::{name, open, put};
 
 /// The size of the magic number and the version.
 const HEADER: usize = 12;

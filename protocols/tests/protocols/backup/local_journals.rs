@@ -16,8 +16,7 @@ use greenroom_protocols::two_phase::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::online::{open, put};
-use super::service::name;
+use super::online::{name, open, put};
 use crate::replicated_log::support::start_sole_node;
 
 async fn take_backup(journals: &JournalStore) -> Vec<u8> {

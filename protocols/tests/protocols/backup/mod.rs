@@ -4,4 +4,3 @@ mod format;
 mod local_journals;
 mod online;
 mod runbook;
-mod service;

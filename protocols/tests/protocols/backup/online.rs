@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join;
 use greenroom::{System, testkit};
@@ -9,10 +10,15 @@ use greenroom_protocols::backup::{self, BackupError, Restore};
 use greenroom_protocols::journal::{
     Journal, JournalStore, MemoryDisk, MemoryStorage, RecordKey, WriteBatch,
 };
+use greenroom_protocols::replicated_log::NodeName;
 use tokio::io::{AsyncReadExt, duplex, sink};
 use tokio::time::timeout;
 
-use super::service::{SECOND, name};
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) fn name(node: &str) -> NodeName {
+    node.parse().expect("the node name is valid")
+}
 
 pub(super) async fn open(system: &System, disk: &MemoryDisk) -> JournalStore {
     let name = format!("journals-{}", system.random());

@@ -67,10 +67,17 @@ impl TestDisk for MemoryDisk {
     }
 }
 
-/// The log handle, system and disk of the latest generation of each node.
+/// The log handle, system, disk and journals of the latest generation of each node.
 pub(crate) struct TestReplicas<A: StateMachine, D = MemoryDisk>(Rc<RefCell<ReplicaMap<A, D>>>);
 
-type ReplicaMap<A, D> = BTreeMap<&'static str, (System, D, ReplicatedLog<A>)>;
+type ReplicaMap<A, D> = BTreeMap<&'static str, Replica<A, D>>;
+
+struct Replica<A: StateMachine, D> {
+    system: System,
+    disk: D,
+    journals: JournalStore,
+    log: ReplicatedLog<A>,
+}
 
 impl<A: StateMachine, D> Default for TestReplicas<A, D> {
     fn default() -> Self {
@@ -113,30 +120,39 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
         let start = async move |system: System, node: NodeBuilder| {
             let node = node.start(&system).await.expect("the node starts");
             let store = JournalStore::open(&system, "journals", disk.storage()).await;
-            let journal = store.expect("the store opens").journal(1);
+            let store = store.expect("the store opens");
             let mut log = ReplicatedLog::builder(&node, "registers");
             for (name, kind) in &kinds {
                 log = log.initial_member(name.parse().expect("valid name"), *kind, *name);
             }
             let log = log.snapshot_every(20).config(config.clone());
-            let log = log.start(&system, journal).await;
+            let log = log.start(&system, store.journal(1)).await;
             let log = log.expect("the log starts");
-            let replica = (system, disk.clone(), log);
+            let replica = Replica {
+                system,
+                disk: disk.clone(),
+                journals: store,
+                log,
+            };
             replicas.0.borrow_mut().insert(name, replica);
         };
         cluster.start(name, start).await;
     }
 
     pub(crate) fn log(&self, name: &str) -> ReplicatedLog<A> {
-        self.0.borrow()[name].2.clone()
+        self.0.borrow()[name].log.clone()
     }
 
     pub(crate) fn system(&self, name: &str) -> System {
-        self.0.borrow()[name].0.clone()
+        self.0.borrow()[name].system.clone()
     }
 
     pub(crate) fn disk(&self, name: &str) -> D {
-        self.0.borrow()[name].1.clone()
+        self.0.borrow()[name].disk.clone()
+    }
+
+    pub(crate) fn journals(&self, name: &str) -> JournalStore {
+        self.0.borrow()[name].journals.clone()
     }
 
     /// Waits until a replica reports that it is the leader. A killed or partitioned leader may
