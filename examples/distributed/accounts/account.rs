@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Balance {
     pub cents: u64,
-    /// The sum of all deposits, excluding transfers.
-    pub deposited: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -24,12 +22,8 @@ pub struct Account;
 impl Account {
     fn apply(balance: &mut Balance, event: &Event) {
         match event {
-            Event::Deposited(cents) => {
-                balance.cents += cents;
-                balance.deposited += cents;
-            }
+            Event::Deposited(cents) | Event::Received(cents) => balance.cents += cents,
             Event::Sent(cents) => balance.cents -= cents,
-            Event::Received(cents) => balance.cents += cents,
         }
     }
 
