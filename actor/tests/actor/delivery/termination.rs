@@ -8,60 +8,23 @@ use greenroom::supervision::{OnFailure, Strategy};
 use greenroom::{DeadLetterReason, Outcome};
 use tokio::time::Instant;
 
-use crate::delivery::failure::{assert_asks_answered, assert_asks_stopped_immediately};
+use crate::delivery::failure::{assert_asks_answered, assert_mailbox_dropped};
 use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
-use crate::delivery::scenario::{Report, STOP_GRACE, Scenario, TELLS, run_scenario, spawn_ask};
+use crate::delivery::scenario::{STOP_GRACE, Scenario, TELLS, run_scenario, spawn_ask};
 
-/// Runs the scenario once with `stop()` and once with `ctx.stop()`.
-async fn run_stop_scenarios() -> [Report; 2] {
-    let self_stop = Scenario::HandlerEnds(HandlerAction::Finish, OnFailure::Stop);
-    [
-        run_scenario(Scenario::Stop(Some(HandlerAction::Reply))).await,
-        run_scenario(self_stop).await,
-    ]
-}
-
-async fn run_kill_scenario() -> Report {
-    run_scenario(Scenario::Kill).await
-}
-
+/// The actor is stopped once with `stop()` and once with `ctx.stop()`.
 #[tokio::test(start_paused = true)]
-async fn stop_lets_current_message_finish() {
-    for report in run_stop_scenarios().await {
+async fn stop_handles_queued_messages_and_refuses_later_ones() {
+    for scenario in [
+        Scenario::Stop(Some(HandlerAction::Reply)),
+        Scenario::HandlerEnds(HandlerAction::Finish, OnFailure::Stop),
+    ] {
+        let report = run_scenario(scenario).await;
         assert_eq!(report.handled.first(), Some(&0));
-        assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn stop_lets_current_ask_be_answered() {
-    for report in run_stop_scenarios().await {
-        assert!(
-            matches!(report.current_ask, Ok(0)),
-            "{:?}",
-            report.current_ask
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn stop_handles_queued_tells() {
-    for report in run_stop_scenarios().await {
+        assert!(matches!(report.current_ask, Ok(0)), "{report:?}");
         report.assert_handled(TELLS);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn stop_handles_queued_asks() {
-    run_stop_scenarios()
-        .await
-        .iter()
-        .for_each(assert_asks_answered);
-}
-
-#[tokio::test(start_paused = true)]
-async fn stop_refuses_later_sends() {
-    for report in run_stop_scenarios().await {
+        assert_asks_answered(&report);
+        assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);
         assert_eq!(report.late_tell, Err("stopped, message returned"));
     }
 }
@@ -75,42 +38,15 @@ async fn stop_escalates_to_kill_after_grace_period() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kill_drops_current_message() {
-    let report = run_kill_scenario().await;
-    assert!(matches!(
-        report.current_dead_letter(),
-        DeadLetterReason::Killed
-    ));
-    assert!(report.handled.is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn kill_fails_current_ask() {
-    let Err(error @ AskError::Killed) = run_kill_scenario().await.current_ask else {
-        panic!("expected `AskError::Killed`")
+async fn kill_loses_all_messages() {
+    let report = run_scenario(Scenario::Kill).await;
+    let reason = report.current_dead_letter();
+    assert!(matches!(reason, DeadLetterReason::Killed), "{reason:?}");
+    let Err(error @ AskError::Killed) = &report.current_ask else {
+        panic!("{:?}", report.current_ask)
     };
     assert_eq!(error.outcome(), Outcome::Unknown);
-}
-
-#[tokio::test(start_paused = true)]
-async fn kill_dead_letters_queued_tells() {
-    assert_eq!(
-        run_kill_scenario().await.stopped_dead_letters(),
-        [1, 2, 3, 4]
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn kill_fails_queued_asks() {
-    assert_asks_stopped_immediately(&run_kill_scenario().await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn kill_refuses_later_sends() {
-    assert_eq!(
-        run_kill_scenario().await.late_tell,
-        Err("stopped, message returned")
-    );
+    assert_mailbox_dropped(&report);
 }
 
 /// Has a child that is slow to stop. Blocks on `Msg::Block` and fails on `Msg::Fail`.
