@@ -24,6 +24,9 @@ pub(crate) trait SagaRecipient: Any + Send + Sync {
     ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>>;
 }
 
+/// Precedes the name of the sagas in the name of their entity type.
+pub(crate) const TYPE_PREFIX: &str = "greenroom.sagas.";
+
 /// The number of partitions. It is part of the stored format.
 pub(crate) const PARTITIONS: u8 = 16;
 

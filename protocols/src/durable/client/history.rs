@@ -248,7 +248,7 @@ impl EntityRuntime {
                     if page.has_more {
                         break;
                     }
-                    shard = shard + 1;
+                    shard += 1;
                     keys = listed_after("");
                 }
                 // One shard fills the page of a large type, and a small type needs all of them.

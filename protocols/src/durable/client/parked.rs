@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use super::calls::Target;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
+use crate::durable::sagas::TYPE_PREFIX;
 use crate::durable::shard::reads::MAX_SCANS;
 use crate::durable::store::Scan;
 use crate::durable::store::records::{Position, ShardKey, StoredParked, decode, successor};
@@ -107,7 +108,7 @@ impl EntityRuntime {
                         if page.has_more {
                             break;
                         }
-                        shard = shard + 1;
+                        shard += 1;
                         keys = ShardKey::parked();
                     }
                 }
@@ -163,7 +164,9 @@ impl EntityRuntime {
 
     async fn resolve(&self, id: &str, action: Resolution) -> Result<bool, CommandError> {
         let (position, entity_type, key) = parse_id(id)?;
-        if !self.entity_types().await?.contains(entity_type) {
+        // Sagas take other requests, and their timers are never parked.
+        if entity_type.starts_with(TYPE_PREFIX) || !self.entity_types().await?.contains(entity_type)
+        {
             return Ok(false);
         }
         let target = Target {

@@ -87,7 +87,9 @@ impl HostedType {
                 .shard_keys(&definition.name)
                 .map(Arc::from)
                 .collect(),
-            _ => Vec::new(),
+            Mode::AtLeastOnce(_) => Vec::new(),
+            #[cfg(feature = "postgres")]
+            Mode::ExactlyOnce(_) => Vec::new(),
         };
         let mut state = self.state.lock();
         let name = &definition.name;

@@ -352,8 +352,6 @@ impl EntityRuntime {
         if let Some(entity) = get() {
             return entity;
         }
-        // An operator's request to a type of sagas leaves a client for the wrong requests.
-        self.stop_client(name).await;
         let client = Box::pin(self.sharding().entity_client::<String, M>(name)).await?;
         let entity = client.get(&key.to_owned());
         self.shared

@@ -224,7 +224,7 @@ impl Active {
             self.earlier_outputs = Arc::clone(&self.outputs);
         }
         self.place = entry.place;
-        self.log_len = self.log_len + 1;
+        self.log_len += 1;
     }
 
     /// Moves the saga's time forward to `wall_time`, and fires the timers that are due.

@@ -12,7 +12,7 @@ use greenroom_resilience::deadline::Deadline;
 
 use super::host::SagaHost;
 use super::wire::{Action, Answer, Denial, Order, SagaRequest};
-use crate::durable::sagas::{key_of, max_value_size, shard_of_saga};
+use crate::durable::sagas::{TYPE_PREFIX, key_of, max_value_size, shard_of_saga};
 use crate::durable::{EntityRuntime, Refusal, StepReply};
 use crate::saga::SagaError;
 use crate::saga::SagasInfo;
@@ -45,7 +45,7 @@ impl SagaClient {
         Self {
             runtime: runtime.clone(),
             name: name.into(),
-            entity_type: format!("greenroom.sagas.{name}").into(),
+            entity_type: format!("{TYPE_PREFIX}{name}").into(),
         }
     }
 
