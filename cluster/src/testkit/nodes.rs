@@ -39,6 +39,9 @@ const MAX_LINK_DELAY: Duration = Duration::from_millis(5);
 /// its write can wait behind another.
 const STALLING_LATENCY: Duration = Duration::from_millis(4_500);
 
+/// Enough to give each node several. Opening and moving shards is much of the cost of a run.
+const SHARD_COUNT: u32 = 16;
+
 /// How long after a fatal error a node is restarted, as a process supervisor would do.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
@@ -244,6 +247,7 @@ impl Nodes {
             .storage(replicated, local)
             .configure_node(move |node| node.with_network(&network));
         builder.config.monitor = Some(monitor);
+        builder.config.sharding.shard_count = SHARD_COUNT;
         let mut builder = (self.deployment.configure)(node, builder);
         let factor = |fault: &_| match *fault {
             ClusterFault::LongerTimeouts(target, factor) if target == node => Some(factor),

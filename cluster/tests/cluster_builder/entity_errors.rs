@@ -11,7 +11,7 @@ use greenroom::testkit::SimulatedCluster;
 use greenroom::{Entities, EntityError};
 use tokio::time::sleep;
 
-use crate::shop::{assert_contains, few_shards, simulation};
+use crate::shop::{assert_contains, simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -50,7 +50,7 @@ fn entity_that_fails_to_start_does_not_block_others() {
         let entities = cluster.entities("cursed", |id: &u32, _| FailsIfOdd(*id));
         entities.await.expect("the name is free")
     };
-    let nodes = simulation(3, setup).configure(few_shards);
+    let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         let before = dead_letters(sim).await;
         for id in 0..20_u32 {
@@ -91,7 +91,7 @@ fn oversized_message_does_not_block_later_messages() {
         let entities: Entities<u32, ByteCounterMsg> = entities.expect("the name is free");
         entities
     };
-    let nodes = simulation(3, setup).configure(few_shards);
+    let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         let before = dead_letters(sim).await;
         let entity = sim.node(0).await.get(&0).expect("the key is valid");
@@ -118,7 +118,7 @@ fn message_type_mismatch_between_nodes_is_reported() {
         let greeters = cluster.entities("staff", |_: &u32, _| FailsIfOdd(0)).await;
         Some(greeters.expect("the name is free"))
     };
-    let nodes = simulation(3, setup).configure(few_shards);
+    let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         sleep(2 * SECOND).await;
         let greeters = (*sim.node(0).await).clone().unwrap();
@@ -158,7 +158,7 @@ fn unparsable_entity_key_is_reported_as_an_error() {
         let entities = cluster.entities("cursed", |id: &UnparsableKey, _| FailsIfOdd(id.0));
         entities.await.expect("the name is free")
     };
-    let nodes = simulation(1, setup).configure(few_shards);
+    let nodes = simulation(1, setup);
     nodes.run(0..1, async |sim| {
         let error = sim.node(0).await.get(&UnparsableKey(2)).unwrap_err();
         assert_contains(&error.to_string(), &[r#""number 2" does not parse"#]);
@@ -190,7 +190,7 @@ fn key_with_the_text_of_another_key_is_refused() {
         let entities = cluster.entities("pairs", |_: &PairKey, _| ByteCounter);
         entities.await.expect("the name is free")
     };
-    let nodes = simulation(1, setup).configure(few_shards);
+    let nodes = simulation(1, setup);
     nodes.run(0..1, async |sim| {
         let entities = sim.node(0).await;
         // Refused both before and after an entity with this text is known.

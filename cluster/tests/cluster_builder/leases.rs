@@ -13,7 +13,7 @@ use greenroom::{Entities, FenceGuard};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::shop::{counters, few_shards, number, simulation};
+use crate::shop::{counters, number, simulation};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -80,7 +80,7 @@ fn acknowledged_deposits_survive_random_faults() {
     let bank = Bank::default();
     let shared = Arc::clone(&bank);
     let setup = async move |cluster: Cluster| start_accounts(cluster, Arc::clone(&shared)).await;
-    let nodes = simulation(3, setup).configure(few_shards);
+    let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         bank.lock().clear();
         let (started_at, duration) = (Instant::now(), 20 * SECOND);
@@ -108,7 +108,7 @@ fn acknowledged_deposits_survive_random_faults() {
 #[test]
 fn coordinator_survives_a_brief_leader_lease_lapse() {
     let setup = async |cluster: Cluster| counters(&cluster).await;
-    let nodes = simulation(3, setup).configure(few_shards);
+    let nodes = simulation(3, setup);
     nodes.run(0..1, async |sim| {
         sleep(3 * SECOND).await;
         let logs = sim.cluster(0).await.inspect().await.logs;

@@ -16,7 +16,7 @@ use greenroom::testkit::SimulatedCluster;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    Counters, Deployment, add, counters, few_shards, number, simulation, start, stop,
+    Counters, Deployment, add, counters, number, simulation, start, stop,
     wait_until_ready,
 };
 
@@ -60,7 +60,7 @@ impl Member {
 
     /// Starts the node `name` as the only voter of the cluster with ID `id`.
     async fn start_alone(deployment: &mut Deployment, name: &str, id: u8) -> Self {
-        let builder = few_shards(0, deployment.builder(name)).cluster_id(id);
+        let builder = deployment.builder(name).toml("sharding.shard_count = 16").cluster_id(id);
         let cluster = start(builder.voters([(name, format!("{name}:7000"))])).await;
         let member = Self::start(cluster).await;
         wait_until_ready(std::slice::from_ref(&member.cluster)).await;
@@ -149,7 +149,7 @@ async fn leader(sim: &SimulatedCluster<Member>) -> (usize, Rc<Member>) {
 
 #[test]
 fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
-    let nodes = simulation(3, Member::start).configure(few_shards);
+    let nodes = simulation(3, Member::start);
     nodes.run(0..1, async |sim| {
         let (node, leader) = leader(sim).await;
         let follower = sim.node((node + 1) % 3).await;
@@ -179,7 +179,7 @@ fn backup_of_a_lagging_follower_has_every_acknowledged_write() {
 
 #[test]
 fn stalled_destination_delays_neither_writes_nor_heartbeats() {
-    let nodes = simulation(3, Member::start).configure(few_shards);
+    let nodes = simulation(3, Member::start);
     nodes.run(0..1, async |sim| {
         let (_, leader) = leader(sim).await;
         let term = leader.term().unwrap();

@@ -89,11 +89,6 @@ pub(crate) fn three_slow_voters(_: usize, builder: ClusterBuilder) -> ClusterBui
     )
 }
 
-/// Sets a shard count that makes virtual time cheaper.
-pub(crate) fn few_shards(_: usize, builder: ClusterBuilder) -> ClusterBuilder {
-    builder.toml("sharding.shard_count = 16")
-}
-
 /// Returns the number of the simulated node `name`.
 pub(crate) fn number(name: &str) -> usize {
     name[1..].parse().expect("a name such as n0")
