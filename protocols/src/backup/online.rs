@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
+use futures::future::BoxFuture;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
@@ -46,15 +47,17 @@ impl<'a> Chunks<'a> {
         })
     }
 
-    async fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
-        if let Some(ops) = self.next_ops().await? {
-            ops.iter().try_for_each(|op| self.encoder.push(op))?;
-        } else if let Some(current_logs) = self.current_logs.take() {
-            self.encoder.push_end(current_logs);
-        } else {
-            return Ok(None);
-        }
-        Ok(Some(self.encoder.take()))
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Vec<u8>>, BackupError>> {
+        Box::pin(async move {
+            if let Some(ops) = self.next_ops().await? {
+                ops.iter().try_for_each(|op| self.encoder.push(op))?;
+            } else if let Some(current_logs) = self.current_logs.take() {
+                self.encoder.push_end(current_logs);
+            } else {
+                return Ok(None);
+            }
+            Ok(Some(self.encoder.take()))
+        })
     }
 
     async fn next_ops(&mut self) -> Result<Option<Vec<WriteOp>>, BackupError> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use futures::future::{Either, select, try_join};
+use futures::future::{BoxFuture, Either, select, try_join};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
@@ -117,9 +117,15 @@ impl PostgresStorage {
     ///
     /// If cancelled, the tables may have been created.
     pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
-        let mut storage = Self::new(postgres, Pool::open(postgres, 1, "10s").await?);
-        storage.create_tables().await?;
-        Ok(storage)
+        Self::open_boxed(postgres).await
+    }
+
+    fn open_boxed(postgres: &Postgres) -> BoxFuture<'_, Result<Self, PostgresError>> {
+        Box::pin(async move {
+            let mut storage = Self::new(postgres, Pool::open(postgres, 1, "10s").await?);
+            storage.create_tables().await?;
+            Ok(storage)
+        })
     }
 
     fn new(postgres: &Postgres, mut pool: Pool) -> Self {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -32,31 +33,40 @@ impl RaftHandle {
     ///
     /// If cancelled, the replica may have stopped, and the journal is either intact or empty.
     pub async fn discard(&self, journal: &Journal) -> Result<(), JournalError> {
-        self.driver.stop();
-        self.driver.terminated().await;
-        // A snapshot that is being written could otherwise add records after the deletion.
-        let retry = Retry::polling(RELEASE_INTERVAL).limit(RELEASE_TIMEOUT);
-        let is_in_use = |error: &JournalError| match error {
-            JournalError::Claimed { owner, .. } => *owner == self.owner,
-            _ => false,
-        };
-        let journal = retry.run(|| journal.claim(&self.owner), is_in_use).await?;
-        journal.remove_barrier();
-        let mut batch = WriteBatch::default();
-        (0..=u8::MAX).for_each(|keyspace| batch.delete_range(keyspace, ..));
-        journal.write(batch).await?;
-        let Some((directory, snapshots)) = journal.directory() else {
-            return Ok(());
-        };
-        // A backup that has begun keeps its snapshot.
-        loop {
-            let (directory, snapshots) = (Arc::clone(directory), snapshots.clone());
-            let removed = spawn_blocking(move || directory.remove(&snapshots)).await;
-            let removed = removed.map_err(|_| JournalError::Closed)?;
-            if removed.map_err(StorageError::from_error)? {
+        self.discard_boxed(journal).await
+    }
+
+    fn discard_boxed<'a>(
+        &'a self,
+        journal: &'a Journal,
+    ) -> BoxFuture<'a, Result<(), JournalError>> {
+        Box::pin(async move {
+            self.driver.stop();
+            self.driver.terminated().await;
+            // A snapshot that is being written could otherwise add records after the deletion.
+            let retry = Retry::polling(RELEASE_INTERVAL).limit(RELEASE_TIMEOUT);
+            let is_in_use = |error: &JournalError| match error {
+                JournalError::Claimed { owner, .. } => *owner == self.owner,
+                _ => false,
+            };
+            let journal = retry.run(|| journal.claim(&self.owner), is_in_use).await?;
+            journal.remove_barrier();
+            let mut batch = WriteBatch::default();
+            (0..=u8::MAX).for_each(|keyspace| batch.delete_range(keyspace, ..));
+            journal.write(batch).await?;
+            let Some((directory, snapshots)) = journal.directory() else {
                 return Ok(());
+            };
+            // A backup that has begun keeps its snapshot.
+            loop {
+                let (directory, snapshots) = (Arc::clone(directory), snapshots.clone());
+                let removed = spawn_blocking(move || directory.remove(&snapshots)).await;
+                let removed = removed.map_err(|_| JournalError::Closed)?;
+                if removed.map_err(StorageError::from_error)? {
+                    return Ok(());
+                }
+                sleep(RELEASE_INTERVAL).await;
             }
-            sleep(RELEASE_INTERVAL).await;
-        }
+        })
     }
 }

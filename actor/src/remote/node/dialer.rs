@@ -138,56 +138,63 @@ impl Shared {
     }
 
     /// Resolves `address` to one or more endpoints to dial.
-    async fn resolve(&self, address: &str) -> Result<Vec<DialTarget>, ConnectError> {
-        let target = |endpoint| DialTarget {
-            address: address.to_owned(),
-            endpoint,
-        };
-        let error = match timeout(HANDSHAKE_TIMEOUT, self.transport.resolve(address)).await {
-            Ok(Ok(endpoints)) if endpoints.is_empty() => io::Error::other("no DNS records"),
-            Ok(Ok(endpoints)) => return Ok(endpoints.into_iter().map(target).collect()),
-            Ok(Err(error)) => error,
-            Err(_) => io::Error::other("name resolution timed out"),
-        };
-        self.warn(address, FailureCause::Unresolved, &error);
-        Err(ConnectError::Unreachable {
-            address: address.to_owned(),
-            error,
+    fn resolve<'a>(
+        &'a self,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<DialTarget>, ConnectError>> {
+        Box::pin(async move {
+            let target = |endpoint| DialTarget {
+                address: address.to_owned(),
+                endpoint,
+            };
+            let error = match timeout(HANDSHAKE_TIMEOUT, self.transport.resolve(address)).await {
+                Ok(Ok(endpoints)) if endpoints.is_empty() => io::Error::other("no DNS records"),
+                Ok(Ok(endpoints)) => return Ok(endpoints.into_iter().map(target).collect()),
+                Ok(Err(error)) => error,
+                Err(_) => io::Error::other("name resolution timed out"),
+            };
+            self.warn(address, FailureCause::Unresolved, &error);
+            Err(ConnectError::Unreachable {
+                address: address.to_owned(),
+                error,
+            })
         })
     }
 
     /// Dials the targets and waits until the session is established.
-    async fn connect(
-        self: &Arc<Self>,
+    fn connect<'a>(
+        self: &'a Arc<Self>,
         targets: Vec<DialTarget>,
-        expected: Option<&str>,
-    ) -> Result<Peer, ConnectError> {
-        let OutboundConnection {
-            connection,
-            name,
-            target,
-        } = self.dial(targets, expected, Channel::Main).await?;
-        self.check_outbound(&name, &connection.peer_instance)
-            .await?;
-        let command = LinkCommand::Dialed(Box::new(connection));
-        let mut peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
-        let _ = timeout(
-            HANDSHAKE_TIMEOUT,
-            peer.main.state.wait_for(PeerState::is_handshake_done),
-        )
-        .await;
-        match peer.state() {
-            PeerState::Connected => return Ok(peer),
-            PeerState::Refused(reason) => {
-                let node = name.to_string();
-                return Err(ConnectError::Refused { node, reason });
+        expected: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Peer, ConnectError>> {
+        Box::pin(async move {
+            let OutboundConnection {
+                connection,
+                name,
+                target,
+            } = self.dial(targets, expected, Channel::Main).await?;
+            self.check_outbound(&name, &connection.peer_instance)
+                .await?;
+            let command = LinkCommand::Dialed(Box::new(connection));
+            let mut peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
+            let _ = timeout(
+                HANDSHAKE_TIMEOUT,
+                peer.main.state.wait_for(PeerState::is_handshake_done),
+            )
+            .await;
+            match peer.state() {
+                PeerState::Connected => return Ok(peer),
+                PeerState::Refused(reason) => {
+                    let node = name.to_string();
+                    return Err(ConnectError::Refused { node, reason });
+                }
+                PeerState::Connecting => peer.main.start_leave(),
+                PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
             }
-            PeerState::Connecting => peer.main.start_leave(),
-            PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
-        }
-        let error = target.unreachable(io::ErrorKind::TimedOut.into());
-        self.warn(name.as_str(), FailureCause::NoResponse, &error);
-        Err(error)
+            let error = target.unreachable(io::ErrorKind::TimedOut.into());
+            self.warn(name.as_str(), FailureCause::NoResponse, &error);
+            Err(error)
+        })
     }
 
     /// Returns the first successful handshake. Attempts overlap, so that an endpoint that drops

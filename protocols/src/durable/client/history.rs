@@ -124,18 +124,31 @@ impl EntityRuntime {
         after: u64,
         limit: usize,
     ) -> Result<Vec<RecordedEvent<Vec<u8>>>, CommandError> {
-        let records = self.event_records(entity_type, key, after, limit).await?;
-        let convert = |(number, value): (u64, Vec<u8>)| {
-            let StoredEvent { time, event } = decode(&value).map_err(CommandError::Response)?;
-            let time = system_time(time);
-            let event = event.to_vec();
-            Ok(RecordedEvent {
-                number,
-                time,
-                event,
-            })
-        };
-        records.into_iter().map(convert).collect()
+        self.encoded_history_boxed(entity_type, key, after, limit)
+            .await
+    }
+
+    fn encoded_history_boxed<'a>(
+        &'a self,
+        entity_type: &'a str,
+        key: &'a str,
+        after: u64,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<RecordedEvent<Vec<u8>>>, CommandError>> {
+        Box::pin(async move {
+            let records = self.event_records(entity_type, key, after, limit).await?;
+            let convert = |(number, value): (u64, Vec<u8>)| {
+                let StoredEvent { time, event } = decode(&value).map_err(CommandError::Response)?;
+                let time = system_time(time);
+                let event = event.to_vec();
+                Ok(RecordedEvent {
+                    number,
+                    time,
+                    event,
+                })
+            };
+            records.into_iter().map(convert).collect()
+        })
     }
 
     /// Returns the number of the last event in the history of an entity, or 0 if it has none.
@@ -149,22 +162,32 @@ impl EntityRuntime {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn last_event(&self, entity_type: &str, key: &str) -> Result<u64, CommandError> {
-        let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
-        if !self.entity_types().await?.contains(entity_type) {
-            let text = format!("the cluster has no entity type {entity_type:?}");
-            return Err(CommandError::Invalid(CodecError::new(text)));
-        }
-        // The store scans only forward, so this is an exponential search.
-        let mut last = 0_u64;
-        let mut step = 1_u64;
-        while step > 0 {
-            let after = last.saturating_add(step - 1);
-            match self.event_records(entity_type, &key, after, 1).await?.pop() {
-                Some((number, _)) => (last, step) = (number, step.saturating_mul(2)),
-                None => step /= 2,
+        self.last_event_boxed(entity_type, key).await
+    }
+
+    fn last_event_boxed<'a>(
+        &'a self,
+        entity_type: &'a str,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<u64, CommandError>> {
+        Box::pin(async move {
+            let key = key_text(&key.to_owned()).map_err(CommandError::Invalid)?;
+            if !self.entity_types().await?.contains(entity_type) {
+                let text = format!("the cluster has no entity type {entity_type:?}");
+                return Err(CommandError::Invalid(CodecError::new(text)));
             }
-        }
-        Ok(last)
+            // The store scans only forward, so this is an exponential search.
+            let mut last = 0_u64;
+            let mut step = 1_u64;
+            while step > 0 {
+                let after = last.saturating_add(step - 1);
+                match self.event_records(entity_type, &key, after, 1).await?.pop() {
+                    Some((number, _)) => (last, step) = (number, step.saturating_mul(2)),
+                    None => step /= 2,
+                }
+            }
+            Ok(last)
+        })
     }
 
     fn event_records<'a>(

@@ -162,23 +162,30 @@ impl EntityRuntime {
         }
     }
 
-    async fn resolve(&self, id: &str, action: Resolution) -> Result<bool, CommandError> {
-        let (position, entity_type, key) = parse_id(id)?;
-        // Sagas take other requests, and their timers are never parked.
-        if entity_type.starts_with(TYPE_PREFIX) || !self.entity_types().await?.contains(entity_type)
-        {
-            return Ok(false);
-        }
-        let target = Target {
-            runtime: Some(self.clone()),
-            key: Ok(key.to_owned()),
-        };
-        let parked = ParkedRequest {
-            position,
-            resolution: action,
-        };
-        let request = |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
-        target.call(entity_type, DEFAULT_TIMEOUT, request).await
+    fn resolve<'a>(
+        &'a self,
+        id: &'a str,
+        action: Resolution,
+    ) -> BoxFuture<'a, Result<bool, CommandError>> {
+        Box::pin(async move {
+            let (position, entity_type, key) = parse_id(id)?;
+            // Sagas take other requests, and their timers are never parked.
+            if entity_type.starts_with(TYPE_PREFIX)
+                || !self.entity_types().await?.contains(entity_type)
+            {
+                return Ok(false);
+            }
+            let target = Target {
+                runtime: Some(self.clone()),
+                key: Ok(key.to_owned()),
+            };
+            let parked = ParkedRequest {
+                position,
+                resolution: action,
+            };
+            let request = |_: &_, _, reply| Request::Resolve(Box::new(parked), reply);
+            target.call(entity_type, DEFAULT_TIMEOUT, request).await
+        })
     }
 }
 

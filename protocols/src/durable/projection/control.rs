@@ -183,11 +183,17 @@ impl EntityRuntime {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn projections(&self) -> Result<Vec<ProjectionStatus>, CommandError> {
-        let mut statuses = Vec::new();
-        for entity_type in self.entity_types().await? {
-            statuses.extend(self.statuses(&entity_type).await?);
-        }
-        Ok(statuses)
+        self.projections_boxed().await
+    }
+
+    fn projections_boxed(&self) -> BoxFuture<'_, Result<Vec<ProjectionStatus>, CommandError>> {
+        Box::pin(async move {
+            let mut statuses = Vec::new();
+            for entity_type in self.entity_types().await? {
+                statuses.extend(self.statuses(&entity_type).await?);
+            }
+            Ok(statuses)
+        })
     }
 
     /// Applies `action` to the projection `name` of `entity_type` in all shards.

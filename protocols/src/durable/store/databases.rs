@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join};
+use futures::future::{BoxFuture, join_all, try_join};
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
@@ -78,53 +78,64 @@ impl Databases {
         shard_count: u32,
         expected_id: Option<&str>,
     ) -> Result<Self, PostgresError> {
-        ShardRange::check_list(list.iter().map(|it| it.1), shard_count)
-            .map_err(|error| PostgresError::config(error.to_string()))?;
-        let entries = list.iter().map(|(postgres, shards)| Entry {
-            shards: *shards,
-            catalog: Catalog::new(postgres),
-        });
-        let entries: Vec<_> = entries.collect();
-        let mut found = survey(&entries).await;
-        let is_established = expected_id.is_some() || records(&found).any(|it| it.state == ACTIVE);
-        if is_established && found.iter().any(|it| matches!(it, Ok(None))) {
-            // Another node may have completed the first start between two of the reads.
-            found = survey(&entries).await;
-        }
-        let id = expected_id.or_else(|| most_common_id(&found));
-        let id = id.unwrap_or_default().to_owned();
-        let is_complete = is_established && records(&found).all(|it| it.state != CREATED);
-        let may_be_down = is_complete && found.iter().any(Result::is_ok);
-        let mut verified = Vec::new();
-        for (entry, found) in entries.iter().zip(found) {
-            let placement = Placement::new(&id, entry.shards, shard_count);
-            let result = match found {
-                Ok(record) if is_complete => placement.verify(record.as_ref()),
-                Ok(Some(record)) => placement.compare(&record),
-                Ok(None) if is_established => Err(placement::empty()),
-                Ok(None) => Ok(()),
-                Err(error) if may_be_down && error.is_transient() => {
-                    let shards = entry.shards;
-                    tracing::warn!(%shards, %error, "starting without a PostgreSQL database");
-                    Ok(())
-                }
-                Err(error) => Err(error),
-            };
-            result.map_err(|error| entry.blame(error))?;
-            verified.push(placement);
-        }
-        let id = match is_complete {
-            true => id,
-            false => {
-                let id = establish(&entries, shard_count).await?;
-                let place = |it: &Entry| Placement::new(&id, it.shards, shard_count).verified();
-                verified = entries.iter().map(place).collect();
-                id
+        Self::open_boxed(list, shard_count, expected_id).await
+    }
+
+    fn open_boxed<'a>(
+        list: &'a [(Postgres, ShardRange)],
+        shard_count: u32,
+        expected_id: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Self, PostgresError>> {
+        Box::pin(async move {
+            ShardRange::check_list(list.iter().map(|it| it.1), shard_count)
+                .map_err(|error| PostgresError::config(error.to_string()))?;
+            let entries = list.iter().map(|(postgres, shards)| Entry {
+                shards: *shards,
+                catalog: Catalog::new(postgres),
+            });
+            let entries: Vec<_> = entries.collect();
+            let mut found = survey(&entries).await;
+            let is_established =
+                expected_id.is_some() || records(&found).any(|it| it.state == ACTIVE);
+            if is_established && found.iter().any(|it| matches!(it, Ok(None))) {
+                // Another node may have completed the first start between two of the reads.
+                found = survey(&entries).await;
             }
-        };
-        let list = entries.into_iter().zip(verified).map(Database::new);
-        let list = list.collect();
-        Ok(Self { id, list })
+            let id = expected_id.or_else(|| most_common_id(&found));
+            let id = id.unwrap_or_default().to_owned();
+            let is_complete = is_established && records(&found).all(|it| it.state != CREATED);
+            let may_be_down = is_complete && found.iter().any(Result::is_ok);
+            let mut verified = Vec::new();
+            for (entry, found) in entries.iter().zip(found) {
+                let placement = Placement::new(&id, entry.shards, shard_count);
+                let result = match found {
+                    Ok(record) if is_complete => placement.verify(record.as_ref()),
+                    Ok(Some(record)) => placement.compare(&record),
+                    Ok(None) if is_established => Err(placement::empty()),
+                    Ok(None) => Ok(()),
+                    Err(error) if may_be_down && error.is_transient() => {
+                        let shards = entry.shards;
+                        tracing::warn!(%shards, %error, "starting without a PostgreSQL database");
+                        Ok(())
+                    }
+                    Err(error) => Err(error),
+                };
+                result.map_err(|error| entry.blame(error))?;
+                verified.push(placement);
+            }
+            let id = match is_complete {
+                true => id,
+                false => {
+                    let id = establish(&entries, shard_count).await?;
+                    let place = |it: &Entry| Placement::new(&id, it.shards, shard_count).verified();
+                    verified = entries.iter().map(place).collect();
+                    id
+                }
+            };
+            let list = entries.into_iter().zip(verified).map(Database::new);
+            let list = list.collect();
+            Ok(Self { id, list })
+        })
     }
 
     /// Returns the random ID that the first start has recorded in all databases.
@@ -162,13 +173,19 @@ impl Databases {
     /// Returns whether the owner of a shard has ever used one of the databases.
     #[doc(hidden)]
     pub async fn has_shard_epochs(&self) -> Result<bool, PostgresError> {
-        for Database { entry, .. } in self.list() {
-            let is_used = within(entry.catalog.has_shard_epochs()).await;
-            if is_used.map_err(|error| entry.blame(error))? {
-                return Ok(true);
+        self.has_shard_epochs_boxed().await
+    }
+
+    fn has_shard_epochs_boxed(&self) -> BoxFuture<'_, Result<bool, PostgresError>> {
+        Box::pin(async move {
+            for Database { entry, .. } in self.list() {
+                let is_used = within(entry.catalog.has_shard_epochs()).await;
+                if is_used.map_err(|error| entry.blame(error))? {
+                    return Ok(true);
+                }
             }
-        }
-        Ok(false)
+            Ok(false)
+        })
     }
 }
 
@@ -201,34 +218,40 @@ impl Database {
     ///
     /// Cancel safe. An attempt to connect continues, so that the next check can use its result.
     pub async fn check(&self) -> Result<(), PostgresError> {
-        let transaction = self.entry.catalog.pool.begin().await?;
-        let record = match self.placement.is_verified() {
-            true => Some(Record::read(&transaction).await?),
-            false => Record::find(&transaction).await?,
-        };
-        // Sent together, to save a round trip.
-        let (status, _) = try_join(
-            transaction.query_typed_one(SELECT_WRITABILITY, &[]),
-            transaction.batch_execute("ROLLBACK"),
-        )
-        .await?;
-        // This closes the connection, which can stay read-only after the database is writable.
-        if status.try_get("is_read_only")? {
-            let reason = "the database is read-only; connect to the primary, or turn \
+        self.check_boxed().await
+    }
+
+    fn check_boxed(&self) -> BoxFuture<'_, Result<(), PostgresError>> {
+        Box::pin(async move {
+            let transaction = self.entry.catalog.pool.begin().await?;
+            let record = match self.placement.is_verified() {
+                true => Some(Record::read(&transaction).await?),
+                false => Record::find(&transaction).await?,
+            };
+            // Sent together, to save a round trip.
+            let (status, _) = try_join(
+                transaction.query_typed_one(SELECT_WRITABILITY, &[]),
+                transaction.batch_execute("ROLLBACK"),
+            )
+            .await?;
+            // This closes the connection, which can stay read-only after the database is writable.
+            if status.try_get("is_read_only")? {
+                let reason = "the database is read-only; connect to the primary, or turn \
                           `default_transaction_read_only` off";
-            return Err(PostgresError::Unavailable(reason.to_owned()));
-        }
-        transaction.release()?;
-        self.placement.verify(record.as_ref())?;
-        if status.try_get("lacks_standby")? {
-            let reason = "commits wait for a synchronous standby, and none is connected; start \
+                return Err(PostgresError::Unavailable(reason.to_owned()));
+            }
+            transaction.release()?;
+            self.placement.verify(record.as_ref())?;
+            if status.try_get("lacks_standby")? {
+                let reason = "commits wait for a synchronous standby, and none is connected; start \
                           one, or change `synchronous_standby_names`";
-            return Err(PostgresError::Unavailable(reason.to_owned()));
-        }
-        match record.filter(|record| record.unfenced.is_empty()) {
-            Some(record) => Err(PostgresError::Moved(record.unfenced.end)),
-            None => Ok(()),
-        }
+                return Err(PostgresError::Unavailable(reason.to_owned()));
+            }
+            match record.filter(|record| record.unfenced.is_empty()) {
+                Some(record) => Err(PostgresError::Moved(record.unfenced.end)),
+                None => Ok(()),
+            }
+        })
     }
 
     /// Returns whether a commit of this role waits for a synchronous standby.

@@ -402,18 +402,27 @@ impl ReplicatedEntityStore {
     ///
     /// If cancelled, the alarm may or may not be raised.
     pub async fn raise_space_alarm(&self, reason: &str) -> Result<(), StorageError> {
-        let Some(replica) = self.0.log.replica() else {
-            return Ok(());
-        };
-        let raise = Command::Alarm(AlarmChange::Raise(reason));
-        self.propose(&raise).await?;
-        // A snapshot before this replica has applied the command would copy the full buffers.
-        if let Some(raft) = replica.raft_handle()
-            && replica.read(|_| ()).await.is_ok()
-        {
-            raft.request_snapshot();
-        }
-        Ok(())
+        self.raise_space_alarm_boxed(reason).await
+    }
+
+    fn raise_space_alarm_boxed<'a>(
+        &'a self,
+        reason: &'a str,
+    ) -> BoxFuture<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let Some(replica) = self.0.log.replica() else {
+                return Ok(());
+            };
+            let raise = Command::Alarm(AlarmChange::Raise(reason));
+            self.propose(&raise).await?;
+            // A snapshot before this replica has applied the command would copy the full buffers.
+            if let Some(raft) = replica.raft_handle()
+                && replica.read(|_| ()).await.is_ok()
+            {
+                raft.request_snapshot();
+            }
+            Ok(())
+        })
     }
 
     fn propose(&self, command: &Command<'_>) -> StoreFuture<'_, (u32, Result<u64, Rejection>)> {
