@@ -16,14 +16,18 @@ pub(crate) const SEED_VAR: &str = "GREENROOM_SEED";
 /// The environment variable that overrides the number of seeds.
 const SEED_COUNT_VAR: &str = "GREENROOM_SEEDS";
 
+/// The environment variable that overrides the first of that number of seeds.
+const FIRST_SEED_VAR: &str = "GREENROOM_FIRST_SEED";
+
 /// Runs `scenario` once for each of `seeds`, and prints the seed if a run fails.
 ///
 /// Set the environment variable `GREENROOM_SEED=7` to run only seed 7, which reproduces a failure.
-/// Set `GREENROOM_SEEDS=10000` to run that many seeds, for example in a nightly job.
+/// Set `GREENROOM_SEEDS=10000` to run that many seeds. With it, `GREENROOM_FIRST_SEED` sets where
+/// they start, so that a nightly job can try new ones each time.
 ///
 /// # Panics
 ///
-/// Panics if the scenario panics, or if either variable is not an unsigned integer.
+/// Panics if the scenario panics, or if one of the variables is not an unsigned integer.
 ///
 /// ```
 /// greenroom_sim::for_seeds(0..100, |seed| {
@@ -50,12 +54,12 @@ pub fn for_seeds(seeds: Range<u64>, mut scenario: impl FnMut(u64)) {
 /// The seed and the minimal schedule are printed, and the scenario runs once more with that
 /// schedule, so that the last run is the easiest to debug.
 ///
-/// `GREENROOM_SEED` and `GREENROOM_SEEDS` work as for [`for_seeds`]. If `GREENROOM_SEEDS` is set,
-/// the total coverage is also printed.
+/// The environment variables work as for [`for_seeds`]. If `GREENROOM_SEEDS` is set, the
+/// total coverage is also printed.
 ///
 /// # Panics
 ///
-/// Panics if the scenario panics, or if either variable is not an unsigned integer.
+/// Panics if the scenario panics, or if one of the variables is not an unsigned integer.
 ///
 /// ```no_run
 /// # use greenroom_sim::{Coverage, Link, FaultMix, Schedule, for_schedules};
@@ -111,7 +115,10 @@ pub fn for_schedules(
 fn selected_seeds(seeds: Range<u64>) -> Range<u64> {
     match (env_u64(SEED_VAR), env_u64(SEED_COUNT_VAR)) {
         (Some(seed), _) => seed..seed.saturating_add(1),
-        (None, Some(count)) => seeds.start..seeds.start.saturating_add(count),
+        (None, Some(count)) => {
+            let first = env_u64(FIRST_SEED_VAR).unwrap_or(seeds.start);
+            first..first.saturating_add(count)
+        }
         (None, None) => seeds,
     }
 }
