@@ -1,5 +1,4 @@
 //! The test kit: injected faults affect only the chosen messages, and every loss is counted.
-#![cfg(feature = "testkit")]
 
 use std::time::Duration;
 

@@ -163,7 +163,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         assert_eq!(recorder.value(&name), 0.0, "{reason}");
     }
     let count = recorder.0.lock().expect("lock is not poisoned").len();
-    let stream_series = if cfg!(feature = "remote") { 3 } else { 0 };
+    let stream_series = 3;
     let expected = 8 + reasons.len() + stream_series;
     assert_eq!(count, expected, "expected no undocumented series");
     system.shutdown().await.expect("no actor is abandoned");
@@ -303,7 +303,6 @@ async fn actors_terminating_during_a_report_are_not_counted_twice() {
     );
 }
 
-#[cfg(all(feature = "testkit", feature = "remote"))]
 mod streams {
     use futures::{StreamExt, stream};
     use greenroom::remote::{NodeBuilder, RemoteStream};

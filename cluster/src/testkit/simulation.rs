@@ -111,9 +111,9 @@ impl<T: 'static> Simulation<T> {
     }
 
     /// Adjusts the builder of each node before each start. `configure` also receives the number of
-    /// the node. The builder has the node's name, address, voters and storage, and 16 shards instead
-    /// of 256. Node `i` is at `n{i}:7000`. Do not configure TLS, discovery, the admin API, etcd or
-    /// PostgreSQL, which are not simulated. Default: no changes.
+    /// the node. The builder has the node's name, address, voters and storage, and 16 shards
+    /// instead of 256. Node `i` is at `n{i}:7000`. Do not configure TLS, discovery, the admin API,
+    /// etcd or PostgreSQL, which are not simulated. Default: no changes.
     pub fn configure(
         mut self,
         configure: impl Fn(usize, ClusterBuilder) -> ClusterBuilder + 'static,

@@ -16,8 +16,7 @@ use greenroom::testkit::SimulatedCluster;
 use tokio::time::{sleep, timeout};
 
 use crate::shop::{
-    Counters, Deployment, add, counters, number, simulation, start, stop,
-    wait_until_ready,
+    Counters, Deployment, add, counters, number, simulation, start, stop, wait_until_ready,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -60,7 +59,10 @@ impl Member {
 
     /// Starts the node `name` as the only voter of the cluster with ID `id`.
     async fn start_alone(deployment: &mut Deployment, name: &str, id: u8) -> Self {
-        let builder = deployment.builder(name).toml("sharding.shard_count = 16").cluster_id(id);
+        let builder = deployment
+            .builder(name)
+            .toml("sharding.shard_count = 16")
+            .cluster_id(id);
         let cluster = start(builder.voters([(name, format!("{name}:7000"))])).await;
         let member = Self::start(cluster).await;
         wait_until_ready(std::slice::from_ref(&member.cluster)).await;

@@ -1,5 +1,4 @@
 //! Deterministic cluster simulation: seeded single-threaded runs with injected faults.
-#![cfg(all(feature = "testkit", feature = "remote"))]
 
 mod connect;
 mod deadlines;

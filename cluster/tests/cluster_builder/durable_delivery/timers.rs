@@ -4,7 +4,7 @@ use greenroom::durable::CommandError;
 use greenroom::durable::DurableConfig;
 use greenroom::testkit::ClusterFault::Crash;
 
-use super::{MINUTE, PeerCalls as _, begin, book, book_when, ms, parked, peers, quick};
+use super::{MINUTE, begin, book, book_when, ms, parked, peers, quick};
 
 #[test]
 fn replaced_timer_fires_only_at_its_new_time_and_a_cancelled_one_never() {

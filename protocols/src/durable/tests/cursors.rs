@@ -190,7 +190,7 @@ fn projections_miss_and_reorder_nothing_under_random_faults() {
         event_retention: Some(ms(20)),
         ..DurableConfig::default()
     };
-    let coverage = for_nodes(0..4, &config, scenario);
+    let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["short page", "fenced write", "repeated item"].map(|it| (it, 1)));
     coverage.require(["wait", "trimmed feed"].map(|it| (it, 1)));
 }

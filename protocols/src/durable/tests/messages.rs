@@ -66,6 +66,6 @@ fn messages_arrive_once_and_in_order_under_random_faults() {
         retry_delays: ms(5)..=ms(20),
         ..DurableConfig::default()
     };
-    let coverage = for_nodes(0..4, &config, scenario);
+    let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "retried", "discarded"].map(|it| (it, 1)));
 }

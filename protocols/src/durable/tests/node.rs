@@ -62,7 +62,7 @@ pub(super) fn random_key(rng: &mut SeededRng) -> u32 {
 pub(super) fn for_nodes(
     seeds: Range<u64>,
     config: &DurableConfig,
-    scenario: impl AsyncFn(&TestNode, &mut SeededRng),
+    scenario: &impl AsyncFn(&TestNode, &mut SeededRng),
 ) -> Coverage {
     let mut total = Coverage::default();
     for_seeds(seeds, |seed| {

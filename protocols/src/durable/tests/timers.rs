@@ -120,7 +120,7 @@ fn timers_fire_once_and_never_early_under_random_faults() {
         retry_delays: ms(5)..=ms(20),
         ..DurableConfig::default()
     };
-    let coverage = for_nodes(0..4, &config, scenario);
+    let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "discarded"].map(|it| (it, 1)));
     coverage.require(["replaced", "cancelled", "missed tick", "equal due time"].map(|it| (it, 1)));
 }

@@ -20,6 +20,6 @@ fn calls_take_effect_once_and_before_their_replies_under_random_faults() {
         snapshot_interval: 10,
         ..DurableConfig::default()
     };
-    let coverage = for_nodes(0..4, &config, scenario);
+    let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost request", "repeated write", "fenced write"].map(|it| (it, 1)));
 }

@@ -197,7 +197,9 @@ async fn run_full_node(recorder: &PrometheusRecorder) -> Result<(), Box<dyn std:
 }
 
 fn repository_file(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(path)
 }
 
 fn metric_names(text: &str) -> BTreeSet<&str> {

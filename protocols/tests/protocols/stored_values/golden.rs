@@ -24,7 +24,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn golden(name: &str, generate: impl FnOnce() -> String) -> String {
-    let path = format!("tests/golden/{name}.txt");
+    let path = format!("golden/{name}.txt");
     if env::var("GREENROOM_GOLDEN").is_ok_and(|mode| mode == "write") {
         fs::write(&path, generate()).expect(&path);
     }
