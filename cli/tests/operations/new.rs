@@ -1,5 +1,5 @@
-//! `greenroom new`, and its service in each configuration. `.ci/run template` builds a generated
-//! one; these tests run the same sources as the example `shop`.
+//! `greenroom new`, and its service in each configuration. `.ci/run new_service` builds a
+//! generated one; these tests run the same sources as the example `shop`.
 
 use std::fs;
 use std::net::SocketAddr;
