@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use greenroom::System;
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram};
 use metrics::{gauge, histogram};
@@ -55,10 +55,22 @@ impl Inspector {
     ///
     /// Dropping the future stops the reporting.
     pub async fn report_metrics_with(
-        current: impl Fn() -> Self,
+        current: impl Fn() -> Self + Sync,
         system: &System,
         period: Duration,
     ) {
+        Self::report_metrics_boxed(&current, system, period).await;
+    }
+
+    fn report_metrics_boxed<'a>(
+        current: &'a (dyn Fn() -> Self + Sync),
+        system: &'a System,
+        period: Duration,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(Self::run_reporter(current, system, period))
+    }
+
+    async fn run_reporter(current: &(dyn Fn() -> Self + Sync), system: &System, period: Duration) {
         let mut tick = interval(period.max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut terminated = pin!(system.terminated());

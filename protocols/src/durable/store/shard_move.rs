@@ -11,6 +11,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -65,7 +66,27 @@ pub async fn move_shards(
     source: &Postgres,
     target: &Postgres,
     shards: ShardRange,
-    mut progress: impl FnMut(MoveStep),
+    mut progress: impl FnMut(MoveStep) + Send,
+) -> Result<(), PostgresError> {
+    move_shards_boxed(source, target, shards, &mut progress).await
+}
+
+type Progress<'a> = dyn FnMut(MoveStep) + Send + 'a;
+
+fn move_shards_boxed<'a>(
+    source: &'a Postgres,
+    target: &'a Postgres,
+    shards: ShardRange,
+    progress: &'a mut Progress<'a>,
+) -> BoxFuture<'a, Result<(), PostgresError>> {
+    Box::pin(run_move(source, target, shards, progress))
+}
+
+async fn run_move(
+    source: &Postgres,
+    target: &Postgres,
+    shards: ShardRange,
+    progress: &mut Progress<'_>,
 ) -> Result<(), PostgresError> {
     let source = Side::new(source, "the source database");
     let target = Side::new(target, "the target database");
@@ -84,7 +105,7 @@ pub async fn move_shards(
             progress(MoveStep::Prepared);
             source.run(|| fence(&source, shards, &to)).await?;
             progress(MoveStep::Fenced);
-            copy(&source, &target, shards, &mut progress).await?;
+            copy(&source, &target, shards, progress).await?;
             let release = "end_shard = unfenced_end WHERE moving_to = $1";
             if !source.update(release, &to).await? {
                 return Err(source.refuse("another move has taken the shards over; let it finish"));
@@ -359,7 +380,7 @@ async fn copy(
     source: &Side,
     target: &Side,
     shards: ShardRange,
-    progress: &mut impl FnMut(MoveStep),
+    progress: &mut Progress<'_>,
 ) -> Result<(), PostgresError> {
     for rows in &source.run(|| list_rows(source, shards)).await? {
         let mut after = None;
