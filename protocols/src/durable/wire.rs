@@ -8,6 +8,7 @@ use greenroom::Reply;
 use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
+use super::store::Owner;
 use super::store::records::{Body, CallId, Inbox, Position};
 
 /// The timeout of a request, which is the same as for an ask.
@@ -190,6 +191,10 @@ pub(super) struct Delivery {
     /// The timeout of each handler, in milliseconds.
     #[serde(rename = "t")]
     pub(super) timeout: u64,
+    /// The claim of the shard that has dispatched the timers, if there are any. Under a later one,
+    /// they could overtake an earlier timer whose commit was lost.
+    #[serde(rename = "o")]
+    pub(super) timer_owner: Option<Owner>,
 }
 
 /// The next messages of one channel, in order.

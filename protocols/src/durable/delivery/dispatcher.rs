@@ -130,6 +130,14 @@ pub(in crate::durable) struct DeliveryBatch {
     pub(in crate::durable) channels: Vec<(Turn, Vec<Pending>)>,
 }
 
+impl DeliveryBatch {
+    /// Returns the shard of the timers in this batch, which is that of its recipient.
+    pub(super) fn timer_shard(&self) -> Option<u32> {
+        let mut routes = self.channels.iter().map(|(turn, _)| &turn.route);
+        routes.find(|it| it.timer.is_some()).map(|it| it.shard)
+    }
+}
+
 /// What the completion of a batch means for the store.
 #[derive(Debug)]
 pub(in crate::durable) enum Effect {

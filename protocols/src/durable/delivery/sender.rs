@@ -17,6 +17,7 @@ use crate::durable::schedule::millis;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::queue::{Pending, Route, is_projection};
 use crate::durable::shard::state::Shard;
+use crate::durable::store::Owner;
 use crate::durable::store::records::{
     Body, Destination, Queued, ShardKey, StoredParked, decode, encode,
 };
@@ -43,7 +44,8 @@ impl HostedType {
             let wake_at = {
                 let mut state = self.state.lock();
                 while let Some(batch) = state.dispatcher.poll(now) {
-                    running.push(self.send(batch));
+                    let shard = batch.timer_shard().and_then(|it| state.shards.get(it));
+                    running.push(self.send(batch, shard.map(|it| it.ownership().owner)));
                 }
                 for (partition, wakers) in self.wake.partitions.iter().enumerate() {
                     let wanted = state.dispatcher.timers_wanted(partition);
@@ -76,8 +78,11 @@ impl HostedType {
         self.config.delivery_timeout.saturating_mul(PATIENCE)
     }
 
-    async fn send(&self, mut batch: DeliveryBatch) -> Sent {
-        let send = timeout(self.receipt_timeout(), self.try_send(&mut batch));
+    async fn send(&self, mut batch: DeliveryBatch, timer_owner: Option<Owner>) -> Sent {
+        let send = timeout(
+            self.receipt_timeout(),
+            self.try_send(&mut batch, timer_owner),
+        );
         let late =
             || Refusal::Unavailable(format!("no answer within {:?}", self.receipt_timeout()));
         let receipts = match send.await.unwrap_or_else(|_| Err(late())) {
@@ -93,7 +98,11 @@ impl HostedType {
         (batch, receipts)
     }
 
-    async fn try_send(&self, batch: &mut DeliveryBatch) -> Result<Vec<Receipt>, Refusal> {
+    async fn try_send(
+        &self,
+        batch: &mut DeliveryBatch,
+        timer_owner: Option<Owner>,
+    ) -> Result<Vec<Receipt>, Refusal> {
         let mut reads = Vec::new();
         let mut channels = Vec::<Messages>::new();
         for (turn, messages) in &batch.channels {
@@ -136,6 +145,7 @@ impl HostedType {
                     sender_type: Arc::clone(&self.name),
                     channels,
                     timeout: millis(self.config.delivery_timeout).max(1),
+                    timer_owner,
                 });
                 let request = |reply| Request::Deliver(delivery, reply);
                 let receipts = runtime.ask(name, key, self.receipt_timeout(), request);

@@ -458,7 +458,11 @@ impl EntityActor {
             sender_type,
             channels,
             timeout,
+            timer_owner,
         } = delivery;
+        if timer_owner.is_some_and(|it| it != self.ownership.owner) {
+            return Err(not_owned());
+        }
         let limit = Duration::from_millis(*timeout);
         let mut reads = Vec::new();
         for Messages { sender, messages } in channels {

@@ -59,14 +59,11 @@ impl Model<'_> {
         assert_eq!(entry.tick, Some(LoggedTick { due, missed }), "{entry:?}");
         self.node.count("missed tick", missed > 0);
 
-        // A tick that is on its way when its shard is lost can overtake one whose commit is lost.
-        if !self.node.is_fenced {
-            let is_tied = |it: &Timer| it.queued_for == timer.queued_for && !it.alarm.is_poison;
-            let (earlier, later) = self.timers.split_at(index);
-            let is_first = !earlier.iter().any(is_tied);
-            assert!(is_first, "{timer:?} must not overtake any of {earlier:?}");
-            self.node.count("equal due time", later.iter().any(is_tied));
-        }
+        let is_tied = |it: &Timer| it.queued_for == timer.queued_for && !it.alarm.is_poison;
+        let (earlier, later) = self.timers.split_at(index);
+        let is_first = !earlier.iter().any(is_tied);
+        assert!(is_first, "{timer:?} must not overtake any of {earlier:?}");
+        self.node.count("equal due time", later.iter().any(is_tied));
         if let Some(period) = alarm.period
             && entry.now < alarm.until
         {
