@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
-use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
+use greenroom::{ActorRef, SpawnError, System};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
     Configuration, MemberKind, PersistentState, Raft, RaftConfig, RaftOpenError, ReplicaId,
@@ -56,7 +56,7 @@ use super::stats::ReplicaStats;
 use super::transport::{DirectPeers, Peers, Resolver, Transport};
 use super::verification::VerificationConfig;
 use crate::actor_factory::once;
-use crate::host::Driver;
+use crate::host::{Driver, DriverMsg};
 use crate::journal::Journal;
 
 /// The capacity of a replica's mailbox. When it is full, clients wait.
@@ -519,15 +519,10 @@ impl ReplicaOptions {
             #[cfg(feature = "testkit")]
             on_apply: self.on_apply,
         };
-        let driver = once(Driver::with_start_time(started_at, raft, replica));
-        let driver = system
-            .spawn(actor_name, driver)
-            .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY));
-        let driver = driver.restart(RestartType::Temporary).await?;
-        system.watch_critical(&driver);
+        let driver = Driver::with_start_time(started_at, raft, replica);
         Ok(RaftHandle {
             system: system.clone(),
-            driver,
+            driver: spawn_driver(system, actor_name, driver).await?,
             group,
             owner,
             events,
@@ -537,4 +532,17 @@ impl ReplicaOptions {
             election_timeout: self.config.election_timeout_max,
         })
     }
+}
+
+/// Spawns the actor of a replica, whose end is a fatal error.
+async fn spawn_driver(
+    system: &System,
+    name: String,
+    driver: Driver<ReplicaHost>,
+) -> Result<ActorRef<DriverMsg<ReplicaHost>>, SpawnError> {
+    let spawn = system.spawn(name, once(driver));
+    let spawn = spawn.mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY));
+    let driver = spawn.restart(RestartType::Temporary).await?;
+    system.watch_critical(&driver);
+    Ok(driver)
 }

@@ -301,14 +301,22 @@ impl ReplicaHost {
         if self.state_machine.is_some()
             && let Some(rest) = split_long_batch(&mut committed)
         {
-            self.apply(committed, ctx)?;
+            self.apply_batch(replace(&mut committed, rest), ctx)?;
             // Sending the state machine through the mailbox lets heartbeats pass.
             if let Some(state_machine) = self.state_machine.take() {
                 let released = Background::Released(state_machine);
                 ctx.pipe_to_self(ready(released), Background::into_message)?;
             }
-            return self.apply(rest, ctx);
         }
+        self.apply_batch(committed, ctx)
+    }
+
+    /// Like [`apply`](Self::apply), but never splits `committed`.
+    fn apply_batch(
+        &mut self,
+        committed: CommittedEntries<Bytes>,
+        ctx: &mut ReplicaContext,
+    ) -> ActorResult {
         let entries = committed.entries.iter();
         let bytes = entries.map(|entry| u64::from(entry.command_size)).sum();
         let Some(state_machine) = self.state_machine.as_deref_mut() else {
