@@ -565,6 +565,19 @@ fn call_waits_for_the_sagas_that_it_starts_and_names_missing_ones() {
     });
 }
 
+#[test]
+fn id_of_a_parked_message_that_names_sagas_is_unknown() {
+    simulation(1, transfer).run(0..1, async |sim| {
+        let app = sim.node(0).await;
+        app.add("ann", 10).await;
+        assert_eq!(app.sagas.run("1", 10).await.unwrap(), Ok(Ok(10)));
+        let runtime = app.cluster.entity_runtime().await.unwrap();
+        let id = "1-1-1@greenroom.sagas.transfers/0";
+        assert_eq!(runtime.retry_parked(id).await, Ok(false));
+        assert_eq!(runtime.discard_parked(id).await, Ok(false));
+    });
+}
+
 type Projected = (Accounts, DurableEntities<Total>, Cluster);
 
 fn projection(nodes: usize) -> Simulation<Projected> {

@@ -68,8 +68,7 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
             let parts = ["WARN", node, "counter", "waiting_for=\"cal", "refused"];
             lines.assert_count(&parts, 2);
             // Gossip and each log dial the missing node several times per second.
-            let failures = lines.count(&["WARN", node, "connection failed"]);
-            assert!((2..=4).contains(&failures), "{failures} warnings");
+            lines.assert_count(&["WARN", node, "connection failed", "peer=\"cal:7000"], 2);
         }
     });
 }
@@ -99,10 +98,9 @@ fn killed_leader_logs_the_election_the_failure_and_the_handoff_but_no_dead_lette
         assert!(lines.count(&["INFO", "member suspected", &member]) >= 1);
         lines.assert_count(&down, 2);
         // A survivor that is suspect after the election gets its share later.
-        let assigned = lines.count(&["INFO", "shards assigned", "entity_type=idle"]);
-        assert!((1..=2).contains(&assigned), "{assigned} assignments");
         for survivor in [first, second] {
-            assert!(lines.count(&["shards assigned", &format!("{survivor:?}: ")]) >= 1);
+            let to = format!("{survivor:?}: ");
+            lines.assert_count(&["INFO", "shards assigned", "entity_type=idle", &to], 1);
         }
         lines.assert_count(&["WARN", "dead letter"], own_dead_letters);
         let dead_letters = [first, second].map(|host| {

@@ -32,8 +32,9 @@ fn run_is_determined_by_its_seed() {
 /// The environment variable that marks a subprocess started by `subprocess_stderr`.
 const SUBPROCESS_VAR: &str = "GREENROOM_SIM_SUBPROCESS";
 
-/// Runs `test` in a subprocess and returns its stderr. Returns `None` inside that subprocess.
-fn subprocess_stderr(test: &str) -> Option<String> {
+/// Runs `test` in a subprocess with the environment `variables`, and returns its stderr. Returns
+/// `None` inside that subprocess.
+fn subprocess_stderr(test: &str, variables: &[(&str, &str)]) -> Option<String> {
     if env::var_os(SUBPROCESS_VAR).is_some() {
         return None;
     }
@@ -43,6 +44,7 @@ fn subprocess_stderr(test: &str) -> Option<String> {
     let output = command
         .env(SUBPROCESS_VAR, "1")
         .env("RUST_BACKTRACE", "0")
+        .envs(variables.iter().copied())
         .output();
     let output = output.expect("the test binary can be spawned");
     Some(String::from_utf8_lossy(&output.stderr).into_owned())
@@ -51,15 +53,34 @@ fn subprocess_stderr(test: &str) -> Option<String> {
 #[test]
 fn another_process_has_the_same_trace() {
     let trace = format!("trace {:x}", run(7).0);
-    match subprocess_stderr("another_process_has_the_same_trace") {
+    match subprocess_stderr("another_process_has_the_same_trace", &[]) {
         Some(stderr) => assert!(stderr.contains(&trace), "{trace} is not in: {stderr}"),
         None => eprintln!("{trace}"),
     }
 }
 
 #[test]
+fn environment_selects_the_seeds() {
+    let count = ("GREENROOM_SEEDS", "3");
+    let first = ("GREENROOM_FIRST_SEED", "40");
+    let cases: [(&[_], _); 3] = [
+        (&[count], "[5, 6, 7]"),
+        (&[count, first], "[40, 41, 42]"),
+        (&[count, first, ("GREENROOM_SEED", "9")], "[9]"),
+    ];
+    for (variables, expected) in cases {
+        let Some(stderr) = subprocess_stderr("environment_selects_the_seeds", variables) else {
+            let mut seeds = Vec::new();
+            for_seeds(5..7, |seed| seeds.push(seed));
+            return eprintln!("{seeds:?}");
+        };
+        assert_eq!(stderr.trim(), expected, "{variables:?}");
+    }
+}
+
+#[test]
 fn failure_is_shrunk_to_the_faults_that_matter() {
-    let Some(stderr) = subprocess_stderr("failure_is_shrunk_to_the_faults_that_matter") else {
+    let Some(stderr) = subprocess_stderr("failure_is_shrunk_to_the_faults_that_matter", &[]) else {
         let coverage = for_schedules(0..100, &FaultMix::all(2, ms(1_000)), |seed, schedule| {
             let mut pair = Pair::with_fixed_delay(seed);
             pair.world.apply_schedule(schedule);
