@@ -35,6 +35,11 @@ pub(in crate::remote) trait SessionPacket: Clone {
     /// Returns the number of bytes that the packet counts for until it is acknowledged.
     fn buffered_size(&self) -> u64;
 
+    /// Returns `true` if the packets that have been received must be acknowledged before this one.
+    fn follows_ack(&self) -> bool {
+        false
+    }
+
     /// Returns the copy of this packet to keep until the peer acknowledges it. It must be complete
     /// if the packet is reliable, that is, retransmitted after a reconnect.
     fn retained_copy(&self) -> Self {

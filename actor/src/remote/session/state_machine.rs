@@ -170,7 +170,7 @@ impl<P: SessionPacket> Session<P> {
 
     fn transmit(&mut self, now: Duration, packet: P) {
         self.idle = IdleState::active_at(now);
-        if self.last_sent_at + PIGGYBACK_AFTER <= now {
+        if packet.follows_ack() || self.last_sent_at + PIGGYBACK_AFTER <= now {
             self.send_ack(now);
         }
         self.acks.record_sent(packet.retained_copy());

@@ -1,6 +1,7 @@
 //! Tests of connections that are reset while messages are in flight.
 
 use super::*;
+use crate::remote::flow_control::MAX_WINDOW;
 
 #[tokio::test(start_paused = true)]
 async fn each_message_is_handled_once_or_dead_lettered_across_resets() {
@@ -273,6 +274,26 @@ async fn only_unhandled_messages_to_lost_peer_become_dead_letters() {
         pair.peer.changed().await;
     }
     assert_eq!(pair.local.system.dead_letter_counts().node_lost, 21 + 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_to_lost_peer_reports_at_most_a_window_of_handled_messages() {
+    const CAPACITY: usize = 1_024;
+    let mut pair = NodePair::new().await;
+    let counter = spawn_counter(&pair.remote.system, "sum", CAPACITY).await;
+    let counter = pair.remote_ref(&counter).await;
+    // The clock stands still, so no delayed acknowledgment is sent.
+    for _ in 0..12_000 {
+        counter.tell(Msg::Add(1)).await.expect("the send succeeds");
+    }
+    assert_eq!(counter.ask(Msg::Get).await.expect("a reply"), 12_000);
+    pair.network.fail_next_dials(u32::MAX);
+    pair.network.reset_connections();
+    while pair.peer.state() != PeerState::Lost {
+        pair.peer.changed().await;
+    }
+    let reported = pair.local.system.dead_letter_counts().node_lost;
+    assert!(reported <= MAX_WINDOW + CAPACITY as u64, "{reported} lost");
 }
 
 #[tokio::test(start_paused = true)]

@@ -210,6 +210,12 @@ impl session::SessionPacket for Packet {
         u64::from(self.body_len) + size_of::<Self>() as u64
     }
 
+    /// If this node is lost, the peer reports all unacknowledged messages as dead letters. Without
+    /// this, they would include all that were handled within the delay of an acknowledgment.
+    fn follows_ack(&self) -> bool {
+        matches!(self.header, Header::Credit(..))
+    }
+
     fn retained_copy(&self) -> Self {
         match self.is_reliable() {
             true => self.clone(),
