@@ -85,7 +85,7 @@ impl Member {
 async fn start(sim: &SimulatedCluster<Member>) -> Vec<Rc<Member>> {
     let mut members = join_all((0..5).map(|node| sim.node(node))).await;
     // The faults hit different phases of the renewal cycle.
-    sleep(ms(4_000 + sim.seed() * 37)).await;
+    sleep(ms(4_000 + sim.seed() % 100 * 37)).await;
     let logs = members[0].cluster.inspect().await.logs;
     let leader = logs["greenroom.shards"].as_ref().expect("a leader");
     members.sort_by_key(|member| member.cluster.node().name() != leader.node);

@@ -259,7 +259,7 @@ fn order_is_kept_while_backlogs_move_again_and_again() {
                 while cluster.readiness().await.is_err() {
                     sleep(ms(50)).await;
                 }
-                sleep(ms(100 + 150 * sim.seed())).await;
+                sleep(ms(100 + sim.seed() % 10 * 150)).await;
             }
         };
         join(senders, restarts).await;
@@ -512,7 +512,7 @@ fn nodes_that_stop_together_do_not_wait_for_each_other() {
         }
         // The later nodes stop while shards are moving to them.
         let stops = (0..3).map(async |node| {
-            sleep(ms(node as u64 * (100 + 60 * sim.seed()))).await;
+            sleep(ms(node as u64 * (100 + sim.seed() % 3 * 60))).await;
             shut_down(sim, node).await
         });
         let longest = join_all(stops).await.into_iter().max();

@@ -131,7 +131,7 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
         bank.0.lock().balances.insert("ann", 1_000);
         // Crashes the first run after `seed` ms and the second soon after it starts. The third run
         // completes.
-        for (run_index, millis) in [seed, seed * 7 % 20, 600_000].into_iter().enumerate() {
+        for (run_index, millis) in [seed % 40, seed * 7 % 20, 600_000].into_iter().enumerate() {
             let crash_after = Duration::from_millis(millis);
             testkit::run(seed, async |system| {
                 let sagas = open(&system, &disk, transfer_definition(&bank)).await;

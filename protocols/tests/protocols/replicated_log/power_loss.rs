@@ -69,7 +69,7 @@ fn log_recovers_after_all_replicas_lose_power_during_a_write() {
                 let mut acknowledged = log.propose(&Command::Add(1, 1)).await.unwrap();
                 // A commit takes three operations, so the rounds interrupt each of them.
                 for name in NODES {
-                    replicas.disk(name).fail_after(30 + seed + round);
+                    replicas.disk(name).fail_after(30 + seed % 20 + round);
                 }
                 while let Ok(sum) = log.propose(&Command::Add(1, 1)).await {
                     acknowledged = sum;

@@ -127,7 +127,7 @@ fn failover_finishes_transactions_of_a_lost_coordinator() {
             let nodes = Nodes::start(cluster).await;
             wait_until(async || nodes.transfer("ann").await.is_ok()).await;
             let before = nodes.balances().await[0];
-            let kill_after = Duration::from_millis(2 + seed);
+            let kill_after = Duration::from_millis(2 + seed % 10);
             let result = timeout(kill_after, nodes.transfer("ann")).await;
             cluster.kill("ann");
             sleep(Duration::from_millis(100)).await;

@@ -147,7 +147,7 @@ fn rack_partition_rarely_makes_majority_nodes_rejoin() {
     for_seeds(0..6, |seed| {
         let mut cluster = Cluster::converged(seed, 30, 0.0, GossipConfig::default());
         let rack = node_indexes(8);
-        cluster.partition_for(&rack, secs(10 + 4 * seed));
+        cluster.partition_for(&rack, secs(10 + seed % 6 * 4));
         let events = cluster.run(secs(90));
         assert!(cluster.has_converged(node_indexes(30)));
         let others = events.iter().filter(|(_, observer, _)| *observer >= 8);
