@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use futures::future::BoxFuture;
 use greenroom::{Failure, System};
 use greenroom_protocols::backup::{self, BackupError, RecoveredLog, Restore};
 use greenroom_protocols::inspect::list_journals;
@@ -52,33 +53,43 @@ pub async fn restore(
     node: &NodeName,
     cluster_id: u8,
 ) -> Result<Recovery, Error> {
-    let data_dir = data_dir.as_ref();
-    storage::create_data_dir(data_dir).map_err(|error| Error::file(data_dir, error))?;
-    let partial = data_dir.join(PARTIAL_DIR);
-    remove_if_present(&partial)?;
-    let restore = Restore::new(cluster_id, node.clone());
-    let run = move |storage: &mut _| {
-        let logs = restore.run(backup, storage)?;
-        // The node may have been demoted during the backup.
-        check_data_logs(storage, "the backup")?;
-        Ok(logs)
-    };
-    let result = async {
-        let logs = recover(&partial, Some(node), cluster_id, run).await?;
-        let file = data_dir.join(match logs.is_empty() {
-            true => LOCAL_DIR,
-            false => REPLICATED_DIR,
-        });
-        rename_durably(&partial, &file, data_dir)?;
-        Ok(Recovery {
-            file,
-            cluster_id,
-            logs,
-        })
-    };
-    let result = result.await;
-    remove_if_present(&partial)?;
-    result
+    restore_boxed(Box::new(backup), data_dir.as_ref(), node, cluster_id).await
+}
+
+fn restore_boxed<'a>(
+    backup: Box<dyn Read + Send>,
+    data_dir: &'a Path,
+    node: &'a NodeName,
+    cluster_id: u8,
+) -> BoxFuture<'a, Result<Recovery, Error>> {
+    Box::pin(async move {
+        storage::create_data_dir(data_dir).map_err(|error| Error::file(data_dir, error))?;
+        let partial = data_dir.join(PARTIAL_DIR);
+        remove_if_present(&partial)?;
+        let restore = Restore::new(cluster_id, node.clone());
+        let run = move |storage: &mut _| {
+            let logs = restore.run(backup, storage)?;
+            // The node may have been demoted during the backup.
+            check_data_logs(storage, "the backup")?;
+            Ok(logs)
+        };
+        let result = async {
+            let logs = recover(&partial, Some(node), cluster_id, run).await?;
+            let file = data_dir.join(match logs.is_empty() {
+                true => LOCAL_DIR,
+                false => REPLICATED_DIR,
+            });
+            rename_durably(&partial, &file, data_dir)?;
+            Ok(Recovery {
+                file,
+                cluster_id,
+                logs,
+            })
+        };
+        let result = result.await;
+        remove_if_present(&partial)?;
+        result
+    })
 }
 
 /// Makes the stopped node that owns `data_dir` the only voter of a new cluster with ID
@@ -100,23 +111,32 @@ pub async fn force_new_cluster(
     data_dir: impl AsRef<Path>,
     cluster_id: u8,
 ) -> Result<Recovery, Error> {
-    let file = data_dir.as_ref().join(REPLICATED_DIR);
-    if !file.exists() {
-        return Err(Error::Refused(format!(
-            "{} does not exist; give the survivor's `node.data_dir`. A cluster on etcd has no such \
-             directory: recover it with `etcd --force-new-cluster`",
-            file.display()
-        )));
-    }
-    let run = move |storage: &mut _| {
-        check_data_logs(storage, "this node")?;
-        Ok(backup::force_new_cluster(cluster_id, storage)?)
-    };
-    let logs = recover(&file, None, cluster_id, run).await?;
-    Ok(Recovery {
-        file,
-        cluster_id,
-        logs,
+    force_new_cluster_boxed(data_dir.as_ref(), cluster_id).await
+}
+
+fn force_new_cluster_boxed(
+    data_dir: &Path,
+    cluster_id: u8,
+) -> BoxFuture<'_, Result<Recovery, Error>> {
+    Box::pin(async move {
+        let file = data_dir.join(REPLICATED_DIR);
+        if !file.exists() {
+            return Err(Error::Refused(format!(
+                "{} does not exist; give the survivor's `node.data_dir`. A cluster on etcd has no \
+                 such directory: recover it with `etcd --force-new-cluster`",
+                file.display()
+            )));
+        }
+        let run = move |storage: &mut _| {
+            check_data_logs(storage, "this node")?;
+            Ok(backup::force_new_cluster(cluster_id, storage)?)
+        };
+        let logs = recover(&file, None, cluster_id, run).await?;
+        Ok(Recovery {
+            file,
+            cluster_id,
+            logs,
+        })
     })
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::ready;
+use futures::future::{BoxFuture, ready};
 use greenroom::codec::{self, CodecError};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, Failure};
@@ -32,11 +32,13 @@ use crate::statistics::{Sample, Statistics, samples};
 /// The schema version of all values. They are not durable, so they are never migrated.
 const VERSION: u32 = 0;
 
+type DriverRef = ActorRef<DriverMsg<CacheHost>>;
+
 /// A handle to a distributed cache with keys `K` and values `V`. Cheap to clone. The cache runs
 /// until its system shuts down. The [module](super) has an example and the guarantees.
 pub struct DistributedCache<K, V> {
     shared: Arc<Shared>,
-    driver: ActorRef<DriverMsg<CacheHost>>,
+    driver: DriverRef,
     types: PhantomData<fn(K) -> V>,
 }
 
@@ -164,43 +166,41 @@ fn encode<V: Serialize + DeserializeOwned>(value: Result<V, Failure>, limit: usi
     }
 }
 
-async fn spawn(
-    membership: &Membership,
-    name: &str,
+fn spawn<'a>(
+    membership: &'a Membership,
+    name: &'a str,
     config: CacheConfig,
     loader: Loader,
-) -> Result<(Arc<Shared>, ActorRef<DriverMsg<CacheHost>>), CacheError> {
-    let id = local_member_id(&membership.node);
-    let store = SharedStore::new(config.max_bytes);
-    let machine = Node::new(id.name.clone(), id.generation.nonce(), config, store)?;
-    let shared = Arc::new(Shared {
-        name: name.to_owned(),
-        node: id.name,
-        config,
-        started_at: Instant::now(),
-        store: machine.store().clone(),
-        placement: RwLock::new(Arc::clone(machine.placement())),
-        servers: PeerGroup::new(membership, format!("greenroom.cache-get.{name}")),
-        batchers: Batchers::default(),
-        runtime: OnceLock::new(),
-        peers: PeerGroup::new(membership, format!("greenroom.cache.{name}")),
-        invalidation_permits: Semaphore::new(config.retained_invalidations),
-        hits: AtomicU64::new(0),
-        failovers: AtomicU64::new(0),
-    });
-    let host = CacheHost::new(Arc::clone(&shared), loader);
-    let mut driver = Some(Driver::with_start_time(shared.started_at, machine, host));
-    let factory = move || driver.take().expect("a temporary actor is created once");
-    let driver = membership.system.spawn(format!("cache-{name}"), factory);
-    Ok((shared, driver.restart(RestartType::Temporary).await?))
+) -> BoxFuture<'a, Result<(Arc<Shared>, DriverRef), CacheError>> {
+    Box::pin(async move {
+        let id = local_member_id(&membership.node);
+        let store = SharedStore::new(config.max_bytes);
+        let machine = Node::new(id.name.clone(), id.generation.nonce(), config, store)?;
+        let shared = Arc::new(Shared {
+            name: name.to_owned(),
+            node: id.name,
+            config,
+            started_at: Instant::now(),
+            store: machine.store().clone(),
+            placement: RwLock::new(Arc::clone(machine.placement())),
+            servers: PeerGroup::new(membership, format!("greenroom.cache-get.{name}")),
+            batchers: Batchers::default(),
+            runtime: OnceLock::new(),
+            peers: PeerGroup::new(membership, format!("greenroom.cache.{name}")),
+            invalidation_permits: Semaphore::new(config.retained_invalidations),
+            hits: AtomicU64::new(0),
+            failovers: AtomicU64::new(0),
+        });
+        let host = CacheHost::new(Arc::clone(&shared), loader);
+        let mut driver = Some(Driver::with_start_time(shared.started_at, machine, host));
+        let factory = move || driver.take().expect("a temporary actor is created once");
+        let driver = membership.system.spawn(format!("cache-{name}"), factory);
+        Ok((shared, driver.restart(RestartType::Temporary).await?))
+    })
 }
 
 /// Returns the encoded value from this node's store, or else from the first owner that answers.
-async fn fetch(
-    shared: &Shared,
-    driver: &ActorRef<DriverMsg<CacheHost>>,
-    key: String,
-) -> Result<Bytes, CacheError> {
+async fn fetch(shared: &Shared, driver: &DriverRef, key: String) -> Result<Bytes, CacheError> {
     let placement = Arc::clone(&shared.placement.read());
     let owners = placement.owners(&key);
     // A node that has stopped no longer applies invalidations.

@@ -324,45 +324,47 @@ impl Journal {
         self.claim_and_write(owner, batch).await
     }
 
-    async fn claim_and_write(
-        &self,
-        owner: &str,
+    fn claim_and_write<'a>(
+        &'a self,
+        owner: &'a str,
         mut batch: WriteBatch,
-    ) -> Result<Self, JournalError> {
-        let claimed_error = |current: &str| JournalError::Claimed {
-            journal: self.name.to_string(),
-            owner: current.to_owned(),
-            claimant: owner.to_owned(),
-        };
-        let claim: Arc<str> = owner.into();
-        {
-            let mut claims = self.claims.lock();
-            claims.retain(|_, claim| claim.strong_count() > 0);
-            if let Some(current) = claims.get(&self.id).and_then(Weak::upgrade) {
-                return Err(claimed_error(&current));
+    ) -> BoxFuture<'a, Result<Self, JournalError>> {
+        Box::pin(async move {
+            let claimed_error = |current: &str| JournalError::Claimed {
+                journal: self.name.to_string(),
+                owner: current.to_owned(),
+                claimant: owner.to_owned(),
+            };
+            let claim: Arc<str> = owner.into();
+            {
+                let mut claims = self.claims.lock();
+                claims.retain(|_, claim| claim.strong_count() > 0);
+                if let Some(current) = claims.get(&self.id).and_then(Weak::upgrade) {
+                    return Err(claimed_error(&current));
+                }
+                claims.insert(self.id, Arc::downgrade(&claim));
             }
-            claims.insert(self.id, Arc::downgrade(&claim));
-        }
-        let records = self.read(OWNER_KEYSPACE, ..=CLUSTER_ID_INDEX).await?;
-        let cluster_id = match records.last() {
-            Some((CLUSTER_ID_INDEX, id)) => id.first().copied().unwrap_or_default(),
-            _ => 0,
-        };
-        if let [(_, name), (_, current), ..] = &records[..] {
-            let current = String::from_utf8_lossy(current).into_owned();
-            // The names differ only if their hashes collide.
-            if name != self.name.as_bytes() || current != owner {
-                return Err(claimed_error(&current));
+            let records = self.read(OWNER_KEYSPACE, ..=CLUSTER_ID_INDEX).await?;
+            let cluster_id = match records.last() {
+                Some((CLUSTER_ID_INDEX, id)) => id.first().copied().unwrap_or_default(),
+                _ => 0,
+            };
+            if let [(_, name), (_, current), ..] = &records[..] {
+                let current = String::from_utf8_lossy(current).into_owned();
+                // The names differ only if their hashes collide.
+                if name != self.name.as_bytes() || current != owner {
+                    return Err(claimed_error(&current));
+                }
             }
-        }
-        // Written even if unchanged: on a shared storage, this fences the previous process.
-        batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
-        batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
-        self.write(batch).await?;
-        Ok(Self {
-            owner: Some(claim),
-            cluster_id: cluster_id.max(self.cluster_id),
-            ..self.clone()
+            // Written even if unchanged: on a shared storage, this fences the previous process.
+            batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
+            batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
+            self.write(batch).await?;
+            Ok(Self {
+                owner: Some(claim),
+                cluster_id: cluster_id.max(self.cluster_id),
+                ..self.clone()
+            })
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, codec};
 use greenroom_machine::NodeName;
@@ -61,32 +61,8 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
         voters: BTreeSet<NodeName>,
         journal: Journal,
     ) -> Result<Self, StartError> {
-        if voters.is_empty() {
-            return Err(StartError::NoVoters);
-        }
-        let (system, node) = (&membership.system, &membership.node);
-        let journal = journal.claim(&format!("Paxos register {name:?}")).await?;
-        // A system with a fixed seed draws the same number after each restart, so mix in the
-        // node's generation.
-        let empty = || RegisterState::new(system.random() ^ node.generation().number());
-        let state = read_state(&journal).await?.unwrap_or_else(empty);
-        let id = AcceptorId {
-            node: local_member_id(node).name,
-            journal_id: state.journal_id(),
-        };
-        let rng = ChaCha8Rng::seed_from_u64(system.random());
-        let register = Register::open(Duration::ZERO, id.node.clone(), voters, state, rng);
         let shared = Arc::<Shared>::default();
-        let host = PaxosHost {
-            name: name.to_owned(),
-            id,
-            journal,
-            peers: PeerGroup::new(membership, format!("greenroom/paxos/{name}")),
-            shared: Arc::clone(&shared),
-        };
-        let driver = system.spawn(format!("paxos-{name}"), once(Driver::new(register, host)));
-        let driver = driver.restart(RestartType::Temporary).await?;
-        system.watch_critical(&driver);
+        let driver = spawn(membership, name, voters, journal, Arc::clone(&shared)).await?;
         Ok(Self {
             driver,
             shared,
@@ -175,6 +151,44 @@ impl<V: Serialize + DeserializeOwned> PaxosRegister<V> {
     pub fn chosen(&self) -> Result<Option<V>, PaxosError> {
         self.shared.chosen.get().map(|it| decode(it)).transpose()
     }
+}
+
+/// Opens the register, and spawns its actor.
+fn spawn<'a>(
+    membership: &'a Membership,
+    name: &'a str,
+    voters: BTreeSet<NodeName>,
+    journal: Journal,
+    shared: Arc<Shared>,
+) -> BoxFuture<'a, Result<ActorRef<DriverMsg<PaxosHost>>, StartError>> {
+    Box::pin(async move {
+        if voters.is_empty() {
+            return Err(StartError::NoVoters);
+        }
+        let (system, node) = (&membership.system, &membership.node);
+        let journal = journal.claim(&format!("Paxos register {name:?}")).await?;
+        // A system with a fixed seed draws the same number after each restart, so mix in the
+        // node's generation.
+        let empty = || RegisterState::new(system.random() ^ node.generation().number());
+        let state = read_state(&journal).await?.unwrap_or_else(empty);
+        let id = AcceptorId {
+            node: local_member_id(node).name,
+            journal_id: state.journal_id(),
+        };
+        let rng = ChaCha8Rng::seed_from_u64(system.random());
+        let register = Register::open(Duration::ZERO, id.node.clone(), voters, state, rng);
+        let host = PaxosHost {
+            name: name.to_owned(),
+            id,
+            journal,
+            peers: PeerGroup::new(membership, format!("greenroom/paxos/{name}")),
+            shared,
+        };
+        let driver = system.spawn(format!("paxos-{name}"), once(Driver::new(register, host)));
+        let driver = driver.restart(RestartType::Temporary).await?;
+        system.watch_critical(&driver);
+        Ok(driver)
+    })
 }
 
 fn decode<V: Serialize + DeserializeOwned>(record: &[u8]) -> Result<V, PaxosError> {

@@ -169,25 +169,27 @@ impl<A: StateMachine> Pbft<A> {
 
 /// Checks that the journal belongs to `identity`, and returns a number above all earlier sessions.
 /// `generation` provides one even if the journal was lost.
-async fn begin_session(
+fn begin_session(
     journal: &Journal,
     identity: (Digest, MemberId),
     generation: u64,
-) -> Result<u64, StartError> {
-    let mut session = generation;
-    if let Some((_, record)) = journal.read(IDENTITY_KEYSPACE, ..).await?.first() {
-        let (stored, last): ((Digest, MemberId), u64) =
-            postcard::from_bytes(record).map_err(undecodable)?;
-        if stored != identity {
-            return Err(StartError::ConfigChanged);
+) -> BoxFuture<'_, Result<u64, StartError>> {
+    Box::pin(async move {
+        let mut session = generation;
+        if let Some((_, record)) = journal.read(IDENTITY_KEYSPACE, ..).await?.first() {
+            let (stored, last): ((Digest, MemberId), u64) =
+                postcard::from_bytes(record).map_err(undecodable)?;
+            if stored != identity {
+                return Err(StartError::ConfigChanged);
+            }
+            session = session.max(last + 1);
         }
-        session = session.max(last + 1);
-    }
-    let record = postcard::to_allocvec(&(identity, session)).expect("numbers are serializable");
-    let mut batch = WriteBatch::default();
-    batch.put(IDENTITY_KEYSPACE, 0, record);
-    journal.write(batch).await?;
-    Ok(session)
+        let record = postcard::to_allocvec(&(identity, session)).expect("numbers are serializable");
+        let mut batch = WriteBatch::default();
+        batch.put(IDENTITY_KEYSPACE, 0, record);
+        journal.write(batch).await?;
+        Ok(session)
+    })
 }
 
 /// The future is boxed so that the actor is compiled in this crate, and not in each caller's.
@@ -205,29 +207,31 @@ fn undecodable(error: impl fmt::Display) -> StartError {
     StartError::Recovery(error.to_string())
 }
 
-async fn recover(
+fn recover(
     journal: &Journal,
     id: MemberId,
     config: Config,
     keys: Arc<dyn Crypto>,
     session: u64,
     service: AnyApplication,
-) -> Result<Replica<AnyApplication>, StartError> {
-    let mut records = Vec::<Record>::new();
-    for keyspace in Record::KEYSPACES {
-        for (_, record) in journal.read_all(keyspace).await? {
-            records.push(postcard::from_bytes(&record).map_err(undecodable)?);
+) -> BoxFuture<'_, Result<Replica<AnyApplication>, StartError>> {
+    Box::pin(async move {
+        let mut records = Vec::<Record>::new();
+        for keyspace in Record::KEYSPACES {
+            for (_, record) in journal.read_all(keyspace).await? {
+                records.push(postcard::from_bytes(&record).map_err(undecodable)?);
+            }
         }
-    }
-    let mut replica = Replica::open(id, config, keys, service, session, records)?;
-    while replica.is_halted()
-        && let Some(output) = replica.poll_output()
-    {
-        if let Output::Event(Event::Halted(error)) = output {
-            return Err(StartError::Recovery(error));
+        let mut replica = Replica::open(id, config, keys, service, session, records)?;
+        while replica.is_halted()
+            && let Some(output) = replica.poll_output()
+        {
+            if let Output::Event(Event::Halted(error)) = output {
+                return Err(StartError::Recovery(error));
+            }
         }
-    }
-    Ok(replica)
+        Ok(replica)
+    })
 }
 
 impl<A: StateMachine> Statistics for Pbft<A> {

@@ -283,28 +283,30 @@ impl Sharding {
 }
 
 /// Asks for shards of `entity_type`, and reports each one that its router has released.
-async fn host_shards(
+fn host_shards(
     region: ActorRef<DriverMsg<RegionHost>>,
     entity_type: String,
     router: Arc<dyn ShardRouter>,
-) {
-    // A region that has stopped renews no lease, so its shards move anyway.
-    let report = async |input| {
-        let tell = region.tell(DriverMsg::Input(input));
-        drop(tell.timeout(Duration::MAX).await);
-    };
-    report(RegionInput::Host(entity_type.clone())).await;
-    while let Some(released) = Arc::clone(&router).release_moving().await {
-        for (shard, epoch) in released {
-            let entity_type = entity_type.clone();
-            report(RegionInput::Released {
-                entity_type,
-                shard,
-                epoch,
-            })
-            .await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        // A region that has stopped renews no lease, so its shards move anyway.
+        let report = async |input| {
+            let tell = region.tell(DriverMsg::Input(input));
+            drop(tell.timeout(Duration::MAX).await);
+        };
+        report(RegionInput::Host(entity_type.clone())).await;
+        while let Some(released) = Arc::clone(&router).release_moving().await {
+            for (shard, epoch) in released {
+                let entity_type = entity_type.clone();
+                report(RegionInput::Released {
+                    entity_type,
+                    shard,
+                    epoch,
+                })
+                .await;
+            }
         }
-    }
+    })
 }
 
 /// The actor of an entity type for which this node gets no shards.

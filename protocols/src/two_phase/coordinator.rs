@@ -244,7 +244,7 @@ pub struct Transaction<'a> {
     error: Option<CodecError>,
 }
 
-impl Transaction<'_> {
+impl<'a> Transaction<'a> {
     /// Adds `operation` for `participant`. A participant executes its operations in the order in
     /// which they were enlisted.
     pub fn enlist<W: Serialize + DeserializeOwned>(
@@ -284,40 +284,46 @@ impl Transaction<'_> {
     ///
     /// If the future is dropped, the transaction may or may not commit, but it stays atomic.
     pub async fn commit(self) -> Result<(), TransactionError> {
-        let Coordinator {
-            system,
-            conflict_retry_timeout: retry_timeout,
-            ..
-        } = self.coordinator;
-        for name in self.operations.keys() {
-            validate_name(name)?;
-        }
-        if let Some(error) = self.error {
-            return Err(error.into());
-        }
-        let mut retry = Retry::new(CONFLICT_BACKOFF, system)
-            .full_jitter()
-            .limit(*retry_timeout);
-        loop {
-            let outcome = self
-                .coordinator
-                .commit(retry.retries(), self.operations.clone())
-                .await;
-            let is_conflict = |error: &TransactionError| {
-                let conflict = NoVoteReason::LockConflict;
-                matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
-            };
-            if !outcome.as_ref().is_err_and(is_conflict) || retry.is_expired() {
-                let mut outcomes = self.coordinator.outcomes.lock();
-                match outcome {
-                    Ok(()) => outcomes.committed += 1,
-                    Err(TransactionError::Unknown) => outcomes.unknown += 1,
-                    Err(_) => outcomes.aborted += 1,
-                }
-                return outcome;
+        self.commit_boxed().await
+    }
+
+    fn commit_boxed(self) -> BoxFuture<'a, Result<(), TransactionError>> {
+        Box::pin(async move {
+            let Coordinator {
+                system,
+                conflict_retry_timeout: retry_timeout,
+                ..
+            } = self.coordinator;
+            for name in self.operations.keys() {
+                validate_name(name)?;
             }
-            retry.wait().await;
-        }
+            if let Some(error) = self.error {
+                return Err(error.into());
+            }
+            let mut retry = Retry::new(CONFLICT_BACKOFF, system)
+                .full_jitter()
+                .limit(*retry_timeout);
+            loop {
+                let outcome = self
+                    .coordinator
+                    .commit(retry.retries(), self.operations.clone())
+                    .await;
+                let is_conflict = |error: &TransactionError| {
+                    let conflict = NoVoteReason::LockConflict;
+                    matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
+                };
+                if !outcome.as_ref().is_err_and(is_conflict) || retry.is_expired() {
+                    let mut outcomes = self.coordinator.outcomes.lock();
+                    match outcome {
+                        Ok(()) => outcomes.committed += 1,
+                        Err(TransactionError::Unknown) => outcomes.unknown += 1,
+                        Err(_) => outcomes.aborted += 1,
+                    }
+                    return outcome;
+                }
+                retry.wait().await;
+            }
+        })
     }
 }
 
