@@ -135,7 +135,7 @@ impl ReplicaHost {
         let last = latest.max(snapshots.saved_index);
         let is_due = |index: &mut u64| is_unused && *index < last;
         if let Some(cleaned) = snapshots.cleaned_index.take_if(is_due) {
-            let remove = snapshots.store.clone().remove_obsolete(latest, last);
+            let remove = snapshots.store.clone().remove_obsolete(latest, Some(last));
             ctx.pipe_to_self(remove, move |result| {
                 let index = result.and_then(|is_done| Ok(if is_done? { last } else { cleaned }));
                 Background::into_message(index.map(Background::Cleaned))

@@ -207,7 +207,7 @@ impl SnapshotStore {
         };
         // Only now, so that a damaged journal is left as it is.
         let latest = latest.map_or(0, |latest| latest.index);
-        self.clone().remove_obsolete(latest, u64::MAX).await?;
+        self.clone().remove_obsolete(latest, None).await?;
         Ok((loaded, None))
     }
 
@@ -219,7 +219,7 @@ impl SnapshotStore {
     ) -> Result<Loaded, StartError> {
         // First, so that the disk need not hold the old tables next to two copies of the new ones.
         let index = snapshot.last_included.index;
-        self.clone().remove_obsolete(index, index).await?;
+        self.clone().remove_obsolete(index, Some(index)).await?;
         self.load(Some(snapshot), Some(previous)).await
     }
 
@@ -342,9 +342,13 @@ impl SnapshotStore {
     }
 
     /// Deletes the directories of the snapshots up to index `last`, except for the latest, which is
-    /// at `index`. With `u64::MAX`, also deletes unfinished ones. Returns `false` if it must be
-    /// repeated, because that snapshot is not durable yet or a backup needs another.
-    pub(super) async fn remove_obsolete(self, index: u64, last: u64) -> Result<bool, StartError> {
+    /// at `index`. Without `last`, deletes all others, even unfinished ones. Returns `false` if it
+    /// must be repeated, because that snapshot is not durable yet or a backup needs another.
+    pub(super) async fn remove_obsolete(
+        self,
+        index: u64,
+        last: Option<u64>,
+    ) -> Result<bool, StartError> {
         let Some((directory, root)) = self.journal.directory() else {
             return Ok(true);
         };
@@ -365,7 +369,8 @@ impl SnapshotStore {
             let (kept, others): (Vec<_>, _) = (paths.collect::<io::Result<Vec<_>>>()?.into_iter())
                 .partition(|path| Some(path) == latest.as_ref());
             for path in others {
-                if SnapshotId::index_of(&path).unwrap_or(u64::MAX) <= last {
+                let is_at_most = |last| SnapshotId::index_of(&path).is_some_and(|it| it <= last);
+                if last.is_none_or(is_at_most) {
                     is_complete &= directory.remove(&path).map_err(at(&path))?;
                 }
             }

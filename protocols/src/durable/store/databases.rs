@@ -87,7 +87,7 @@ impl Databases {
         expected_id: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Self, PostgresError>> {
         Box::pin(async move {
-            ShardRange::check_list(list.iter().map(|it| it.1), shard_count)
+            ShardRange::check_list(list.iter().map(|(_, shards)| *shards), shard_count)
                 .map_err(|error| PostgresError::config(error.to_string()))?;
             let entries = list.iter().map(|(postgres, shards)| Entry {
                 shards: *shards,

@@ -161,7 +161,7 @@ impl EntityStore for PostgresEntityStore {
         shard_count: u32,
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        let database = self.database(claims.first().map(|it| it.0));
+        let database = self.database(claims.first().map(|(shard, _)| *shard));
         store_future(database.claim(entity_type, shard_count, claims))
     }
 
@@ -242,10 +242,10 @@ impl Database {
             transaction.finish("ROLLBACK").await?;
             return Ok(vec![Err(Rejection::ShardCount(stored_count)); claims.len()]);
         }
-        let allowed = || claims.iter().filter(|it| unfenced.contains(&it.0));
-        let shards: Vec<_> = allowed().map(|it| i64::from(it.0)).collect();
-        let epochs: Vec<_> = allowed().map(|it| it.1.epoch.cast_signed()).collect();
-        let tokens: Vec<_> = allowed().map(|it| it.1.token.cast_signed()).collect();
+        let allowed = || claims.iter().filter(|(shard, _)| unfenced.contains(shard));
+        let shards: Vec<_> = allowed().map(|(shard, _)| i64::from(*shard)).collect();
+        let epochs: Vec<_> = allowed().map(|(_, it)| it.epoch.cast_signed()).collect();
+        let tokens: Vec<_> = allowed().map(|(_, it)| it.token.cast_signed()).collect();
         let parameters: [Parameter<'_>; 4] = [
             (&name, Type::BYTEA),
             (&shards, Type::INT8_ARRAY),

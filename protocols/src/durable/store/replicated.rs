@@ -177,7 +177,8 @@ impl EntityStoreState {
         let head = encode(&Key::Head(entity_type, write.shard));
         let sequence = match self.transient.get::<(Owner, u64)>(&head) {
             Some((owner, sequence)) if owner == write.owner => sequence,
-            other => return Err(Rejection::Fenced(other.unwrap_or_default().0.epoch)),
+            Some((other, _)) => return Err(Rejection::Fenced(other.epoch)),
+            None => return Err(Rejection::Fenced(0)),
         };
         match write.sequence.saturating_sub(sequence) {
             0 => return Ok(sequence),
@@ -487,7 +488,10 @@ impl EntityStore for ReplicatedEntityStore {
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        let read = Arc::new(Read(entity_type.to_owned(), scans.to_vec()));
+        let read = Arc::new(Read {
+            entity_type: entity_type.to_owned(),
+            scans: scans.to_vec(),
+        });
         Box::pin(async move {
             let pages = self.0.log.read(&read).await;
             let pages = pages.map_err(StorageError::from_error)??.into_iter();
@@ -503,7 +507,10 @@ impl EntityStore for ReplicatedEntityStore {
 
 /// An entity type and the scans of it.
 #[derive(Serialize, Deserialize)]
-struct Read(String, Vec<Scan>);
+struct Read {
+    entity_type: String,
+    scans: Vec<Scan>,
+}
 
 /// A [`Page`] whose keys and values are encoded in one piece, instead of byte by byte.
 type EncodablePage = (u64, Vec<(ByteBuf, ByteBuf)>, bool);
@@ -521,8 +528,9 @@ impl Query for Read {
         self: Arc<Self>,
         replica: &ReplicatedLog<EntityStoreState>,
     ) -> Result<Result<Self::Answer, StorageError>, ProposeError> {
-        let (scans, read) = (&self.1, Arc::clone(&self));
-        let query = move |state: &EntityStoreState| state.read(&read.0, &read.1);
+        let scans = &self.scans;
+        let read = Arc::clone(&self);
+        let query = move |state: &EntityStoreState| state.read(&read.entity_type, &read.scans);
         // The owner of a shard is its only writer, so it needs no quorum to read its own data.
         let is_recent = |(scan, page): (&Scan, &Page)| scan.sequence <= Some(page.sequence);
         let pages = if scans.iter().all(|scan| scan.sequence.is_some())

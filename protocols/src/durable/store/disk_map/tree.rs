@@ -272,17 +272,19 @@ impl Tree {
             let entry = entries.next().map(Guard::into_inner);
             entry.transpose().map_err(io_error)
         };
-        let (mut entries, mut last) = (tree.range::<&[u8], _>(keys, LATEST, None), None::<Slice>);
+        let (start, end) = keys;
+        let mut entries = tree.range::<&[u8], _>(keys, LATEST, None);
+        let mut last = None::<Slice>;
         iter::from_fn(move || {
             // An iterator cannot continue after an error, so another one starts after the last key.
             let entry = next(&mut entries).or_else(|_| {
                 reserve.run(|| {
-                    let start = last.as_deref().map_or(keys.0, Bound::Excluded);
-                    entries = tree.range::<&[u8], _>((start, keys.1), LATEST, None);
+                    let start = last.as_deref().map_or(start, Bound::Excluded);
+                    entries = tree.range::<&[u8], _>((start, end), LATEST, None);
                     next(&mut entries)
                 })
             });
-            let rest = (last.as_deref().map_or(keys.0, Bound::Excluded), keys.1);
+            let rest = (last.as_deref().map_or(start, Bound::Excluded), end);
             let entry = entry.map_err(|error| self.files.diagnose(error, rest));
             let entry = entry.transpose()?;
             last = entry.as_ref().ok().map(|(key, _)| key.clone());
@@ -351,11 +353,15 @@ impl Files {
     /// Returns whether a full compaction would not take long, and has room for its tables.
     fn can_compact_at_once(&self) -> bool {
         let size = self.tree.disk_space();
-        size <= MAX_FULL_COMPACTION_SIZE && size + size / 2 <= self.available_space()
+        size <= MAX_FULL_COMPACTION_SIZE
+            && self
+                .available_space()
+                .is_none_or(|it| size + size / 2 <= it)
     }
 
-    fn available_space(&self) -> u64 {
-        fs4::available_space(self.directory.path()).unwrap_or(u64::MAX)
+    /// Returns the free bytes of the disk, if the file system reports them.
+    fn available_space(&self) -> Option<u64> {
+        fs4::available_space(self.directory.path()).ok()
     }
 
     /// Takes the next step toward freeing removed entries, if the disk is full. `pass` is the one
@@ -373,11 +379,15 @@ impl Files {
                 };
                 return self.reserve.run(compact).map(|()| true);
             }
-            let kept = (self.available_space() / 2).max(MAX_STEP_SIZE as u64);
+            let kept = self
+                .available_space()
+                .map_or(0, |it| it / 2)
+                .max(MAX_STEP_SIZE as u64);
             *pass = Some((Reclamation::default(), kept));
         }
         // The last snapshot keeps the old tables, so the pass waits for the next one.
-        let reclamation = pass.as_mut().filter(|it| self.available_space() > it.1);
+        let has_room = |kept| self.available_space().is_none_or(|it| it > kept);
+        let reclamation = pass.as_mut().filter(|(_, kept)| has_room(*kept));
         let Some((reclamation, _)) = reclamation else {
             return Ok(false);
         };
