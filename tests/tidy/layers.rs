@@ -122,6 +122,17 @@ const DURABLE_STATE_FILES: &[&str] = &[
     "projection/table.rs",
 ];
 
+/// The parts of the state of an entity type, and the folders that own them.
+const DURABLE_STATE_OWNERS: &[(&str, &str)] = &[
+    ("shards", "shard"),
+    ("dispatcher", "delivery"),
+    ("queues", "delivery"),
+    ("projections", "projection"),
+];
+
+/// The only upward call. A request about a projection is routed to its shard through an entity.
+const DURABLE_UPWARD_CALL: (&str, &str) = ("entity", "control");
+
 /// The layers of `cluster/src`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &[
     "error",
@@ -194,6 +205,58 @@ pub(crate) fn check_durable_imports(source: &Source) -> Vec<String> {
     let targets = inner_imports(source, file, "durable");
     let targets = targets.filter(|(_, to)| to != "runtime" || !may_use_runtime);
     check_order(source, DURABLE_LAYERS, from, targets)
+}
+
+/// Reports where a folder of `durable` uses the state of a higher one, or a method that it adds to
+/// `HostedType`. Neither needs an import.
+pub(crate) fn check_durable_calls(sources: &[Source]) -> Vec<String> {
+    let rank = |folder: &str| DURABLE_TASK_FOLDERS.iter().position(|it| *it == folder);
+    let files = sources.iter().filter_map(|source| {
+        let folder = inner_module(source, DURABLE_DIR)?;
+        rank(folder).map(|_| (source, folder))
+    });
+    let mut owners = DURABLE_STATE_OWNERS.to_vec();
+    for (source, folder) in files.clone() {
+        owners.extend(hosted_methods(source).into_iter().map(|it| (it, folder)));
+    }
+    let mut violations = Vec::new();
+    for (source, from) in files {
+        // Joined, because a chain of calls can span lines.
+        let code: String = source
+            .non_test_code()
+            .iter()
+            .map(|(_, it)| it.trim())
+            .collect();
+        for &(name, owner) in owners.iter().filter(|(_, it)| rank(it) > rank(from)) {
+            let calls = ["self", "host"].map(|it| format!("{it}.{name}("));
+            let fields = ["state", "state.lock()"].map(|it| format!("{it}.{name}."));
+            let is_used = calls.iter().chain(&fields).any(|it| code.contains(it));
+            if is_used && (from, name) != DURABLE_UPWARD_CALL {
+                violations.push(format!(
+                    "{}: `{name}` belongs to `{owner}`; move this to `runtime/transitions.rs`",
+                    source.path
+                ));
+            }
+        }
+    }
+    violations
+}
+
+/// Returns the names of the methods that a file adds to `HostedType` for other files.
+fn hosted_methods(source: &Source) -> Vec<&str> {
+    let mut names = Vec::new();
+    let mut is_inside = false;
+    for (_, code) in source.non_test_code() {
+        if code.starts_with("impl") {
+            is_inside = code.starts_with("impl HostedType ");
+        } else if is_inside
+            && code.trim_start().starts_with("pub")
+            && let Some((_, signature)) = code.split_once(" fn ")
+        {
+            names.extend(signature.split(['(', '<']).next());
+        }
+    }
+    names
 }
 
 /// Returns the modules of the top-level module `parent` that a file imports, with their lines.
@@ -553,6 +616,21 @@ mod tests {
         let delivery = "use crate::durable::delivery::queues::ShardQueues;";
         assert_eq!(count("shard/writes.rs", delivery), 1);
         assert_eq!(count("entity/actor.rs", delivery), 0);
+    }
+
+    #[test]
+    fn upward_call_in_durable_is_reported() {
+        let count = |file: &str, text: &str| {
+            let method = "impl HostedType {\n    pub(crate) fn discard(&self) {}\n}";
+            let sources = [("delivery/parked.rs", method), (file, text)];
+            let sources =
+                sources.map(|(it, text)| Source::new(&format!("{DURABLE_DIR}{it}"), text));
+            check_durable_calls(&sources).len()
+        };
+        for text in ["self\n    .discard();", "self.state.lock().queues.park();"] {
+            assert_eq!(count("shard/writes.rs", text), 1, "{text}");
+            assert_eq!(count("entity/actor.rs", text), 0, "{text}");
+        }
     }
 
     #[test]

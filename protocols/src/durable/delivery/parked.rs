@@ -1,11 +1,10 @@
-//! How the sender of a parked message retries or discards it.
+//! How the sender of a parked message discards it.
 
 use std::sync::Arc;
 
 use super::dispatcher::Continuation;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::shard::commit::Commit;
-use crate::durable::shard::queue::Route;
 use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::{
     Destination, Position, Queued, ShardKey, StoredParked, decode, encode,
@@ -51,29 +50,5 @@ impl HostedType {
                 Continuation::Remove
             }
         })
-    }
-
-    /// Stores `commit`, and lets the channel of a parked message continue.
-    pub(in crate::durable) fn unpark(
-        &self,
-        ownership: Ownership,
-        commit: Commit,
-        position: Position,
-        parked: StoredParked,
-        continuation: Continuation,
-    ) -> Result<u64, Refusal> {
-        let mut state = self.state.lock();
-        let sequence = self.push(&mut state, ownership, commit)?;
-        state.queues.unpark(ownership.shard, position);
-        let route = Route {
-            shard: ownership.shard,
-            sender: parked.sender,
-            to: parked.to,
-            timer: position.is_timer().then_some(position),
-        };
-        state.dispatcher.unpark(route.clone(), continuation);
-        self.on_projection_unparked(&mut state, &route);
-        self.wake.delivery.notify_one();
-        Ok(sequence)
     }
 }

@@ -72,7 +72,7 @@ impl ShardQueues {
         self.shards.remove(&shard);
     }
 
-    pub(super) fn park(&mut self, shard: u32, position: Position) {
+    pub(in crate::durable) fn park(&mut self, shard: u32, position: Position) {
         if let Some(queue) = self.shards.get_mut(&shard) {
             queue.parked.insert(position);
         }

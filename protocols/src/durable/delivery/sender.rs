@@ -11,16 +11,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
 use super::dispatcher::{DeliveryBatch, Effect};
-use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::sagas::sagas_not_started;
 use crate::durable::schedule::millis;
-use crate::durable::shard::commit::Commit;
-use crate::durable::shard::queue::{Pending, Route, is_projection};
+use crate::durable::shard::queue::{Pending, Route};
 use crate::durable::shard::state::Shard;
 use crate::durable::store::Owner;
-use crate::durable::store::records::{
-    Body, Destination, Queued, ShardKey, StoredParked, decode, encode,
-};
+use crate::durable::store::records::{Body, Destination, Queued, ShardKey, decode};
 use crate::durable::wire::{Delivery, Message, Messages, Receipt, Refusal, Request, not_owned};
 
 /// The number of attempts after which a message is logged. The first few are normal while a cluster
@@ -190,19 +187,8 @@ impl HostedType {
             Ok(receipts) => (Some(receipts), None),
             Err(refusal) => (None, Some(refusal)),
         };
-        let routes = batch.channels.iter().map(|(turn, _)| &turn.route);
-        let projected: Vec<_> = routes
-            .filter(|it| is_projection(&it.sender))
-            .cloned()
-            .collect();
         let mut state = self.state.lock();
-        let effects = state.dispatcher.complete(self.uptime(), batch, receipts);
-        effects
-            .iter()
-            .for_each(|it| self.store_effect(&mut state, it));
-        for route in projected {
-            self.on_projection_delivered(&state, &route);
-        }
+        let effects = self.settle(&mut state, batch, receipts);
         let outage = outage.filter(|_| state.dispatcher.outages(&link) >= QUIET_OUTAGES);
         drop(state);
         if let Some(outage) = outage
@@ -239,50 +225,6 @@ impl HostedType {
                     "a message in the outbox keeps failing; retrying"
                 );
             }
-        }
-    }
-
-    fn store_effect(&self, state: &mut State, effect: &Effect) {
-        let mut commit = Commit::default();
-        let (shard, parked) = match effect {
-            // The entity's commit has deleted the timer.
-            Effect::Delivered(_, position) if position.is_timer() => return,
-            // If this write is lost, the recipient ignores the repeat.
-            Effect::Delivered(shard, position) => {
-                state.counters.delivered += 1;
-                commit.delete(ShardKey::Queue(*position).encode());
-                (*shard, None)
-            }
-            Effect::Failed {
-                route,
-                message,
-                attempts,
-                error,
-                is_parked,
-            } => {
-                state.counters.failures += 1;
-                if !is_parked {
-                    return;
-                }
-                let timer = message.body.as_ref().and_then(|body| body.timer.as_ref());
-                let parked = StoredParked {
-                    sender: Arc::clone(&route.sender),
-                    to: route.to.clone(),
-                    timer: timer.map(|timer| timer.name.clone()),
-                    parked_at: self.wall_time(),
-                    attempts: *attempts,
-                    error: error.clone(),
-                };
-                commit.put(ShardKey::Parked(message.position).encode(), encode(&parked));
-                self.on_projection_parked(state, route, error);
-                (route.shard, Some(message.position))
-            }
-        };
-        if let Some(ownership) = state.shards.get(shard).map(Shard::ownership) {
-            if let Some(position) = parked {
-                state.queues.park(shard, position);
-            }
-            drop(self.push(state, ownership, commit));
         }
     }
 }

@@ -126,11 +126,7 @@ impl HostedType {
                         commit.delete([&prefix, &number.to_be_bytes()[..]].concat());
                     }
                 }
-                Queued::Trim(trim) => {
-                    let slowest = state.projections.slowest_offset(ownership.shard);
-                    let feed = state.shards.feed_mut(ownership)?;
-                    self.trim(ownership, feed, slowest, trim, &mut commit);
-                }
+                Queued::Trim(trim) => self.on_trim_due(&mut state, ownership, trim, &mut commit)?,
                 Queued::Message { .. } => {
                     if let Some((route, pending)) = dispatchable(ownership.shard, position, entry) {
                         state.dispatcher.insert(route, pending, is_parked);

@@ -1,14 +1,18 @@
 //! The events that change the state of several folders, each under one hold of the lock: a commit,
-//! a durable write, and a shard that is opened or lost.
+//! a durable write, the outcome of a delivery, a due trim, and a shard that is opened or lost.
+
+use std::sync::Arc;
 
 use super::hosted_type::{HostedType, State};
+use crate::durable::delivery::dispatcher::{Continuation, DeliveryBatch, Effect};
 use crate::durable::shard::claims::LoadedShard;
 use crate::durable::shard::commit::{Commit, Committed};
+use crate::durable::shard::queue::{Route, is_projection};
 use crate::durable::shard::state::{Ownership, Shard, Waiter};
 use crate::durable::shard::table::Removed;
 use crate::durable::store::ShardWrite;
-use crate::durable::store::records::ShardKey;
-use crate::durable::wire::Refusal;
+use crate::durable::store::records::{Position, ShardKey, StoredParked, Trim, encode};
+use crate::durable::wire::{Receipt, Refusal};
 
 impl HostedType {
     /// Adds the commit of an entity to the next write. The handler of a message has twice the limit
@@ -133,6 +137,109 @@ impl HostedType {
         for (route, pending) in written.messages {
             state.dispatcher.insert(route, pending, false);
         }
+    }
+
+    /// Stores what follows from the `receipts` for `batch`, and tells the projections that have
+    /// sent its messages.
+    pub(in crate::durable) fn settle(
+        &self,
+        state: &mut State,
+        batch: DeliveryBatch,
+        receipts: Option<Vec<Receipt>>,
+    ) -> Vec<Effect> {
+        let routes = batch.channels.iter().map(|(turn, _)| &turn.route);
+        let projected = routes.filter(|it| is_projection(&it.sender));
+        let projected: Vec<_> = projected.cloned().collect();
+        let effects = state.dispatcher.complete(self.uptime(), batch, receipts);
+        for effect in &effects {
+            self.store_effect(state, effect);
+        }
+        for route in projected {
+            self.on_projection_delivered(state, &route);
+        }
+        effects
+    }
+
+    fn store_effect(&self, state: &mut State, effect: &Effect) {
+        let mut commit = Commit::default();
+        let (shard, parked) = match effect {
+            // The entity's commit has deleted the timer.
+            Effect::Delivered(_, position) if position.is_timer() => return,
+            // If this write is lost, the recipient ignores the repeat.
+            Effect::Delivered(shard, position) => {
+                state.counters.delivered += 1;
+                commit.delete(ShardKey::Queue(*position).encode());
+                (*shard, None)
+            }
+            Effect::Failed {
+                route,
+                message,
+                attempts,
+                error,
+                is_parked,
+            } => {
+                state.counters.failures += 1;
+                if !is_parked {
+                    return;
+                }
+                let timer = message.body.as_ref().and_then(|body| body.timer.as_ref());
+                let parked = StoredParked {
+                    sender: Arc::clone(&route.sender),
+                    to: route.to.clone(),
+                    timer: timer.map(|timer| timer.name.clone()),
+                    parked_at: self.wall_time(),
+                    attempts: *attempts,
+                    error: error.clone(),
+                };
+                commit.put(ShardKey::Parked(message.position).encode(), encode(&parked));
+                self.on_projection_parked(state, route, error);
+                (route.shard, Some(message.position))
+            }
+        };
+        if let Some(ownership) = state.shards.get(shard).map(Shard::ownership) {
+            if let Some(position) = parked {
+                state.queues.park(shard, position);
+            }
+            drop(self.push(state, ownership, commit));
+        }
+    }
+
+    /// Stores `commit`, and lets the channel of a parked message continue.
+    pub(in crate::durable) fn unpark(
+        &self,
+        ownership: Ownership,
+        commit: Commit,
+        position: Position,
+        parked: StoredParked,
+        continuation: Continuation,
+    ) -> Result<u64, Refusal> {
+        let mut state = self.state.lock();
+        let sequence = self.push(&mut state, ownership, commit)?;
+        state.queues.unpark(ownership.shard, position);
+        let route = Route {
+            shard: ownership.shard,
+            sender: parked.sender,
+            to: parked.to,
+            timer: position.is_timer().then_some(position),
+        };
+        state.dispatcher.unpark(route.clone(), continuation);
+        self.on_projection_unparked(&mut state, &route);
+        self.wake.delivery.notify_one();
+        Ok(sequence)
+    }
+
+    /// Adds as much of `trim` to `commit` as the slowest projection of the shard allows.
+    pub(in crate::durable) fn on_trim_due(
+        &self,
+        state: &mut State,
+        ownership: Ownership,
+        trim: Trim,
+        commit: &mut Commit,
+    ) -> Result<(), Refusal> {
+        let slowest = state.projections.slowest_offset(ownership.shard);
+        let feed = state.shards.feed_mut(ownership)?;
+        self.trim(ownership, feed, slowest, trim, commit);
+        Ok(())
     }
 
     /// Opens a shard that has been loaded, and gives each folder its part of it.
