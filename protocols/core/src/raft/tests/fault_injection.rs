@@ -53,7 +53,13 @@ impl Cluster {
         let commits = commits.filter(|raft| members.kind_of(raft.id()).is_some());
         let commits: BTreeSet<_> = commits.map(|raft| raft.commit_index).collect();
         assert_eq!(commits.len(), 1, "{commits:?}");
-        assert_eq!(self.damaged(), 0);
+        // A damaged leader must hand over first, and backs off if the network loses that transfer.
+        let start = self.world.now();
+        while self.damaged() > 0 {
+            let elapsed = self.world.now() - start;
+            assert!(elapsed < ms(12_000), "no repair after {elapsed:?}");
+            self.run(ms(100));
+        }
     }
 }
 
