@@ -28,6 +28,8 @@ pub(super) enum Faults {
     /// Another process also claims shards. The node then loses their unwritten commits, and loads
     /// them from the store as it does after a restart.
     ErrorsAndFencing,
+    /// Each write fails without effect, and nothing else does.
+    WriteOutage,
 }
 
 /// The records of one shard.
@@ -107,7 +109,8 @@ struct Contents {
 impl Contents {
     /// Returns whether the fault `name` happens now, and counts it.
     fn happens(&mut self, name: &'static str, probability: f64) -> bool {
-        let happens = self.faults != Faults::None && self.rng.random_bool(probability);
+        let is_random = matches!(self.faults, Faults::Errors | Faults::ErrorsAndFencing);
+        let happens = is_random && self.rng.random_bool(probability);
         self.coverage.add(name, u64::from(happens));
         happens
     }
@@ -172,6 +175,11 @@ impl FaultyStore {
 
     pub(super) fn set_faults(&self, faults: Faults) {
         self.contents.lock().faults = faults;
+    }
+
+    /// Rejects the further writes of all current owners.
+    pub(super) fn fence(&self) {
+        self.contents.lock().owners.clear();
     }
 
     /// Returns whether `key` has been written, even if it was deleted since.
@@ -242,6 +250,9 @@ impl EntityStore for FaultyStore {
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         let size = size_of_call(writes);
         assert!(size <= MAX_WRITE_SIZE, "a call has {size} bytes");
+        if self.contents.lock().faults == Faults::WriteOutage {
+            return Box::pin(async { Err(StorageError::new("outage")) });
+        }
         self.call(move |contents| writes.iter().map(|it| contents.write(it)).collect())
     }
 

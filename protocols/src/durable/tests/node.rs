@@ -82,7 +82,7 @@ pub(super) struct TestNode {
     pub(super) runtime: EntityRuntime,
     /// Whether the node loses shards. Only odd seeds do, because some rules allow more then.
     pub(super) is_fenced: bool,
-    store: Arc<FaultyStore>,
+    pub(super) store: Arc<FaultyStore>,
     /// The calls that have got a reply, by their entity and their number in its log.
     acknowledged: RefCell<BTreeMap<(u32, u64), Action>>,
     coverage: RefCell<Coverage>,
@@ -160,6 +160,14 @@ impl TestNode {
         let earlier = acknowledged.insert((key, number), step.action);
         assert_eq!(earlier, None, "event {number} of {key} must be unique");
         number
+    }
+
+    /// After `delay`, sends a call that keeps the entity `key` busy for `duration`.
+    pub(super) async fn block(&self, key: u32, delay: Duration, duration: Duration) {
+        sleep(delay).await;
+        let entity = self.runtime.entities::<Recorder>().get(&key);
+        let call = entity.call_command::<()>(Action::Block(duration));
+        call.timeout(CALL_TIMEOUT).await.expect("a reply");
     }
 
     /// Makes the calls of `script`, while an operator resolves what is parked.

@@ -18,7 +18,9 @@ pub(super) const POISON: &str = "it is poison";
 /// A command of a [`Recorder`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Action {
-    /// Replies with the log. All other commands are logged, and reply with their number in it.
+    /// Keeps the entity busy for this long.
+    Block(Duration),
+    /// Replies with the log. The following commands are logged, and reply with their number.
     Read,
     Note(u64),
     Send(Vec<Letter>),
@@ -89,7 +91,7 @@ impl Recorder {
 
     fn perform(&self, action: &Action, context: &mut EntityContext<Self>) -> ActorResult {
         match action {
-            Action::Read | Action::Note(_) => {}
+            Action::Block(_) | Action::Read | Action::Note(_) => {}
             Action::Send(letters) => {
                 let from = *context.key();
                 for &letter in letters {
@@ -141,6 +143,10 @@ impl DurableEntity for Recorder {
         action: Action,
         context: &mut EntityContext<Self>,
     ) -> Result<Output, Failure> {
+        if let Action::Block(duration) = action {
+            sleep(duration).await;
+            return Output::new(Self::REPLY_VERSION, &(), None);
+        }
         if action == Action::Read {
             return Output::new(Self::REPLY_VERSION, context.state(), None);
         }

@@ -1,7 +1,10 @@
 //! A timer fires once and never early, unless it is replaced, cancelled or discarded.
 
+use futures::future::join3;
 use greenroom_machine::SeededRng;
+use tokio::time::sleep;
 
+use super::faulty_store::Faults;
 use super::node::{Step, TestNode, for_nodes, ms};
 use super::recorder::{Action, Alarm, Entry, LoggedTick};
 use crate::durable::DurableConfig;
@@ -98,6 +101,11 @@ async fn scenario(node: &TestNode, rng: &mut SeededRng) {
     let start = node.now();
     let script = (0..150).map(|id| random_step(rng, id, start));
     node.play(script.collect()).await;
+    check(node).await;
+}
+
+/// Waits for the remaining timers, and compares the log of each entity with the model.
+async fn check(node: &TestNode) {
     node.settle().await;
     for log in node.logs().await {
         let timers = Vec::new();
@@ -120,4 +128,43 @@ fn timers_fire_once_and_never_early_under_random_faults() {
     let coverage = for_nodes(0..4, &config, &scenario);
     coverage.require(["lost response", "fenced write", "discarded"].map(|it| (it, 1)));
     coverage.require(["replaced", "cancelled", "missed tick", "equal due time"].map(|it| (it, 1)));
+}
+
+/// The first timer fires between two slow calls, and its commit is lost. The second one waits in
+/// the mailbox until the shard has been claimed again.
+async fn lose_the_first_tick(node: &TestNode, _: &mut SeededRng) {
+    node.store.set_faults(Faults::None);
+    let due = node.now() + 1_000;
+    for id in 0..2 {
+        let alarm = Alarm {
+            id,
+            name: id.to_string(),
+            due,
+            period: None,
+            until: due,
+            is_poison: false,
+        };
+        let step = Step {
+            delay: ms(0),
+            key: 0,
+            action: Action::SetTimer(alarm),
+            request_id: None,
+        };
+        node.call(step).await;
+    }
+    node.store.set_faults(Faults::WriteOutage);
+    let fence = async {
+        sleep(ms(3_000)).await;
+        node.store.fence();
+        node.store.set_faults(Faults::None);
+    };
+    let [first, second] = [0, 1_500].map(|delay| node.block(0, ms(delay), ms(2_000)));
+    join3(first, second, fence).await;
+    check(node).await;
+}
+
+#[test]
+fn timer_does_not_overtake_one_whose_commit_is_lost() {
+    let coverage = for_nodes(0..2, &DurableConfig::default(), &lose_the_first_tick);
+    coverage.require([("equal due time", 1)]);
 }
