@@ -1,5 +1,7 @@
 //! [`Routed`]: what one node sends to a shard of entities on another.
 
+use std::convert::Infallible;
+
 use serde::{Deserialize, Serialize};
 
 use super::remote_message::RemoteMessage;
@@ -27,6 +29,11 @@ pub(in crate::remote) enum Routed<M> {
 }
 
 impl<M> Routed<M> {
+    pub(in crate::remote) fn map<N>(self, convert: fn(M) -> N) -> Routed<N> {
+        let Ok(routed) = self.try_map(|message| Ok::<_, Infallible>(convert(message)));
+        routed
+    }
+
     pub(super) fn try_map<N, E>(
         self,
         convert: impl FnOnce(M) -> Result<N, E>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
+use super::any_message::{GetFn, erase_routed, map_envelope, map_undelivered, restore_routed};
 use super::host::Admission;
 use super::router::Router;
 use crate::environment::Environment;
@@ -17,7 +18,8 @@ use crate::remote::messages::routed::Routed;
 use crate::remote::wire::StopMode;
 
 pub(super) struct RoutedRef<M: Send + 'static> {
-    router: Arc<Router<M>>,
+    router: Arc<Router>,
+    get_local: Arc<GetFn<M>>,
     shard: u32,
     /// The text of the entity's key. Empty for an endpoint.
     key: String,
@@ -33,20 +35,31 @@ struct Endpoint {
 }
 
 impl<M: RemoteMessage> RoutedRef<M> {
-    pub(super) fn entity(router: &Arc<Router<M>>, key: String) -> ActorRef<M> {
+    pub(super) fn entity(
+        router: &Arc<Router>,
+        get_local: Arc<GetFn<M>>,
+        key: String,
+    ) -> ActorRef<M> {
         ActorRef::new(Arc::new(Self {
             router: Arc::clone(router),
+            get_local,
             shard: router.shard_of(&key),
             key,
             endpoint: None,
         }))
     }
 
-    pub(super) fn endpoint(router: &Arc<Router<M>>, shard: u32, epoch: u64) -> ActorRef<Routed<M>> {
+    pub(super) fn endpoint(
+        router: &Arc<Router>,
+        get_local: Arc<GetFn<M>>,
+        shard: u32,
+        epoch: u64,
+    ) -> ActorRef<Routed<M>> {
         router.endpoints[shard as usize].fetch_add(1, Ordering::AcqRel);
         let id = router.environment().next_id();
         ActorRef::new(Arc::new(Self {
             router: Arc::clone(router),
+            get_local,
             shard,
             key: String::new(),
             endpoint: Some(Endpoint {
@@ -63,7 +76,13 @@ impl<M: RemoteMessage> RoutedRef<M> {
             attach_current_span(&mut envelope.attachment);
         }
         let mut shard = self.router.shards[self.shard as usize].lock();
-        shard.send(&self.router, &self.key, envelope, admission)
+        shard.send(
+            &self.router,
+            &*self.get_local,
+            &self.key,
+            envelope,
+            admission,
+        )
     }
 
     fn send_stop(&self, mode: StopMode) {
@@ -170,7 +189,9 @@ impl<M: RemoteMessage> Deliver<Routed<M>> for RoutedRef<M> {
             envelope.message = Routed::Flush(reply);
             self.close();
         }
-        Ok(shard.receive(&self.router, endpoint.epoch, envelope)?)
+        let envelope = map_envelope(envelope, erase_routed);
+        let received = shard.receive(&self.router, endpoint.epoch, envelope);
+        received.map_err(|refused| map_undelivered(refused.into(), restore_routed))
     }
 
     fn poll_reserve(

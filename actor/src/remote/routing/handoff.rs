@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep};
 use super::host::Host;
 use super::router::Router;
 use crate::entities::unescape_key;
-use crate::remote::messages::remote_message::RemoteMessage;
 use crate::tree::{ActorState, AnyCell, flag};
 
 /// The longest first pause of a shard. Each further one can be twice as long as the previous one,
@@ -172,9 +171,9 @@ impl Handoff {
     }
 }
 
-impl<M: RemoteMessage> Host<M> {
+impl Host {
     /// Advances the handoff. Returns `true` once the shard has no entities and can be released.
-    fn advance_handoff(&mut self, router: &Router<M>) -> bool {
+    fn advance_handoff(&mut self, router: &Router) -> bool {
         let Some(mut handoff) = self.handoff.take_if(|it| it.listing == Listing::Done) else {
             return false;
         };
@@ -191,7 +190,7 @@ impl<M: RemoteMessage> Host<M> {
             handoff.paused_until = Some(now + longest.min(timeout).mul_f64(jitter));
             handoff.pauses += 1;
             for (key, resident) in &handoff.residents {
-                self.recall(key, &resident.cell);
+                self.recall(router, key, &resident.cell);
             }
         }
         let is_done = handoff.paused_until.is_some() && handoff.residents.is_empty();
@@ -207,7 +206,7 @@ impl<M: RemoteMessage> Host<M> {
     }
 }
 
-impl<M: RemoteMessage> Router<M> {
+impl Router {
     pub(super) async fn run_handoffs(self: Arc<Self>) -> Option<Vec<(u32, u64)>> {
         while !self.is_closed() {
             let moving: Vec<u32> = self.moving.lock().iter().copied().collect();

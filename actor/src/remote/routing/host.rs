@@ -9,12 +9,12 @@ use greenroom_resilience::deadline::Deadline;
 use tokio::time::Instant;
 use tracing::Span;
 
+use super::any_message::{AnyMessage, GetFn, map_envelope};
 use super::handoff::Handoff;
 use super::router::Router;
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
 use crate::refs::{ActorRef, DEFAULT_TIMEOUT, Undelivered};
-use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
 use crate::tree::AnyCell;
 
@@ -119,16 +119,23 @@ impl<T: Send + 'static> Drop for Outlet<T> {
     }
 }
 
+/// The way to the local entities for a message of type `M`.
+pub(super) struct Mailboxes<'a, M: Send + 'static> {
+    pub(super) get_local: &'a GetFn<M>,
+    /// Converts a message that must be held.
+    pub(super) erase: fn(M) -> AnyMessage,
+}
+
 /// The messages for one entity that cannot be put into its mailbox yet.
-struct Held<M: Send + 'static> {
-    messages: VecDeque<Queued<M>>,
-    outlet: Option<Outlet<M>>,
+struct Held {
+    messages: VecDeque<Queued<AnyMessage>>,
+    outlet: Option<Outlet<AnyMessage>>,
 }
 
 /// A shard that this node owns. Messages are held per key, so that one entity delays no other.
-pub(super) struct Host<M: Send + 'static> {
+pub(super) struct Host {
     pub(super) epoch: u64,
-    held: BTreeMap<String, Held<M>>,
+    held: BTreeMap<String, Held>,
     /// The number of messages in `held`.
     pub(super) len: usize,
     /// Whether `held` has a key for whose mailbox the pump is not waiting yet.
@@ -136,7 +143,7 @@ pub(super) struct Host<M: Send + 'static> {
     pub(super) handoff: Option<Box<Handoff>>,
 }
 
-impl<M: RemoteMessage> Host<M> {
+impl Host {
     pub(super) fn new(epoch: u64) -> Self {
         Self {
             epoch,
@@ -148,16 +155,17 @@ impl<M: RemoteMessage> Host<M> {
     }
 
     /// Returns whether a message for `key` can be held. One entity gets only half of the buffer.
-    pub(super) fn has_room(&self, router: &Router<M>, key: &str) -> bool {
+    pub(super) fn has_room(&self, router: &Router, key: &str) -> bool {
         let size = router.config.buffer_size;
         let own = self.held.get(key).map_or(0, |held| held.messages.len());
         self.len < size && own < size.div_ceil(2)
     }
 
     /// Puts a message into the mailbox of the entity `key`, or holds it.
-    pub(super) fn deliver(
+    pub(super) fn deliver<M: Send + 'static>(
         &mut self,
-        router: &Router<M>,
+        router: &Router,
+        mailboxes: &Mailboxes<'_, M>,
         key: &str,
         mut envelope: Envelope<M>,
         admission: Admission,
@@ -165,7 +173,7 @@ impl<M: RemoteMessage> Host<M> {
     ) -> Result<(), Undelivered<M>> {
         let is_open = has_lease && self.handoff.as_ref().is_none_or(|it| it.admits(key));
         if is_open && !self.held.contains_key(key) {
-            let entity = match Self::entity(&mut self.handoff, router, key) {
+            let entity = match Self::entity(&mut self.handoff, router, mailboxes.get_local, key) {
                 Ok(entity) => entity,
                 Err(reason) => return Err(Refused { envelope, reason }.into()),
             };
@@ -202,17 +210,19 @@ impl<M: RemoteMessage> Host<M> {
             }
             .into());
         }
+        let envelope = map_envelope(envelope, mailboxes.erase);
         self.held_for(key).push_back(Queued::new(envelope));
         self.len += 1;
         Ok(())
     }
 
-    fn entity(
+    fn entity<M: Send + 'static>(
         handoff: &mut Option<Box<Handoff>>,
-        router: &Router<M>,
+        router: &Router,
+        get_local: &GetFn<M>,
         key: &str,
     ) -> Result<ActorRef<M>, RefusalReason> {
-        let entity = (router.get_local)(key)?;
+        let entity = get_local(key)?;
         if let Some(handoff) = handoff
             && let Some(cell) = router.cell(key)
         {
@@ -221,7 +231,7 @@ impl<M: RemoteMessage> Host<M> {
         Ok(entity)
     }
 
-    fn held_for(&mut self, key: &str) -> &mut VecDeque<Queued<M>> {
+    fn held_for(&mut self, key: &str) -> &mut VecDeque<Queued<AnyMessage>> {
         self.has_new_key |= !self.held.contains_key(key);
         let held = self.held.entry(key.to_owned()).or_insert_with(|| Held {
             messages: VecDeque::new(),
@@ -231,13 +241,10 @@ impl<M: RemoteMessage> Host<M> {
     }
 
     /// Takes the messages that the entity `key` has not started back out of its mailbox.
-    pub(super) fn recall(&mut self, key: &str, cell: &Arc<dyn AnyCell>) {
-        let Ok(entity) = Arc::clone(cell).into_any_ref().downcast::<ActorRef<M>>() else {
-            return;
-        };
+    pub(super) fn recall(&mut self, router: &Router, key: &str, cell: &Arc<dyn AnyCell>) {
         // A pending wait would be granted the capacity, and keep the entity from passivating.
         self.held.get_mut(key).and_then(|held| held.outlet.take());
-        let recalled = entity.inner().recall();
+        let recalled = (router.messages.recall)(Arc::clone(cell));
         self.len += recalled.len();
         for envelope in recalled.into_iter().rev() {
             self.held_for(key).push_front(Queued::new(envelope));
@@ -248,8 +255,8 @@ impl<M: RemoteMessage> Host<M> {
     /// is terminating. `refused` receives those that can never be delivered.
     pub(super) fn pump(
         &mut self,
-        router: &Router<M>,
-        refused: &mut Vec<Refused<Routed<M>>>,
+        router: &Router,
+        refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) -> bool {
         let (mut must_retry, handoff, len) = (false, &mut self.handoff, &mut self.len);
@@ -261,7 +268,8 @@ impl<M: RemoteMessage> Host<M> {
             while !held.messages.is_empty() {
                 let outlet = match held.outlet.take() {
                     Some(outlet) => Ok(outlet),
-                    None => Self::entity(handoff, router, key).map(Outlet::new),
+                    None => Self::entity(handoff, router, &*router.messages.get_local, key)
+                        .map(Outlet::new),
                 };
                 let ready = outlet.and_then(|it| match held.outlet.insert(it).poll_ready(cx) {
                     Poll::Ready(result) => result.map(|()| true),
@@ -294,7 +302,7 @@ impl<M: RemoteMessage> Host<M> {
     }
 
     /// Moves the held messages that have expired to `refused`.
-    pub(super) fn remove_expired(&mut self, refused: &mut Vec<Refused<Routed<M>>>) {
+    pub(super) fn remove_expired(&mut self, refused: &mut Vec<Refused<Routed<AnyMessage>>>) {
         for (key, held) in &mut self.held {
             for queued in take_expired(&mut held.messages) {
                 self.len -= 1;
@@ -307,7 +315,7 @@ impl<M: RemoteMessage> Host<M> {
     }
 
     /// Returns the held messages, to be forwarded to the next owner.
-    pub(super) fn into_messages(self) -> impl Iterator<Item = Queued<Routed<M>>> {
+    pub(super) fn into_messages(self) -> impl Iterator<Item = Queued<Routed<AnyMessage>>> {
         self.held.into_iter().flat_map(|(key, held)| {
             held.messages.into_iter().map(move |queued| Queued {
                 envelope: with_key(&key, queued.envelope),

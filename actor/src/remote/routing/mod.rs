@@ -12,6 +12,7 @@
 //! of the move first sends a marker along the old path, so that its later messages do not overtake
 //! the forwarded ones.
 
+mod any_message;
 mod entity_ref;
 mod handoff;
 mod host;

@@ -10,6 +10,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
+use super::any_message::AnyMessage;
 use super::host::Outlet;
 use super::router::{Router, ShardOwner};
 use super::shard::{Link, Shard};
@@ -18,7 +19,6 @@ use crate::mailbox::{RefusalReason, Refused};
 use crate::refs::{ActorRef, Reply};
 use crate::remote::link::peer_state::PeerState;
 use crate::remote::messages::lookup::RemoteLookupError;
-use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
 use crate::remote::node::Peer;
 
@@ -35,22 +35,22 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// The new link of a shard, which is `None` if its owner is on this node.
-type Connected<M> = Result<Option<Box<Link<M>>>, RemoteLookupError>;
+type Connected = Result<Option<Box<Link>>, RemoteLookupError>;
 
-struct Pump<M: Send + 'static> {
-    router: Arc<Router<M>>,
+struct Pump {
+    router: Arc<Router>,
     shard: u32,
     /// The change of the link that is in progress, and the epoch of the owner that it leads to.
-    connecting: Option<(u64, BoxFuture<'static, Connected<M>>)>,
+    connecting: Option<(u64, BoxFuture<'static, Connected>)>,
     expiry: Pin<Box<Sleep>>,
     retry: Option<Pin<Box<Sleep>>>,
     /// The last time at which the queue was empty or got shorter.
     progress_at: Instant,
 }
 
-impl<M: RemoteMessage> Shard<M> {
+impl Shard {
     /// Makes the pump check the shard, and starts it if there is work.
-    pub(super) fn wake_pump(&mut self, router: &Arc<Router<M>>) {
+    pub(super) fn wake_pump(&mut self, router: &Arc<Router>) {
         if let Some(pump) = &self.pump {
             pump.wake_by_ref();
         } else if self.has_work()
@@ -63,8 +63,8 @@ impl<M: RemoteMessage> Shard<M> {
     }
 }
 
-impl<M: RemoteMessage> Pump<M> {
-    async fn run(router: Arc<Router<M>>, shard: u32) {
+impl Pump {
+    async fn run(router: Arc<Router>, shard: u32) {
         let mut pump = Self {
             router,
             shard,
@@ -104,7 +104,7 @@ impl<M: RemoteMessage> Pump<M> {
             reason: RefusalReason::Stopped,
         }));
         // Held messages first, because that makes room for those in the queue.
-        let pump_host = |shard: &mut Shard<M>, refused: &mut _, cx: &mut Context<'_>| {
+        let pump_host = |shard: &mut Shard, refused: &mut _, cx: &mut Context<'_>| {
             shard
                 .host
                 .as_mut()
@@ -143,9 +143,9 @@ impl<M: RemoteMessage> Pump<M> {
 
     fn poll_timers(
         &mut self,
-        shard: &mut Shard<M>,
+        shard: &mut Shard,
         must_retry: bool,
-        refused: &mut Vec<Refused<Routed<M>>>,
+        refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) {
         self.retry
@@ -180,8 +180,8 @@ impl<M: RemoteMessage> Pump<M> {
     /// Replaces the link. Fails if the owner cannot handle the queued messages.
     fn finish_connecting(
         &mut self,
-        shard: &mut Shard<M>,
-        connected: Connected<M>,
+        shard: &mut Shard,
+        connected: Connected,
     ) -> Result<(), RemoteLookupError> {
         let epoch = self.connecting.take().map(|(epoch, _)| epoch);
         if connected.is_ok() || epoch == Some(shard.epoch()) {
@@ -192,7 +192,7 @@ impl<M: RemoteMessage> Pump<M> {
     }
 
     /// Starts to replace the link if it cannot be used. Returns whether it did.
-    fn start_connecting(&mut self, shard: &Shard<M>) -> bool {
+    fn start_connecting(&mut self, shard: &Shard) -> bool {
         self.connecting
             .take_if(|(epoch, _)| *epoch != shard.epoch());
         let Some(owner) = shard.route.owner.clone() else {
@@ -212,14 +212,14 @@ impl<M: RemoteMessage> Pump<M> {
     }
 }
 
-impl<M: RemoteMessage> Router<M> {
+impl Router {
     /// Returns the link on which messages arrive after those that were sent on `previous`.
     async fn connect(
         self: Arc<Self>,
         shard: u32,
-        previous: Option<(Peer, u64, ActorRef<Routed<M>>)>,
+        previous: Option<(Peer, u64, ActorRef<Routed<AnyMessage>>)>,
         owner: ShardOwner,
-    ) -> Connected<M> {
+    ) -> Connected {
         let (mut delay, mut is_needed) = (RETRY_DELAYS[0], true);
         if let Some((peer, epoch, endpoint)) = &previous
             && *epoch < owner.epoch
@@ -272,8 +272,8 @@ impl<M: RemoteMessage> Router<M> {
     pub(super) async fn flush<R: Send + 'static>(
         &self,
         mut peer: Peer,
-        endpoint: &ActorRef<Routed<M>>,
-        marker: fn(Reply<R>) -> Routed<M>,
+        endpoint: &ActorRef<Routed<AnyMessage>>,
+        marker: fn(Reply<R>) -> Routed<AnyMessage>,
         limit: Duration,
     ) -> Option<R> {
         let deadline = Instant::now() + limit;
@@ -293,13 +293,13 @@ impl<M: RemoteMessage> Router<M> {
     }
 
     /// Looks up `shard` on `node` once. Fails only if the node has another type of messages.
-    async fn lookup(&self, shard: u32, node: &str, epoch: u64) -> Connected<M> {
+    async fn lookup(&self, shard: u32, node: &str, epoch: u64) -> Connected {
         let peer = self.node.peer(node);
         let Some(peer) = peer.filter(|peer| peer.state() == PeerState::Connected) else {
             return Ok(None);
         };
         let name = format!("{}/{shard}/{epoch}", self.name());
-        match timeout(LOOKUP_TIMEOUT, peer.lookup(&name)).await {
+        match timeout(LOOKUP_TIMEOUT, (self.messages.lookup)(&peer, &name)).await {
             Ok(Ok(endpoint)) => {
                 let outlet = Outlet::new(endpoint);
                 Ok(Some(Box::new(Link {

@@ -13,6 +13,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use super::any_message::{AnyMessage, GetFn, MessageType};
 use super::entity_ref::RoutedRef;
 use super::shard::Shard;
 use crate::behavior::Actor;
@@ -23,7 +24,7 @@ use crate::environment::Environment;
 use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Envelope, HandlerStatus, RefusalReason, StartDecision};
-use crate::refs::{ActorRef, Watcher, WatcherId};
+use crate::refs::{Watcher, WatcherId};
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
 use crate::remote::node::Node;
@@ -109,16 +110,14 @@ pub trait ShardRouter: Send + Sync {
     fn stats(&self) -> RouterStats;
 }
 
-type GetFn<M> = dyn Fn(&str) -> Result<ActorRef<M>, RefusalReason> + Send + Sync;
 type WatchFn = Box<dyn FnOnce(Terminated) + Send>;
 
-pub(super) struct Router<M: Send + 'static> {
+pub(super) struct Router {
     pub(super) node: Node,
     pub(super) config: RouterConfig,
     pub(super) supervisor: Arc<dyn AnyCell>,
-    /// Returns the entity on this node for the text of a key, and creates it if necessary.
-    pub(super) get_local: Box<GetFn<M>>,
-    pub(super) shards: Box<[Mutex<Shard<M>>]>,
+    pub(super) messages: MessageType,
+    pub(super) shards: Box<[Mutex<Shard>]>,
     /// The number of open remote references to each shard. Not in the shard, because they are
     /// dropped under locks that a send takes after that of the shard.
     pub(super) endpoints: Box<[AtomicUsize]>,
@@ -174,30 +173,38 @@ where
             }
         }
     };
-    let router = Router::start(node, entities.supervisor(), Box::new(get_local), config);
+    let get_local: Arc<GetFn<A::Msg>> = Arc::new(get_local);
+    let messages = MessageType::of(Arc::clone(&get_local));
+    let router = Router::start(node, entities.supervisor(), messages, config);
+    let (published, published_get) = (Arc::downgrade(&router), Arc::downgrade(&get_local));
+    node.publish_prefix(router.name(), move |name| {
+        let (router, get_local) = (published.upgrade()?, published_get.upgrade()?);
+        let (shard, epoch) = router.resolve(name)?;
+        Some(RoutedRef::endpoint(&router, get_local, shard, epoch))
+    });
     let shared = Arc::clone(&router);
     entities.routing = Some(Arc::new(move |key: &K| {
         let text = encode_key(key).map_err(|error| EntityError::KeyRejected(error.to_string()))?;
         check_key(&text)?;
         match shared.is_closed() {
             true => Err(SpawnError::ShuttingDown.into()),
-            false => Ok(RoutedRef::entity(&shared, text)),
+            false => Ok(RoutedRef::entity(&shared, Arc::clone(&get_local), text)),
         }
     }));
     Ok((entities, router))
 }
 
-impl<M: RemoteMessage> Router<M> {
+impl Router {
     fn start(
         node: &Node,
         supervisor: Arc<dyn AnyCell>,
-        get_local: Box<GetFn<M>>,
+        messages: MessageType,
         config: RouterConfig,
     ) -> Arc<Self> {
         let shards = 0..config.shard_count;
         let router = Arc::new(Self {
             node: node.clone(),
-            get_local,
+            messages,
             shards: shards.clone().map(Shard::new).map(Mutex::new).collect(),
             endpoints: shards.map(|_| AtomicUsize::new(0)).collect(),
             lease_expiry: AtomicU64::new(0),
@@ -213,10 +220,6 @@ impl<M: RemoteMessage> Router<M> {
             supervisor,
             config,
         });
-        let published = Arc::downgrade(&router);
-        node.publish_prefix(router.name(), move |name| {
-            published.upgrade()?.resolve(name)
-        });
         let (owner, environment) = (Arc::clone(&router), router.environment());
         router.supervisor.watch(Watcher {
             id: WatcherId::new(environment, environment.next_id()),
@@ -225,8 +228,8 @@ impl<M: RemoteMessage> Router<M> {
         router
     }
 
-    /// Answers a lookup of `shard/epoch`.
-    fn resolve(self: Arc<Self>, name: &str) -> Option<ActorRef<Routed<M>>> {
+    /// Parses the name `shard/epoch` of a lookup, if this node can answer it.
+    fn resolve(&self, name: &str) -> Option<(u32, u64)> {
         let (shard, epoch) = name.split_once('/')?;
         let (shard, epoch) = (shard.parse::<u32>().ok()?, epoch.parse::<u64>().ok()?);
         let owner = self
@@ -238,7 +241,7 @@ impl<M: RemoteMessage> Router<M> {
             .clone()?;
         // A node that knew less than the sender would forward messages back to an earlier owner.
         let is_known = epoch <= owner.epoch;
-        (is_known && !self.is_closed()).then(|| RoutedRef::endpoint(&self, shard, epoch))
+        (is_known && !self.is_closed()).then_some((shard, epoch))
     }
 
     fn close(self: Arc<Self>) {
@@ -258,7 +261,7 @@ impl<M: RemoteMessage> Router<M> {
     }
 
     /// Fails a message that was accepted, and records it as a dead letter.
-    pub(super) fn refuse(&self, envelope: Envelope<Routed<M>>, refusal: RefusalReason) {
+    pub(super) fn refuse(&self, envelope: Envelope<Routed<AnyMessage>>, refusal: RefusalReason) {
         if let Some(attachment) = &envelope.attachment {
             attachment.on_refused(refusal);
         }
@@ -266,22 +269,19 @@ impl<M: RemoteMessage> Router<M> {
     }
 
     /// Like `refuse`, but an ask fails as if its handler had, so that its caller gets the cause.
-    pub(super) fn fail(&self, envelope: Envelope<Routed<M>>, failure: &Failure) {
+    pub(super) fn fail(&self, envelope: Envelope<Routed<AnyMessage>>, failure: &Failure) {
         let attachment = envelope.attachment;
         let attachment = attachment.filter(|it| it.on_start(0) == StartDecision::Proceed);
         self.dead_letter(envelope.message, DeadLetterReason::Failed(failure.clone()));
         attachment.inspect(|it| it.on_poll_end(&HandlerStatus::Failed(failure.clone())));
     }
 
-    fn dead_letter(&self, routed: Routed<M>, reason: DeadLetterReason) {
+    fn dead_letter(&self, routed: Routed<AnyMessage>, reason: DeadLetterReason) {
         if let Routed::Message(key, message) = routed {
-            let (sink, variant) = (&self.environment().dead_letters, std::any::type_name::<M>());
-            sink.record(|| self.path(&key), variant, reason, Some(message));
+            (self.messages.dead_letter)(self.environment(), &|| self.path(&key), reason, message);
         }
     }
-}
 
-impl<M: Send + 'static> Router<M> {
     pub(super) fn name(&self) -> &str {
         &self.supervisor.header().name
     }
@@ -353,7 +353,7 @@ impl<M: Send + 'static> Router<M> {
     }
 }
 
-impl<M: RemoteMessage> ShardRouter for Router<M> {
+impl ShardRouter for Router {
     fn set_routes(
         self: Arc<Self>,
         routes: Vec<ShardRoute>,
@@ -392,7 +392,7 @@ impl<M: RemoteMessage> ShardRouter for Router<M> {
             let key = unescape_key(&cell.header().name).into_owned();
             let mut shard = self.shards[self.shard_of(&key) as usize].lock();
             if let Some(host) = &mut shard.host {
-                host.recall(&key, &cell);
+                host.recall(&self, &key, &cell);
             }
             shard.wake_pump(&self);
             drop(shard);
@@ -411,7 +411,7 @@ impl<M: RemoteMessage> ShardRouter for Router<M> {
     fn settle(self: Arc<Self>, grace: Duration) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let started_at = Instant::now();
-            let is_busy = |(shard, endpoints): (&Mutex<Shard<M>>, &AtomicUsize)| {
+            let is_busy = |(shard, endpoints): (&Mutex<Shard>, &AtomicUsize)| {
                 let mut shard = shard.lock();
                 if started_at.elapsed() >= grace && !shard.queue.is_empty() {
                     shard.discard_if_unowned(&self);

@@ -6,24 +6,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
-use super::host::{Admission, FULL, Host, Outlet, Queued, is_ask, is_over, take_expired, with_key};
+use super::any_message::{AnyMessage, GetFn, erase, map_envelope, map_undelivered, restore};
+use super::host::{
+    Admission, FULL, Host, Mailboxes, Outlet, Queued, is_ask, is_over, take_expired, with_key,
+};
 use super::router::{Router, ShardRoute};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Waiters};
 use crate::refs::Undelivered;
 use crate::remote::link::peer_state::PeerState;
-use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::routed::Routed;
 use crate::remote::node::Peer;
 use crate::remote::wire::StopMode;
 
 /// The way to a shard on another node.
-pub(super) struct Link<M: Send + 'static> {
+pub(super) struct Link {
     pub(super) peer: Peer,
     pub(super) epoch: u64,
-    pub(super) outlet: Outlet<Routed<M>>,
+    pub(super) outlet: Outlet<Routed<AnyMessage>>,
 }
 
-impl<M: Send + 'static> Link<M> {
+impl Link {
     /// While this is false, messages wait in the shard, from where they can still go to the next
     /// owner, and not in the buffer of the connection.
     pub(super) fn is_connected(&self) -> bool {
@@ -32,20 +34,20 @@ impl<M: Send + 'static> Link<M> {
 }
 
 /// One shard of one entity type, as one node sees it.
-pub(super) struct Shard<M: Send + 'static> {
+pub(super) struct Shard {
     pub(super) number: u32,
     pub(super) route: ShardRoute,
     /// Set while this node owns the shard and has not released it.
-    pub(super) host: Option<Host<M>>,
+    pub(super) host: Option<Host>,
     /// Where this node's earlier messages went. It must be flushed before the route changes.
-    pub(super) link: Option<Box<Link<M>>>,
+    pub(super) link: Option<Box<Link>>,
     /// The messages that wait for an owner or for the link.
-    pub(super) queue: VecDeque<Queued<Routed<M>>>,
+    pub(super) queue: VecDeque<Queued<Routed<AnyMessage>>>,
     /// The highest epoch for which nothing is forwarded. Senders do not wait for a node whose
     /// lease has expired, so its messages would arrive after their newer ones.
     lost_epoch: u64,
     /// The messages that were not forwarded for that reason, until the pump has failed them.
-    pub(super) discarded: Vec<Queued<Routed<M>>>,
+    pub(super) discarded: Vec<Queued<Routed<AnyMessage>>>,
     /// The forwarded asks, whose replies pass through this node.
     relayed_asks: Vec<Arc<dyn Attachment>>,
     /// The senders that wait for room in `queue` or in the host.
@@ -54,7 +56,7 @@ pub(super) struct Shard<M: Send + 'static> {
     pub(super) pump: Option<Waker>,
 }
 
-impl<M: RemoteMessage> Shard<M> {
+impl Shard {
     pub(super) fn new(number: u32) -> Self {
         Self {
             number,
@@ -96,7 +98,7 @@ impl<M: RemoteMessage> Shard<M> {
             || self.waiters.has_waiting()
     }
 
-    pub(super) fn set_route(&mut self, router: &Arc<Router<M>>, route: ShardRoute) {
+    pub(super) fn set_route(&mut self, router: &Arc<Router>, route: ShardRoute) {
         if route == self.route || router.is_closed() {
             return;
         }
@@ -129,7 +131,7 @@ impl<M: RemoteMessage> Shard<M> {
     }
 
     /// Fails the queued messages of a node that is leaving, if no other node can take them.
-    pub(super) fn discard_if_unowned(&mut self, router: &Arc<Router<M>>) {
+    pub(super) fn discard_if_unowned(&mut self, router: &Arc<Router>) {
         let owner = self.route.owner.as_ref().filter(|owner| !owner.is_local);
         let peer = owner.and_then(|owner| router.node.peer(&owner.node));
         if self.host.is_none() && peer.is_none_or(|peer| peer.state().is_terminal()) {
@@ -150,8 +152,8 @@ impl<M: RemoteMessage> Shard<M> {
     pub(super) fn close(
         &mut self,
     ) -> (
-        VecDeque<Queued<Routed<M>>>,
-        impl Iterator<Item = Waker> + use<M>,
+        VecDeque<Queued<Routed<AnyMessage>>>,
+        impl Iterator<Item = Waker> + use<>,
     ) {
         self.release();
         self.queue.extend(take(&mut self.discarded));
@@ -162,7 +164,7 @@ impl<M: RemoteMessage> Shard<M> {
 
     /// Returns the host, if this node's own messages go straight to it. Without a lease they wait
     /// in the queue, from where they can go to the next owner.
-    fn direct_host(&mut self, router: &Router<M>) -> Option<&mut Host<M>> {
+    fn direct_host(&mut self, router: &Router) -> Option<&mut Host> {
         let is_direct = self.queue.is_empty() && self.link.is_none();
         self.host
             .as_mut()
@@ -171,25 +173,25 @@ impl<M: RemoteMessage> Shard<M> {
 
     /// Returns the host, unless the sender has addressed an earlier ownership by this node. Its
     /// messages must then follow those that were forwarded.
-    fn host_in(&mut self, epoch: u64) -> Option<&mut Host<M>> {
+    fn host_in(&mut self, epoch: u64) -> Option<&mut Host> {
         let host = self.host.as_mut();
         host.filter(|host| host.epoch == epoch)
     }
 
-    fn usable_link(&mut self, router: &Router<M>) -> Option<&mut Link<M>> {
+    fn usable_link(&mut self, router: &Router) -> Option<&mut Link> {
         let epoch = self.epoch();
         let link = self.link.as_deref_mut();
         link.filter(|link| link.epoch >= epoch && link.is_connected() && router.has_lease())
     }
 
-    pub(super) fn can_send(&mut self, router: &Router<M>, key: &str) -> bool {
+    pub(super) fn can_send(&mut self, router: &Router, key: &str) -> bool {
         match self.direct_host(router) {
             Some(host) => host.has_room(router, key),
             None => self.queue.len() < router.config.buffer_size,
         }
     }
 
-    pub(super) fn can_receive(&mut self, router: &Router<M>, epoch: u64) -> bool {
+    pub(super) fn can_receive(&mut self, router: &Router, epoch: u64) -> bool {
         match self.host_in(epoch) {
             Some(host) => host.len < router.config.buffer_size,
             None => self.queue.len() < router.config.buffer_size,
@@ -197,18 +199,32 @@ impl<M: RemoteMessage> Shard<M> {
     }
 
     /// Sends a message from this node to the entity `key`.
-    pub(super) fn send(
+    pub(super) fn send<M: Send + 'static>(
         &mut self,
-        router: &Arc<Router<M>>,
+        router: &Arc<Router>,
+        get_local: &GetFn<M>,
         key: &str,
         envelope: Envelope<M>,
         admission: Admission,
     ) -> Result<(), Undelivered<M>> {
         if let Some(host) = self.direct_host(router) {
-            let result = host.deliver(router, key, envelope, admission, true);
+            let mailboxes = Mailboxes { get_local, erase };
+            let result = host.deliver(router, &mailboxes, key, envelope, admission, true);
             self.start_pump(router);
             return result;
         }
+        let result = self.forward(router, key, map_envelope(envelope, erase), admission);
+        result.map_err(|error| map_undelivered(error, restore))
+    }
+
+    /// Sends a message of this node on the link, or queues it.
+    fn forward(
+        &mut self,
+        router: &Arc<Router>,
+        key: &str,
+        envelope: Envelope<AnyMessage>,
+        admission: Admission,
+    ) -> Result<(), Undelivered<AnyMessage>> {
         let mut refused = Refused {
             envelope: with_key(key, envelope),
             reason: FULL,
@@ -246,7 +262,11 @@ impl<M: RemoteMessage> Shard<M> {
     }
 
     /// Sends a request to stop an entity. It cannot wait, so it may fill the buffer twice over.
-    pub(super) fn send_control(&mut self, router: &Arc<Router<M>>, stop: Envelope<Routed<M>>) {
+    pub(super) fn send_control(
+        &mut self,
+        router: &Arc<Router>,
+        stop: Envelope<Routed<AnyMessage>>,
+    ) {
         if let Some(host) = self.direct_host(router) {
             drop(host.handle(router, stop, Admission::Accepted));
         } else if self.queue.len() / 2 >= router.config.buffer_size {
@@ -259,10 +279,10 @@ impl<M: RemoteMessage> Shard<M> {
     /// Handles a request from another node, which takes this one to be the owner in `epoch`.
     pub(super) fn receive(
         &mut self,
-        router: &Arc<Router<M>>,
+        router: &Arc<Router>,
         epoch: u64,
-        envelope: Envelope<Routed<M>>,
-    ) -> Result<(), Refused<Routed<M>>> {
+        envelope: Envelope<Routed<AnyMessage>>,
+    ) -> Result<(), Refused<Routed<AnyMessage>>> {
         if router.is_closed() || epoch <= self.lost_epoch {
             let reason = RefusalReason::Stopped;
             return Err(Refused { envelope, reason });
@@ -287,7 +307,7 @@ impl<M: RemoteMessage> Shard<M> {
         result
     }
 
-    fn enqueue(&mut self, router: &Arc<Router<M>>, queued: Queued<Routed<M>>) {
+    fn enqueue(&mut self, router: &Arc<Router>, queued: Queued<Routed<AnyMessage>>) {
         self.queue.push_back(queued);
         if self.queue.len() == 1 {
             self.wake_pump(router);
@@ -295,7 +315,7 @@ impl<M: RemoteMessage> Shard<M> {
     }
 
     /// Wakes the pump if the host has begun to hold the messages of another entity.
-    fn start_pump(&mut self, router: &Arc<Router<M>>) {
+    fn start_pump(&mut self, router: &Arc<Router>) {
         if self
             .host
             .as_mut()
@@ -308,8 +328,8 @@ impl<M: RemoteMessage> Shard<M> {
     /// Passes on the queued messages until the link or the host takes no more.
     pub(super) fn pump_queue(
         &mut self,
-        router: &Router<M>,
-        refused: &mut Vec<Refused<Routed<M>>>,
+        router: &Router,
+        refused: &mut Vec<Refused<Routed<AnyMessage>>>,
         cx: &mut Context<'_>,
     ) {
         if let (Some(host), None) = (&mut self.host, &self.link) {
@@ -341,7 +361,7 @@ impl<M: RemoteMessage> Shard<M> {
                 link.outlet.stop_waiting();
                 continue;
             }
-            if queued.is_relayed && Self::needs_reply(&queued.envelope) {
+            if queued.is_relayed && Self::needs_reply(router, &queued.envelope) {
                 self.relayed_asks.extend(queued.envelope.attachment.clone());
             }
             refused.extend(link.outlet.send(queued));
@@ -355,13 +375,14 @@ impl<M: RemoteMessage> Shard<M> {
     ///
     /// A sender that tolerates loss asks the next owner again. Its first ask, such as a long poll,
     /// may never be answered, and nothing tells this node that the sender has given up on it.
-    fn needs_reply(envelope: &Envelope<Routed<M>>) -> bool {
-        let is_resent = M::IS_LOSS_TOLERANT && matches!(envelope.message, Routed::Message(..));
+    fn needs_reply(router: &Router, envelope: &Envelope<Routed<AnyMessage>>) -> bool {
+        let is_resent =
+            router.messages.is_loss_tolerant && matches!(envelope.message, Routed::Message(..));
         is_ask(envelope) && !is_resent
     }
 
     /// Moves the expired messages to `refused`, so that they do not fill the buffer.
-    pub(super) fn remove_expired(&mut self, refused: &mut Vec<Refused<Routed<M>>>) {
+    pub(super) fn remove_expired(&mut self, refused: &mut Vec<Refused<Routed<AnyMessage>>>) {
         self.relayed_asks.retain(|ask| !is_over(&**ask));
         let expired = take_expired(&mut self.queue).into_iter();
         refused.extend(expired.map(|queued| Refused {
@@ -374,13 +395,13 @@ impl<M: RemoteMessage> Shard<M> {
     }
 }
 
-impl<M: RemoteMessage> Host<M> {
+impl Host {
     fn handle(
         &mut self,
-        router: &Router<M>,
-        envelope: Envelope<Routed<M>>,
+        router: &Router,
+        envelope: Envelope<Routed<AnyMessage>>,
         admission: Admission,
-    ) -> Result<(), Refused<Routed<M>>> {
+    ) -> Result<(), Refused<Routed<AnyMessage>>> {
         let attachment = envelope.attachment;
         match envelope.message {
             Routed::Message(key, message) => {
@@ -388,9 +409,18 @@ impl<M: RemoteMessage> Host<M> {
                     message,
                     attachment,
                 };
-                if let Err(Undelivered::Refused(Refused { envelope, reason })) =
-                    self.deliver(router, &key, envelope, admission, router.has_lease())
-                {
+                let mailboxes = Mailboxes {
+                    get_local: &*router.messages.get_local,
+                    erase: std::convert::identity,
+                };
+                if let Err(Undelivered::Refused(Refused { envelope, reason })) = self.deliver(
+                    router,
+                    &mailboxes,
+                    &key,
+                    envelope,
+                    admission,
+                    router.has_lease(),
+                ) {
                     let envelope = with_key(&key, envelope);
                     return Err(Refused { envelope, reason });
                 }
