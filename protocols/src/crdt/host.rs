@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use greenroom::remote::RemoteMessage;
-use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, codec};
+use greenroom::{ActorRef, ActorResult, Context, Failure, Reply};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::crdt::replicator::{
-    Codec, Consistency, Input, Output, Replicator, RequestError,
+    Consistency, Input, Output, Replicator, RequestError,
 };
-use greenroom_protocols_core::crdt::{Crdt, Data};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use super::any_value::{AnyKey, AnyOp, AnyValue};
 use super::voter_source::VoterSource;
 use crate::host::{Driver, DriverMsg, Host, WarningLimiter};
 use crate::journal::{Journal, WriteBatch};
@@ -21,9 +21,6 @@ use crate::membership::{MemberChange, Membership, PeerGroup};
 
 /// The keyspace of the journal that holds the records.
 pub(super) const KEYSPACE: u8 = 0;
-
-/// The schema version of the records.
-const VERSION: u32 = 1;
 
 /// The name of the sender and its message, in postcard, which spends no bytes on field names.
 #[derive(Serialize, Deserialize)]
@@ -34,16 +31,16 @@ impl RemoteMessage for Packet {
     const IS_LOSS_TOLERANT: bool = true;
 }
 
-pub(super) type DriverRef<K, T> = ActorRef<DriverMsg<ReplicatorHost<K, T>>>;
+pub(super) type DriverRef = ActorRef<DriverMsg<ReplicatorHost>>;
 
-pub(super) enum Command<K, T: Crdt> {
+pub(super) enum Command {
     /// A write if it has a key and an operation, or else a read.
     Request(
-        Option<(K, T::Op)>,
+        Option<(AnyKey, AnyOp)>,
         Consistency,
         Reply<Result<(), RequestError>>,
     ),
-    Subscribe(K, mpsc::Sender<()>),
+    Subscribe(AnyKey, mpsc::Sender<()>),
     Packet(Packet),
     Written(u64, Result<(), Failure>),
 }
@@ -56,7 +53,7 @@ pub(super) struct Traffic {
     pub(super) malformed_packets: AtomicU64,
 }
 
-pub(super) struct ReplicatorHost<K, T> {
+pub(super) struct ReplicatorHost {
     name: String,
     node: NodeName,
     peers: PeerGroup<Packet>,
@@ -65,26 +62,14 @@ pub(super) struct ReplicatorHost<K, T> {
     traffic: Arc<Traffic>,
     last_request: u64,
     replies: BTreeMap<u64, Reply<Result<(), RequestError>>>,
-    subscribers: BTreeMap<K, Vec<mpsc::Sender<()>>>,
+    subscribers: BTreeMap<AnyKey, Vec<mpsc::Sender<()>>>,
     /// The number of subscriptions that can be added before the dropped ones are removed.
     subscriptions_until_sweep: usize,
     /// Keyed by the error, because a peer repeats a refused message several times a second.
     warnings: WarningLimiter<String>,
-    _value: std::marker::PhantomData<fn() -> T>,
 }
 
-pub(super) fn record_codec<K: Data, T: Data>() -> Codec<K, T> {
-    Codec {
-        // The state machine decodes each update before it applies it.
-        encode: |record| codec::encode_unverified(VERSION, record).map_err(|e| e.to_string()),
-        decode: |bytes| {
-            let record = codec::decode(bytes, VERSION, |stored| stored.unsupported());
-            record.map_err(|error| error.to_string())
-        },
-    }
-}
-
-impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
+impl ReplicatorHost {
     pub(super) fn new(
         membership: &Membership,
         name: &str,
@@ -104,11 +89,10 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
             subscribers: BTreeMap::new(),
             subscriptions_until_sweep: 0,
             warnings: WarningLimiter::default(),
-            _value: std::marker::PhantomData,
         }
     }
 
-    fn subscribe(&mut self, key: K, subscriber: mpsc::Sender<()>) {
+    fn subscribe(&mut self, key: AnyKey, subscriber: mpsc::Sender<()>) {
         if self.subscriptions_until_sweep == 0 {
             self.subscribers.retain(|_, subscribers| {
                 subscribers.retain(|subscriber| !subscriber.is_closed());
@@ -137,9 +121,9 @@ impl<K: Data + Ord, T: Crdt> ReplicatorHost<K, T> {
     }
 }
 
-impl<K: Data + Ord, T: Crdt> Host for ReplicatorHost<K, T> {
-    type Machine = Replicator<K, T>;
-    type Message = Command<K, T>;
+impl Host for ReplicatorHost {
+    type Machine = Replicator<AnyKey, AnyValue>;
+    type Message = Command;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let inbox = ctx.adapt(|packet| DriverMsg::Host(Command::Packet(packet)))?;
@@ -156,10 +140,10 @@ impl<K: Data + Ord, T: Crdt> Host for ReplicatorHost<K, T> {
 
     async fn handle_message(
         &mut self,
-        command: Command<K, T>,
+        command: Command,
         _: &Self::Machine,
         _: &mut Context<Driver<Self>>,
-    ) -> Result<Option<Input<K, T::Op>>, Failure> {
+    ) -> Result<Option<Input<AnyKey, AnyOp>>, Failure> {
         Ok(match command {
             Command::Request(update, consistency, reply) => {
                 self.last_request += 1;
@@ -197,7 +181,7 @@ impl<K: Data + Ord, T: Crdt> Host for ReplicatorHost<K, T> {
 
     async fn handle_output(
         &mut self,
-        output: Output<K>,
+        output: Output<AnyKey>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let mut batch = WriteBatch::default();

@@ -2,6 +2,8 @@
 //!
 #![doc = include_str!("../../docs/crdt.md")]
 
+mod any_replicator;
+mod any_value;
 mod error;
 mod handle;
 mod host;

@@ -14,7 +14,8 @@ use super::pruning::PruningRound;
 use super::requests::{Consistency, Request, RequestError};
 use super::roster::{Generation, Roster};
 use super::streams::Peer;
-use crate::crdt::{Crdt, Data, Pruned, ReplicaId};
+use super::value::Value;
+use crate::crdt::{Pruned, ReplicaId};
 
 /// An input of a [`Replicator`] with keys `K` and operations `O`.
 #[derive(Debug, Clone)]
@@ -93,7 +94,7 @@ pub(super) struct Entry<T> {
     pub(super) changed_at: u64,
 }
 
-impl<T: Crdt> Entry<T> {
+impl<T: Value> Entry<T> {
     pub(super) fn content<K>(&self, key: K, value: T) -> Content<K, T> {
         let pruned = (!self.pruned.is_empty()).then(|| self.pruned.clone());
         Content::Value(key, value, pruned)
@@ -130,7 +131,7 @@ pub struct Replicator<K, T> {
     pub(super) stats: Stats,
 }
 
-impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
+impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     /// Creates an empty replicator. `replica` must differ from that of every earlier generation,
     /// even with durable state. `boot_millis` is the Unix time at which the machine's clock is
     /// zero.
@@ -274,7 +275,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     }
 }
 
-impl<K: Data + Ord, T: Crdt> Machine for Replicator<K, T> {
+impl<K: Clone + Ord, T: Value> Machine for Replicator<K, T> {
     type Input = Input<K, T::Op>;
     type Output = Output<K>;
 

@@ -23,16 +23,31 @@ pub(super) enum Content<K, T> {
     Roster(Roster),
 }
 
+impl<K, T> Record<K, T> {
+    /// Converts the key and the value, if the record has them.
+    pub fn map<L, U>(self, convert: impl FnOnce(K, T) -> (L, U)) -> Record<L, U> {
+        Record(match self.0 {
+            Content::Value(key, value, pruned) => {
+                let (key, value) = convert(key, value);
+                Content::Value(key, value, pruned)
+            }
+            Content::Roster(roster) => Content::Roster(roster),
+        })
+    }
+}
+
 /// The serialization format of records, which contain the application's types.
 #[derive(Debug)]
 pub struct Codec<K, T> {
+    /// Returns the [kind](crate::crdt::Crdt::kind) of the values, which all nodes must share.
+    pub kind: fn() -> String,
     /// Encodes a record, or returns the reason why it cannot.
     pub encode: EncodeFn<Record<K, T>>,
     /// Decodes a record, or returns the reason why it cannot.
     pub decode: DecodeFn<Record<K, T>>,
 }
 
-type EncodeFn<R> = fn(&R) -> Result<Vec<u8>, String>;
+type EncodeFn<R> = fn(R) -> Result<Vec<u8>, String>;
 type DecodeFn<R> = fn(&[u8]) -> Result<R, String>;
 
 /// A message between replicators. It may be lost, duplicated or reordered.
@@ -85,7 +100,7 @@ impl Batch {
 
 impl<K, T> Codec<K, T> {
     pub(super) fn encode_content(&self, content: Content<K, T>) -> Result<Bytes, String> {
-        Ok(Arc::new((self.encode)(&Record(content))?.into()))
+        Ok(Arc::new((self.encode)(Record(content))?.into()))
     }
 
     /// Decodes a batch and all its records.

@@ -21,8 +21,10 @@ mod pruning;
 mod requests;
 mod roster;
 mod streams;
+mod value;
 
 pub use config::{InvalidConfig, ReplicatorConfig};
 pub use machine::{Input, Output, Replicator, Stats};
 pub use message::{Codec, Message, Record};
 pub use requests::{Consistency, RequestError};
+pub use value::Value;

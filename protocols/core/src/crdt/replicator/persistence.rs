@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::machine::{Output, Replicator};
 use super::message::{Batch, Bytes};
-use crate::crdt::{Crdt, Data};
+use super::value::Value;
 
 /// The writes of a durable replicator, with one in flight.
 pub(super) struct Persistence<K> {
@@ -38,7 +38,7 @@ impl<K> Default for Persistence<K> {
     }
 }
 
-impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
+impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     /// Merges what an earlier generation [stored](Output::Persist) at `index`. Call it in ascending
     /// order of the indices, before the first input.
     ///

@@ -17,7 +17,8 @@ use super::machine::Replicator;
 use super::message::Bytes;
 use super::requests::{Awaits, Consistency};
 use super::roster::{Generation, Roster};
-use crate::crdt::{Crdt, Data, Pruned, ReplicaId};
+use super::value::Value;
+use crate::crdt::{Pruned, ReplicaId};
 
 /// An attempt to prune, which waits for the updates of all nodes.
 pub(super) struct PruningRound {
@@ -38,7 +39,7 @@ impl PruningRound {
     }
 }
 
-impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
+impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     const fn cutoff(&self) -> u64 {
         let delay = self.config.prune_after.as_millis() as u64;
         self.unix_millis().saturating_sub(delay)

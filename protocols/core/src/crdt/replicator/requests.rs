@@ -7,7 +7,8 @@ use thiserror::Error;
 
 use super::machine::{Entry, Output, Replicator};
 use super::streams::Peer;
-use crate::crdt::{Crdt, Data, Overflow, Writer};
+use super::value::Value;
+use crate::crdt::{Overflow, Writer};
 
 /// The most requests in progress. It bounds the memory that they use while a quorum is unreachable.
 const MAX_REQUESTS: usize = 4096;
@@ -89,7 +90,7 @@ impl Awaits {
     }
 }
 
-impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
+impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     pub(super) fn start_update(&mut self, id: u64, key: K, op: T::Op, consistency: Consistency) {
         // An update that has timed out is no longer a request, but still waits for a stalled disk.
         let applied = match self.disk.unwritten_updates < 2 * MAX_REQUESTS {

@@ -6,7 +6,7 @@ use greenroom_machine::NodeName;
 
 use super::machine::{Output, Replicator};
 use super::message::{Batch, Body, Chunk, Message};
-use crate::crdt::{Crdt, Data};
+use super::value::Value;
 
 /// The streams to and from one session of a peer.
 pub(super) struct Peer<K> {
@@ -69,7 +69,7 @@ impl<K> Peer<K> {
     }
 }
 
-impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
+impl<K: Clone + Ord, T: Value> Replicator<K, T> {
     fn message(&self, to: &NodeName, body: Body) -> Output<K> {
         let message = Message {
             from: self.replica.nonce(),
@@ -89,7 +89,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         }
         let mut is_known = self.peers.get(from).map(|peer| peer.session) == Some(message.from);
         if let (Body::Hello(kind), false) = (&message.body, is_known) {
-            let own = T::kind();
+            let own = (self.codec.kind)();
             if *kind != own {
                 return self.report(format!(
                     "{from} replicates {kind}, but this node replicates {own}; use the same type \
@@ -102,7 +102,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
         }
         let is_current = is_known && message.to == Some(self.replica.nonce());
         let Some(peer) = self.peers.get_mut(from).filter(|_| is_current) else {
-            return self.send(from, Body::Hello(T::kind()));
+            return self.send(from, Body::Hello((self.codec.kind)()));
         };
         match message.body {
             Body::Hello(_) => {}
@@ -204,7 +204,7 @@ impl<K: Data + Ord, T: Crdt> Replicator<K, T> {
     pub(super) fn retransmit(&mut self) {
         for node in self.members.clone() {
             let Some(peer) = self.peers.get_mut(&node) else {
-                self.send(&node, Body::Hello(T::kind()));
+                self.send(&node, Body::Hello((self.codec.kind)()));
                 continue;
             };
             peer.sync_sent = peer.synced;

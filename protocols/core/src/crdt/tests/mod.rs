@@ -21,9 +21,10 @@ fn writer(node: usize, unix_millis: u64) -> Writer {
     }
 }
 
-fn postcard_codec<T: Data>() -> Codec<u8, T> {
+fn postcard_codec<T: Crdt>() -> Codec<u8, T> {
     Codec {
-        encode: |record| postcard::to_allocvec(record).map_err(|error| error.to_string()),
+        kind: T::kind,
+        encode: |record| postcard::to_allocvec(&record).map_err(|error| error.to_string()),
         decode: |bytes| postcard::from_bytes(bytes).map_err(|error| error.to_string()),
     }
 }
