@@ -277,7 +277,7 @@ async fn check<A: StateMachine>(
     limit: Duration,
 ) -> Option<String> {
     if let Some(replica) = proxy.replica() {
-        return check_log(name.to_owned(), replica, limit).await;
+        return check_log(name.to_owned(), Arc::new(replica), limit).await;
     }
     let check = async {
         if is_voter(&status(&shards).await) {

@@ -28,7 +28,7 @@ use super::providers::{Logs, Providers, no_logs};
 use super::raft::split_detector;
 use crate::config::Config;
 use crate::error::ClusterError;
-use crate::node::{LocalNode, LogId, SharedResult};
+use crate::node::{AnyLog, LocalNode, LogId, SharedResult};
 
 /// The services that all components of a node share.
 #[derive(Clone)]
@@ -75,18 +75,22 @@ impl Providers {
     ) -> Result<ReplicatedLog<A>, Failure> {
         let log = self.start_replica(id).await?;
         self.register_log(id.name(), &log);
-        let (name, checked) = (id.name().to_owned(), log.clone());
+        self.add_log_check(id, Arc::new(log.clone()));
+        Ok(log)
+    }
+
+    fn add_log_check(&self, id: LogId<'_>, log: Arc<dyn AnyLog>) {
+        let name = id.name().to_owned();
         let registry = &self.local.registry;
         let limit = registry.health.config.timeout;
         let is_optional = registry.is_in_background("log", &name);
         let check = move || match is_optional {
-            true => check_optional_log(name.clone(), checked.clone(), limit).boxed(),
-            false => check_log(name.clone(), checked.clone(), limit).boxed(),
+            true => check_optional_log(name.clone(), Arc::clone(&log), limit).boxed(),
+            false => check_log(name.clone(), Arc::clone(&log), limit).boxed(),
         };
         if self.needs_log(id) {
             registry.add_check(Arc::new(check));
         }
-        Ok(log)
     }
 
     pub(super) fn register_log<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
@@ -189,16 +193,16 @@ async fn check_shard_count(local: LocalNode, shards: ShardLog, own: u32) {
 
 /// Checks `log` with a linearizable read, which succeeds only if a quorum confirms the leader and
 /// the local replica has applied everything that is committed. The replica must also have its role.
-pub(super) async fn check_log<A: StateMachine>(
+pub(super) async fn check_log(
     name: String,
-    log: ReplicatedLog<A>,
+    log: Arc<dyn AnyLog>,
     limit: Duration,
 ) -> Option<String> {
     let check = async {
         if log.leader().await?.is_none() {
             return Ok(Some("has no leader"));
         }
-        log.read(|_| ()).await?;
+        log.catch_up().await?;
         Ok::<_, ProposeError>(match log.raft_handle() {
             Some(raft) => check_role(&raft.status().await?),
             None => None,
@@ -214,11 +218,7 @@ pub(super) async fn check_log<A: StateMachine>(
 
 /// Checks only the role in a log that other nodes may not have. If it had to be available, a
 /// rollout that waits for each node would stop at the first one after a rollback.
-async fn check_optional_log<A: StateMachine>(
-    name: String,
-    log: ReplicatedLog<A>,
-    limit: Duration,
-) -> Option<String> {
+async fn check_optional_log(name: String, log: Arc<dyn AnyLog>, limit: Duration) -> Option<String> {
     let status = timeout(limit, log.raft_handle()?.status())
         .await
         .ok()?

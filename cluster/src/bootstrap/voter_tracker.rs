@@ -14,7 +14,7 @@ use greenroom_protocols::crdt::VoterSource;
 use greenroom_protocols::host::{Retry, WarningLimiter};
 use greenroom_protocols::journal::{Journal, JournalStore, WriteBatch};
 use greenroom_protocols::replicated_log::{
-    MemberKind, NodeName, ReplicatedLog, ReplicatedLogBuilder, StateMachine, has_replica,
+    MemberKind, NodeName, ReplicatedLogBuilder, StateMachine, has_replica,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,7 @@ use super::survey::{PUBLISHED_NAME, REQUEST_TIMEOUT, Request, Status, Survey};
 use crate::config::ExpectedVoters;
 use crate::discovery::Discovery;
 use crate::error::ClusterError;
-use crate::node::{LocalNode, LogId, Tasks};
+use crate::node::{AnyLog, LocalNode, LogId, Tasks};
 
 /// The journal of the voter tracker. It is in the store of the replicas, so both are lost together.
 pub(crate) const BOOTSTRAP_JOURNAL: &str = "greenroom/bootstrap";
@@ -69,9 +69,6 @@ enum Stage {
     Joined,
 }
 
-/// Returns the voters of the reference log, after a linearizable read if the argument is true.
-type ReadVoters = Box<dyn Fn(bool) -> BoxFuture<'static, Option<Voters>> + Send + Sync>;
-
 /// The source of the voters and their addresses if `cluster.expected_voters` is set.
 pub(crate) struct VoterTracker {
     system: System,
@@ -89,7 +86,7 @@ pub(crate) struct VoterTracker {
     voters: Arc<Mutex<Result<Voters, String>>>,
     /// The addresses of the members, and the last known ones of voters that are down.
     addresses: Arc<Mutex<BTreeMap<NodeName, String>>>,
-    reference: OnceLock<ReadVoters>,
+    reference: OnceLock<Arc<dyn AnyLog>>,
 }
 
 /// The actor that answers other nodes, and owns the task of the tracker.
@@ -205,32 +202,24 @@ impl VoterTracker {
         voters.collect()
     }
 
-    /// Waits until the voters are known, and starts the replica of the log `id` with them.
-    pub(crate) async fn start_log<A: StateMachine>(
+    /// Waits until the voters are known, and returns those with which the log `id` starts.
+    pub(crate) async fn initial_voters(
         &self,
-        system: &System,
         id: LogId<'_>,
-        journal: Journal,
-        mut builder: ReplicatedLogBuilder<A>,
-    ) -> Result<ReplicatedLog<A>, Failure> {
+        journal: &Journal,
+    ) -> Result<Voters, Failure> {
         let known = self.known_voters().await;
-        let voters = match id == REFERENCE_LOG || has_replica(&journal).await? {
+        Ok(match id == REFERENCE_LOG || has_replica(journal).await? {
             true => known,
             false => self.wait_for_quorum(id.name()).await,
-        };
-        if !voters.contains(&self.name) {
-            builder = builder.initial_member(self.name.clone(), MemberKind::Learner, "");
-        }
-        for voter in voters {
-            builder = builder.initial_member(voter, MemberKind::Voter, "");
-        }
-        let log = self.with_addresses(builder).start(system, journal).await?;
+        })
+    }
+
+    /// Follows the voters of `log`, if it is the one that defines them.
+    pub(crate) fn on_log_started(&self, id: LogId<'_>, log: Arc<dyn AnyLog>) {
         if id == REFERENCE_LOG {
-            let log = log.clone();
-            let read = move |is_linearizable| read_voters(log.clone(), is_linearizable).boxed();
-            self.reference.get_or_init(|| Box::new(read));
+            self.reference.get_or_init(|| log);
         }
-        Ok(log)
     }
 
     /// Makes the replica of `builder` find its peers at their current addresses.
@@ -281,7 +270,7 @@ impl VoterTracker {
     }
 
     async fn read_voters(&self, is_linearizable: bool) -> Option<Voters> {
-        let voters = self.reference.get()?(is_linearizable);
+        let voters = read_voters(&**self.reference.get()?, is_linearizable);
         timeout(READ_TIMEOUT, voters).await.ok()?
     }
 
@@ -485,12 +474,9 @@ fn ask_to_vote(
 
 /// Returns the members of `log` that vote or will vote once they have caught up. Returns `None`
 /// while the membership changes, and before the replica has received it.
-async fn read_voters<A: StateMachine>(
-    log: ReplicatedLog<A>,
-    is_linearizable: bool,
-) -> Option<Voters> {
+async fn read_voters(log: &dyn AnyLog, is_linearizable: bool) -> Option<Voters> {
     if is_linearizable {
-        log.read(|_| ()).await.ok()?;
+        log.catch_up().await.ok()?;
     }
     let members = log.raft_handle()?.status().await.ok()?.members;
     let mut voters = Voters::new();

@@ -52,9 +52,12 @@ pub(crate) trait AnyParticipant: Send + Sync {
 impl AdminState {
     pub(crate) fn add_log<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
         if log.raft_handle().is_some() {
-            let log = Arc::new(log.clone());
-            self.replicas.lock().insert(name.to_owned(), log);
+            self.add_replica(name, Arc::new(log.clone()));
         }
+    }
+
+    fn add_replica(&self, name: &str, replica: Arc<dyn AnyReplica>) {
+        self.replicas.lock().insert(name.to_owned(), replica);
     }
 
     pub(crate) fn remove_log(&self, name: &str) {

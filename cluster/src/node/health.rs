@@ -116,9 +116,13 @@ impl NodeHealth {
 
     /// Makes the leadership of `log` follow the health.
     pub(crate) fn add_log<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
-        let (mut state, log) = (self.state.lock(), log.clone());
-        log.set_health(state.status.for_leadership());
-        let set_health = Box::new(move |health| log.set_health(health));
+        let log = log.clone();
+        self.add_subscriber(name, Box::new(move |health| log.set_health(health)));
+    }
+
+    fn add_subscriber(&self, name: &str, set_health: Box<dyn Fn(Health) + Send>) {
+        let mut state = self.state.lock();
+        set_health(state.status.for_leadership());
         state.logs.insert(name.to_owned(), set_health);
     }
 

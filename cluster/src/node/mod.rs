@@ -4,6 +4,7 @@
 pub(crate) mod admin_agent;
 #[cfg(feature = "axum")]
 pub(crate) mod admin_state;
+mod any_log;
 mod health;
 mod local;
 mod log_id;
@@ -11,6 +12,7 @@ mod registry;
 mod tasks;
 mod topology;
 
+pub(crate) use any_log::AnyLog;
 #[cfg(feature = "postgres")]
 pub(crate) use health::EntityWrites;
 pub(crate) use local::LocalNode;

@@ -1,7 +1,6 @@
 //! [`Registry`]: the components of a node, for unique names, inspection and readiness.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, Either, select};
@@ -83,13 +82,13 @@ impl Registry {
         component: &str,
         start: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, ClusterError> {
-        let _reservation = self.reserve(component)?;
+        let reservation = self.reserve(component)?;
         let started = self.until_shutdown(start).await?;
         let started = started.map_err(|failure| match failure.downcast_ref::<ClusterError>() {
             Some(error) => error.clone(),
             None => ClusterError::start(component, failure),
         })?;
-        self.components.lock().insert(component.to_owned(), true);
+        reservation.keep();
         Ok(started)
     }
 
@@ -113,13 +112,19 @@ impl Registry {
     ) -> Result<T, ClusterError> {
         // Boxed, because the futures that start components are large.
         let task = Box::pin(deadline::none(task));
-        match select(pin!(self.system.terminated()), task).await {
-            Either::Left((reason, _)) => Err(match reason.failure() {
-                Some(failure) => ClusterError::start("the node", failure.clone()),
-                None => ClusterError::ShuttingDown,
-            }),
+        match select(self.terminated(), task).await {
+            Either::Left((error, _)) => Err(error),
             Either::Right((output, _)) => Ok(output),
         }
+    }
+
+    fn terminated(&self) -> BoxFuture<'_, ClusterError> {
+        Box::pin(async move {
+            match self.system.terminated().await.failure() {
+                Some(failure) => ClusterError::start("the node", failure.clone()),
+                None => ClusterError::ShuttingDown,
+            }
+        })
     }
 
     /// Lets the node be ready while the component `name` of this `kind` is starting.
@@ -171,6 +176,12 @@ fn validate_name(kind: &str, name: &str) -> Result<String, ClusterError> {
         return Ok(component);
     };
     Err(ClusterError::Name { component, reason })
+}
+
+impl Reservation<'_> {
+    fn keep(self) {
+        self.0.components.lock().insert(self.1.to_owned(), true);
+    }
 }
 
 impl Drop for Reservation<'_> {

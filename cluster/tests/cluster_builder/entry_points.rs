@@ -1,6 +1,7 @@
 //! The futures that a user's crate compiles. Their nesting counts toward its recursion limit.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::cluster::backup::{force_new_cluster, restore};
@@ -9,8 +10,10 @@ use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom::replicated_log::KeyValue;
 use greenroom::saga::Sagas;
-use greenroom::two_phase::Transaction;
+use greenroom::two_phase::{Transaction, TransactionalTable};
 use greenroom_cluster::Cluster;
+
+use crate::transactions::Deposit;
 
 struct Counter;
 
@@ -63,6 +66,8 @@ async fn call_components(cluster: &Cluster) {
     drop(cluster.saga_client::<(), ()>("sagas").await);
     drop(cluster.choreography::<(), ()>("sagas", any(), &[]).await);
     drop(any::<Transaction<'_>>().commit().await);
+    let table = any::<Arc<TransactionalTable<Deposit>>>();
+    drop(cluster.participant(any(), table).await);
     drop(cluster.consistent_log::<KeyValue>("log").await);
     drop(cluster.paxos::<u64>("register").await);
     drop(cluster.pbft::<KeyValue>("group", any()).await);

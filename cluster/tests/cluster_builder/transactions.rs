@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use crate::shop::{eventually, simulation, three_slow_voters};
 
 #[derive(Serialize, Deserialize)]
-struct Deposit(i64);
+pub(crate) struct Deposit(i64);
 
 impl TableOperation for Deposit {
     type Row = i64;

@@ -66,6 +66,11 @@ impl LogSet {
         name: &str,
         log: ReplicatedLog<Tracked<A>>,
     ) -> Result<ConsistentLog<A>, ConsistencyError> {
+        self.insert(name, Arc::new(log.clone()))?;
+        Ok(ConsistentLog::new(self.clone(), name, log))
+    }
+
+    fn insert(&self, name: &str, log: Arc<dyn AnyLog>) -> Result<(), ConsistencyError> {
         let mut logs = self.logs.lock();
         if !is_valid_name(name) || logs.contains_key(name) {
             return Err(ConsistencyError::InvalidName(name.to_owned()));
@@ -73,8 +78,8 @@ impl LogSet {
         if logs.len() == MAX_LOGS {
             return Err(ConsistencyError::TooManyLogs);
         }
-        logs.insert(name.to_owned(), Arc::new(log.clone()));
-        Ok(ConsistentLog::new(self.clone(), name, log))
+        logs.insert(name.to_owned(), log);
+        Ok(())
     }
 
     /// Checks that the log `name` has `position`. Contacts leaders only if local replicas lag.

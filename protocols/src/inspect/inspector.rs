@@ -165,15 +165,7 @@ impl Inspector {
             let samples = samples.ok().and_then(Result::ok).unwrap_or_default();
             Some((log.leader().await.ok()?, replica, samples))
         };
-        self.with_collector("logs", name, log, query, |info, name, result| {
-            let (leader, replica, samples) = result;
-            let replica = replica.map(|replica| (name.clone(), replica));
-            info.replicas.extend(replica);
-            if !samples.is_empty() {
-                info.add_samples("logs", name.clone(), samples);
-            }
-            info.logs.extend([(name, leader)]);
-        })
+        self.with_collector("logs", name, log, query, add_log)
     }
 
     /// Stops reporting the [log](Self::log) `name`, whose replica has left this node.
@@ -386,4 +378,17 @@ impl fmt::Debug for Inspector {
             .field("collectors", &collectors)
             .finish()
     }
+}
+
+fn add_log(
+    info: &mut ClusterInfo,
+    name: String,
+    (leader, replica, samples): (Option<LeaderInfo>, Option<ReplicaInfo>, Vec<Sample>),
+) {
+    info.replicas
+        .extend(replica.map(|replica| (name.clone(), replica)));
+    if !samples.is_empty() {
+        info.add_samples("logs", name.clone(), samples);
+    }
+    info.logs.insert(name, leader);
 }

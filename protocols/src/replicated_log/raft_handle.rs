@@ -97,11 +97,17 @@ impl RaftHandle {
     ///
     /// If cancelled, the transfer may or may not start.
     pub async fn transfer_leader(&self, to: ReplicaId) -> Result<(), ProposeError> {
-        let result = self
-            .driver
-            .tell(DriverMsg::Input(Input::TransferLeader(to)))
-            .await;
-        result.map_err(|_| ProposeError::Stopped)
+        self.transfer_leader_boxed(to).await
+    }
+
+    fn transfer_leader_boxed(&self, to: ReplicaId) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let result = self
+                .driver
+                .tell(DriverMsg::Input(Input::TransferLeader(to)))
+                .await;
+            result.map_err(|_| ProposeError::Stopped)
+        })
     }
 
     /// Returns the current Raft state of this replica.
@@ -114,22 +120,28 @@ impl RaftHandle {
     ///
     /// Cancel safe: it has no side effects.
     pub async fn status(&self) -> Result<Status, ProposeError> {
-        let status = DriverMsg::query(|raft: &SharedRaft, now| {
-            let raft = raft.lock();
-            Status {
-                id: raft.id().clone(),
-                members: raft.configuration().clone(),
-                are_members_committed: raft.is_configuration_committed(),
-                is_awaiting_join: raft.is_awaiting_join(),
-                is_starting: raft.is_starting(now),
-                leader: raft.leader().cloned(),
-                term: raft.term(),
-                last_index: raft.last_entry_id().index,
-                commit_index: raft.commit_index(),
-            }
-        });
-        let status = self.driver.ask(status).await;
-        status.map_err(|_| ProposeError::Stopped)
+        self.status_boxed().await
+    }
+
+    fn status_boxed(&self) -> BoxFuture<'_, Result<Status, ProposeError>> {
+        Box::pin(async move {
+            let status = DriverMsg::query(|raft: &SharedRaft, now| {
+                let raft = raft.lock();
+                Status {
+                    id: raft.id().clone(),
+                    members: raft.configuration().clone(),
+                    are_members_committed: raft.is_configuration_committed(),
+                    is_awaiting_join: raft.is_awaiting_join(),
+                    is_starting: raft.is_starting(now),
+                    leader: raft.leader().cloned(),
+                    term: raft.term(),
+                    last_index: raft.last_entry_id().index,
+                    commit_index: raft.commit_index(),
+                }
+            });
+            let status = self.driver.ask(status).await;
+            status.map_err(|_| ProposeError::Stopped)
+        })
     }
 
     /// Reads all [files](super#damaged-files) of this replica's state and of its snapshot, as fast
@@ -144,9 +156,15 @@ impl RaftHandle {
     ///
     /// If cancelled, the verification continues.
     pub async fn verify(&self) -> Result<u64, ProposeError> {
-        let request = |reply| DriverMsg::Host(ReplicaMsg::Verify(reply));
-        let result = self.driver.ask(request).timeout(Duration::MAX).await;
-        result.unwrap_or_else(|error| Err(map_ask_error(&error)))
+        self.verify_boxed().await
+    }
+
+    fn verify_boxed(&self) -> BoxFuture<'_, Result<u64, ProposeError>> {
+        Box::pin(async move {
+            let request = |reply| DriverMsg::Host(ReplicaMsg::Verify(reply));
+            let result = self.driver.ask(request).timeout(Duration::MAX).await;
+            result.unwrap_or_else(|error| Err(map_ask_error(&error)))
+        })
     }
 
     /// Makes the replica take a snapshot, which frees the entries and the files before it.
@@ -168,9 +186,9 @@ impl RaftHandle {
         }
     }
 
-    pub(crate) async fn info(&self) -> Result<ReplicaInfo, AskError> {
+    pub(crate) fn info(&self) -> BoxFuture<'_, Result<ReplicaInfo, AskError>> {
         let request = |reply| DriverMsg::Host(ReplicaMsg::Inspect(reply));
-        self.driver.ask(request).await
+        Box::pin(self.driver.ask(request))
     }
 
     // Not an `async fn`, which would hold the message twice.

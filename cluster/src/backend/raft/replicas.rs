@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom_protocols::Membership;
 use greenroom_protocols::journal::JournalStore;
@@ -18,10 +19,16 @@ use crate::bootstrap::VoterTracker;
 use crate::config::{Config, DiskConfig};
 use crate::discovery::Discovery;
 use crate::error::ClusterError;
-use crate::node::{LocalNode, LogId};
+use crate::node::{AnyLog, LocalNode, LogId};
 
 /// How long a learner that is gone stays a member of the logs. A restart usually takes less.
 const LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
+
+struct InitialMember {
+    node: NodeName,
+    kind: MemberKind,
+    address: String,
+}
 
 /// This node's part in a cluster on the embedded Raft.
 pub(crate) struct Raft {
@@ -130,12 +137,20 @@ impl Raft {
         &self,
         id: LogId<'_>,
     ) -> Result<ReplicatedLog<A>, Failure> {
-        let builder = self.builder(id).learner_timeout(LEARNER_TIMEOUT);
-        let Some(tracker) = &self.voter_tracker else {
-            return self.start_with_listed_voters(id, builder).await;
-        };
-        let (system, journal) = (&self.local.system, self.store.journal(id.name()));
-        tracker.start_log(system, id, journal, builder).await
+        let mut builder = self.builder(id).learner_timeout(LEARNER_TIMEOUT);
+        for member in self.initial_members(id).await? {
+            builder = builder.initial_member(member.node, member.kind, member.address);
+        }
+        if let Some(tracker) = &self.voter_tracker {
+            builder = tracker.with_addresses(builder);
+        } else if self.is_recovered && id == LogId::Shards {
+            // Starting over without the recovered data would issue fencing tokens a second time.
+            builder = builder.join_only();
+        }
+        let journal = self.store.journal(id.name());
+        let log = builder.start(&self.local.system, journal).await?;
+        self.on_started(id, Arc::new(log.clone())).await;
+        Ok(log)
     }
 
     /// Returns the voters and their addresses, as far as they are configured or known.
@@ -148,50 +163,69 @@ impl Raft {
 
     /// Waits until the voters are known, and returns their names.
     #[cfg(any(feature = "crdt", feature = "paxos"))]
-    pub(crate) async fn agreed_voters(&self) -> BTreeSet<NodeName> {
-        let topology = &self.local.topology;
-        match &self.voter_tracker {
-            Some(tracker) => tracker.agreed_voters().await,
-            None if topology.voters.is_empty() => [topology.name.clone()].into(),
-            None => topology.voters.keys().cloned().collect(),
-        }
+    pub(crate) fn agreed_voters(&self) -> BoxFuture<'_, BTreeSet<NodeName>> {
+        Box::pin(async move {
+            let topology = &self.local.topology;
+            match &self.voter_tracker {
+                Some(tracker) => tracker.agreed_voters().await,
+                None if topology.voters.is_empty() => [topology.name.clone()].into(),
+                None => topology.voters.keys().cloned().collect(),
+            }
+        })
     }
 
-    async fn start_with_listed_voters<A: StateMachine>(
-        &self,
-        id: LogId<'_>,
-        mut builder: ReplicatedLogBuilder<A>,
-    ) -> Result<ReplicatedLog<A>, Failure> {
-        let (name, topology) = (id.name(), &self.local.topology);
-        for (voter, address) in &topology.voters {
-            builder = builder.initial_member(voter.clone(), MemberKind::Voter, address);
-        }
-        if !topology.voters.contains_key(&topology.name) {
-            let kind = match topology.is_voter() {
-                true => MemberKind::Voter,
-                false => MemberKind::Learner,
+    /// Waits until the log `id` may start, and returns the members that it has if it is new.
+    fn initial_members<'a>(
+        &'a self,
+        id: LogId<'a>,
+    ) -> BoxFuture<'a, Result<Vec<InitialMember>, Failure>> {
+        Box::pin(async move {
+            let topology = &self.local.topology;
+            let mut own = InitialMember {
+                node: topology.name.clone(),
+                kind: MemberKind::Learner,
+                address: String::new(),
             };
-            builder = builder.initial_member(topology.name.clone(), kind, &topology.listen);
-        }
-        // Starting over without the recovered data would issue fencing tokens a second time.
-        // Other logs may be new, so they can be created, but only once that data has been found.
-        if self.is_recovered && id == LogId::Shards {
-            builder = builder.join_only();
-        } else if self.is_recovered {
-            self.has_joined.wait().await;
-        }
-        let log = builder
-            .start(&self.local.system, self.store.journal(name))
-            .await?;
-        if id == LogId::Shards {
-            let _ = self.has_joined.set(());
-        }
-        self.warn_if_role_differs(name, &log).await;
-        Ok(log)
+            let voters = if let Some(tracker) = &self.voter_tracker {
+                let journal = self.store.journal(id.name());
+                let voters = tracker.initial_voters(id, &journal).await?;
+                voters.into_iter().map(|it| (it, String::new())).collect()
+            } else {
+                // A log may be new, but can be created only once the recovered data is found.
+                if self.is_recovered && id != LogId::Shards {
+                    self.has_joined.wait().await;
+                }
+                if topology.is_voter() {
+                    own.kind = MemberKind::Voter;
+                }
+                own.address.clone_from(&topology.listen);
+                topology.voters.clone()
+            };
+            let own = (!voters.contains_key(&own.node)).then_some(own);
+            let kind = MemberKind::Voter;
+            let voter = |(node, address)| InitialMember {
+                node,
+                kind,
+                address,
+            };
+            Ok(voters.into_iter().map(voter).chain(own).collect())
+        })
+    }
+
+    fn on_started<'a>(&'a self, id: LogId<'a>, log: Arc<dyn AnyLog>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(tracker) = &self.voter_tracker {
+                return tracker.on_log_started(id, log);
+            }
+            if id == LogId::Shards {
+                let _ = self.has_joined.set(());
+            }
+            self.warn_if_role_differs(id.name(), &*log).await;
+        })
     }
 
     /// Warns if `cluster.voters` was edited, which does not change the role of an existing replica.
-    async fn warn_if_role_differs<A: StateMachine>(&self, name: &str, log: &ReplicatedLog<A>) {
+    async fn warn_if_role_differs(&self, name: &str, log: &dyn AnyLog) {
         let Some(raft) = log.raft_handle() else {
             return;
         };
