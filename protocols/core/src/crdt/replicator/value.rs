@@ -2,8 +2,8 @@
 
 use crate::crdt::{Crdt, Overflow, Pruned, ReplicaId, Writer};
 
-/// A [`Crdt`] without its encoding. A host implements it for a boxed CRDT, so that the replicator is
-/// not compiled again for each type.
+/// A [`Crdt`] without its encoding. A host implements it for a boxed CRDT, so that the replicator
+/// is not compiled again for each type.
 pub trait Value: Clone + Default {
     /// See [`Crdt::Op`].
     type Op;
