@@ -130,12 +130,27 @@ impl Server {
 
     /// Runs one SQL `command` as the superuser.
     pub fn psql(&self, command: &str) {
-        let output = Command::new(self.bin_dir.join("psql"))
-            .args(["--no-psqlrc", "--set=ON_ERROR_STOP=1", "--command", command])
+        self.query(command);
+    }
+
+    /// Like [`psql`](Self::psql), and returns a line for each row, with `|` between its values.
+    pub fn query(&self, command: &str) -> String {
+        let output = self
+            .client("psql")
+            .args(["--no-psqlrc", "--no-align", "--tuples-only", "--quiet"])
+            .args(["--set=ON_ERROR_STOP=1", "--command", command])
             .arg(self.connection_string())
             .output()
             .expect("run psql");
         assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout)
+            .trim_end()
+            .to_owned()
+    }
+
+    /// Returns the command for one of PostgreSQL's client programs.
+    pub fn client(&self, program: &str) -> Command {
+        Command::new(self.bin_dir.join(program))
     }
 
     /// Returns the ID of the postmaster, which is the parent of the server's other processes.

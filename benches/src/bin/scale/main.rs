@@ -5,6 +5,9 @@
 
 mod catch_up;
 mod chart;
+mod cost;
+#[cfg(feature = "simulator")]
+mod latency;
 mod ledger;
 mod load;
 mod node;
@@ -17,6 +20,7 @@ mod scale_out;
 mod storage;
 mod testbed;
 mod usage;
+mod workload;
 
 use std::path::PathBuf;
 
@@ -49,6 +53,19 @@ enum Command {
     Sagas(sagas::Options),
     /// The throughput of a counter and of a saga over HTTP, against Restate.
     Restate(restate::Options),
+    /// PostgreSQL's CPU time and WAL per command, against an `INSERT` of pgbench.
+    Sql(cost::Options),
+    /// CPU time per command, against a put to a plain log and with a projection.
+    Commands(cost::Options),
+    /// Allocations per command.
+    Allocations(cost::Options),
+    /// CPU time per command with random keys among many entities, against few.
+    Keys(cost::Options),
+    /// CPU time per tick after many timers were consumed or cancelled, against the first ticks.
+    Timers(cost::Options),
+    /// The latency of a command and of a restart, in virtual time.
+    #[cfg(feature = "simulator")]
+    Latency,
     /// Draws the saved results of `storage` and `nodes`.
     Charts {
         /// The directory with the results.
@@ -71,6 +88,13 @@ fn main() -> Result<(), BoxError> {
         Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
         Command::Sagas(options) => ("sagas", sagas::run(&options)?),
         Command::Restate(options) => ("restate", restate::run(&options)?),
+        Command::Sql(options) => ("sql", cost::sql(&options)?),
+        Command::Commands(options) => ("commands", cost::commands(&options)?),
+        Command::Allocations(options) => ("allocations", cost::allocations(&options)?),
+        Command::Keys(options) => ("keys", cost::keys(&options)?),
+        Command::Timers(options) => ("timers", cost::timers(&options)?),
+        #[cfg(feature = "simulator")]
+        Command::Latency => ("latency", latency::run()),
         Command::Charts { results, output } => return chart::write(&results, &output),
         Command::Serve { config } => return node::serve(config),
     };

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use greenroom::durable::DurableEntity as _;
 use greenroom::prelude::*;
@@ -17,6 +18,7 @@ use crate::projection::Observer;
 use crate::restate;
 use crate::sagas::{Work, Workload};
 use crate::usage::{self, Usage};
+use crate::workload::{Run, Workloads};
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
@@ -46,6 +48,10 @@ pub enum Request {
     Sagas(Work, Range<u64>, usize),
     /// Serves the ledgers and the sagas of four steps over HTTP, and returns the port.
     ServeHttp,
+    StartWorkloads {
+        has_many_types: bool,
+    },
+    Run(Run),
 }
 
 struct Node {
@@ -54,6 +60,7 @@ struct Node {
     load: Option<Running>,
     observer: Observer,
     sagas: Option<Workload>,
+    workloads: Option<Arc<Workloads>>,
 }
 
 /// Runs a node with the TOML document `config` until standard input ends.
@@ -69,6 +76,7 @@ pub fn serve(config: String) -> Result<(), BoxError> {
             cluster,
             load: None,
             sagas: None,
+            workloads: None,
             observer: Observer::default(),
         })
     });
@@ -121,6 +129,18 @@ impl Node {
             Request::ServeHttp => {
                 let [four_steps, _] = Workload::start(cluster).await?.0;
                 json!(restate::serve(ledgers, four_steps).await?)
+            }
+            Request::StartWorkloads { has_many_types } => {
+                self.workloads =
+                    Some(Workloads::start(cluster, ledgers.clone(), has_many_types).await?);
+                Value::Null
+            }
+            Request::Run(run) => {
+                let workloads = self
+                    .workloads
+                    .as_ref()
+                    .ok_or("the workloads are not started")?;
+                json!(workloads.run(run).await?)
             }
             Request::Lag { numbers, rate } => {
                 json!(self.observer.lag(ledgers, numbers, rate).await?)

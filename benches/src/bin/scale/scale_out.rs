@@ -81,7 +81,7 @@ fn cpu_seconds(testbed: &Testbed) -> Result<Vec<f64>, BoxError> {
 }
 
 /// Returns the CPU time of the postmaster and of its running and exited children.
-fn server_cpu_seconds(server: &Server) -> Result<f64, BoxError> {
+pub fn server_cpu_seconds(server: &Server) -> Result<f64, BoxError> {
     let (postmaster, mut ticks) = (server.process_id().to_string(), 0);
     for process in fs::read_dir("/proc")?.flatten() {
         // Not each entry is a process, and a process can exit meanwhile.

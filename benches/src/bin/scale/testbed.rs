@@ -60,7 +60,8 @@ pub struct Testbed {
 impl Testbed {
     /// Starts the databases and the nodes, and waits until they have settled.
     pub fn start(layout: Layout) -> Result<Self, BoxError> {
-        let server = |_| Server::start_with_options("-c max_connections=300");
+        let server =
+            |_| Server::start_with_options("-c max_connections=300 -c max_prepared_transactions=1");
         let servers: Option<_> = (0..layout.databases).map(server).collect();
         // An outgoing connection could take an ephemeral port while its node is down.
         let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
@@ -252,7 +253,7 @@ fn name(index: usize) -> String {
 }
 
 /// Returns the part `index` of `range`, which is divided into `parts` of nearly equal length.
-const fn share(range: Range<u64>, index: usize, parts: usize) -> Range<u64> {
+pub const fn share(range: Range<u64>, index: usize, parts: usize) -> Range<u64> {
     let (len, index, parts) = (range.end - range.start, index as u64, parts as u64);
     range.start + len * index / parts..range.start + len * (index + 1) / parts
 }
