@@ -182,6 +182,7 @@ impl AnyReplicator {
             });
             let (stats, keys, unreachable) = state.await.ok()?;
             let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+            let errors = stats.errors + load(&self.traffic.malformed_packets);
             Some(samples! {
                 /// Keys on this node.
                 "greenroom_crdt_keys" => keys,
@@ -202,7 +203,7 @@ impl AnyReplicator {
                 /// Times that this node returned after it was removed.
                 "greenroom_crdt_rejoins_total" => stats.rejoins,
                 /// Messages that were rejected, and values that could not be encoded.
-                "greenroom_crdt_errors_total" => stats.errors + load(&self.traffic.malformed_packets),
+                "greenroom_crdt_errors_total" => errors,
             })
         })
     }
