@@ -139,7 +139,11 @@ pub fn sql(options: &Options) -> Result<Vec<Row>, BoxError> {
         &[APPEND, Kind::WithRequestId, Kind::ManyTypes],
     )?;
     let server = &meter.testbed.servers[0];
-    server.psql("CREATE TABLE events (key bigint, number bigserial, event bytea, PRIMARY KEY (key, number))");
+    server.psql(
+        "CREATE TABLE events (
+            key bigint, number bigserial, event bytea, PRIMARY KEY (key, number)
+        )",
+    );
     let compare = |callers, count, loads: &[(&str, Option<Kind>)]| {
         let count = count / callers * callers;
         let measure = |(name, kind)| {

@@ -124,7 +124,9 @@ impl Workloads {
         has_many_types: bool,
     ) -> Result<Arc<Self>, BoxError> {
         macro_rules! start_types {
-            ($($number:literal)*) => { vec![$(Box::pin(Numbered::<$number>::start(cluster)).await?),*] };
+            ($($number:literal)*) => {
+                vec![$(Box::pin(Numbered::<$number>::start(cluster)).await?),*]
+            };
         }
         let handled = Arc::<AtomicU64>::default();
         let (ticks, events) = (Arc::clone(&handled), Arc::clone(&handled));
