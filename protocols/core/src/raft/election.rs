@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::Configuration;
 use super::entry::EntryId;
 use super::id::ReplicaId;
 use super::machine::{Raft, Timer};
@@ -31,6 +32,20 @@ impl<C> Raft<C> {
         let grace = self.timers.get(&Timer::StartupGrace).unwrap_or_default();
         self.timers.set(Timer::LeaderLease, deadline.max(grace));
         self.timers.cancel(&Timer::Election);
+    }
+
+    /// Returns whether this replica is the sole voter. A voter that an uncommitted entry removes
+    /// counts too, because it may still be the leader.
+    pub(super) fn is_only_possible_leader(&self) -> bool {
+        let has_other_voter = |configuration: &Configuration| {
+            let mut members = configuration.members();
+            members.any(|(replica, kind)| kind.is_voting() && *replica != self.local_id)
+        };
+        let (current, index) = (self.log.configuration(), self.log.configuration_index());
+        current.is_voting(&self.local_id)
+            && !has_other_voter(current)
+            && (index <= self.commit_index
+                || !has_other_voter(self.log.configuration_at(index - 1)))
     }
 
     /// Schedules an election after a random delay, to avoid split votes (thesis, 3.4).

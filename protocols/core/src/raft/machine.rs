@@ -109,7 +109,8 @@ impl<C> Raft<C> {
     /// The replica starts as a follower and ignores vote requests for `election_timeout_min`. It
     /// may have acknowledged a heartbeat just before the restart, and the leader's lease depends on
     /// that acknowledgment. If it had a longer timeout then, call
-    /// [`extend_startup_grace`](Self::extend_startup_grace).
+    /// [`extend_startup_grace`](Self::extend_startup_grace). A sole voter has made no such promise,
+    /// and campaigns at once.
     ///
     /// # Errors
     ///
@@ -166,6 +167,10 @@ impl<C> Raft<C> {
     /// Makes a replica that was just opened ignore vote requests for `previous_timeout`, the
     /// longest `election_timeout_min` with which it may have acknowledged a heartbeat.
     pub fn extend_startup_grace(&mut self, now: Duration, previous_timeout: Duration) {
+        if self.is_only_possible_leader() {
+            self.timers.set(Timer::Election, now);
+            return;
+        }
         let grace = previous_timeout.max(self.config.election_timeout_min);
         self.timers
             .set(Timer::StartupGrace, now.saturating_add(grace));

@@ -1,7 +1,9 @@
 //! Leader lease tests, and a checker that leases never overlap.
 
+use std::sync::Arc;
+
 use super::peer::PeerEvent;
-use super::test_node::TestNode;
+use super::test_node::{TestNode, entry_id, voters};
 use super::*;
 
 /// The current lease holder and the earliest time at which its lease can expire.
@@ -100,4 +102,18 @@ fn restarted_replica_keeps_the_promise_of_its_previous_timeout() {
         assert_eq!(!node.take_sent().is_empty(), is_granted, "{now}");
     }
     assert_eq!(node.raft.poll_timeout(), Some(ms(10_000)));
+}
+
+#[test]
+fn sole_voter_campaigns_at_once_unless_its_configuration_is_uncommitted() {
+    let mut shrinking = TestNode::follower(2);
+    shrinking.raft.log.push(Arc::new(Entry {
+        id: entry_id(1, 1),
+        command_size: 0,
+        payload: Payload::Configuration(voters(1)),
+    }));
+    for (mut node, is_alone) in [(TestNode::follower(1), true), (shrinking, false)] {
+        node.raft.extend_startup_grace(ms(0), ms(10_000));
+        assert_eq!(node.raft.poll_timeout() == Some(ms(0)), is_alone);
+    }
 }
