@@ -154,3 +154,14 @@ fn node_that_stalls_for_a_second_keeps_its_entities() {
         }
     });
 }
+
+#[test]
+fn sole_voter_waits_neither_for_an_election_nor_for_its_old_lease() {
+    simulation(1, Member::start).run(0..3, async |sim| {
+        add(&sim.node(0).await.counters, "a", 1).await;
+        sim.inject_for(Crash(0), ms(10)).await;
+        let restarted = Instant::now();
+        assert_eq!(add(&sim.node(0).await.counters, "a", 1).await, 2);
+        assert!(restarted.elapsed() < ms(200), "{:?}", restarted.elapsed());
+    });
+}

@@ -152,16 +152,31 @@ impl CoordinatorHost {
             .propose(&ShardMapCommand::ClaimCoordinator)
             .await??;
         let shard_map = self.log.read(ShardMap::clone).await?;
-        let coordinator = ShardCoordinator::new(
+        let mut coordinator = ShardCoordinator::new(
             Duration::ZERO,
             epoch,
             shard_map,
             self.routing.config.clone(),
         );
+        // This process has the only journal that can grant leases, and has locked it. So the
+        // earlier processes of this node have exited.
+        if self.is_sole_voter().await? {
+            let own = &self.routing.local_id;
+            coordinator.end_leases(|member| member.name == own.name && member != own);
+        }
         let name = format!("{}-coordinator-{epoch}", self.name);
         let driver = Driver::with_start_time(Instant::now(), coordinator, self);
         let spawn = system.spawn(name, once(driver));
         Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))
+    }
+
+    async fn is_sole_voter(&self) -> Result<bool, ProposeError> {
+        let Some(raft) = self.log.raft_handle() else {
+            return Ok(false);
+        };
+        let status = raft.status().await?;
+        let mut members = status.members.members();
+        Ok(members.all(|(replica, kind)| !kind.is_voting() || *replica == status.id))
     }
 
     /// Records the wall clock of `member`, and warns if most nodes do not agree on the time.
@@ -231,6 +246,7 @@ impl Host for CoordinatorHost {
             ctx.adapt(|request| DriverMsg::Host(CoordinatorMsg::RenewLease(request)))?;
         self.routing.node.publish(self.name.clone(), &inbox);
         *self.routing.local_coordinator.lock() = Some(inbox);
+        self.routing.coordinator_started.notify_waiters();
         *self.routing.reports.lock() = Some(Reports::new());
         Ok(())
     }

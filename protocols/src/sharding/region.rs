@@ -10,7 +10,7 @@ use greenroom::supervision::RestartType;
 use greenroom_protocols_core::sharding::{
     LeaseGrant, LeaseRenewal, RegionInput, RegionOutput, ShardMap,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::coordinator::{RenewLease, run_coordinator};
 use super::routing::{RoutingTable, SharedRegion};
@@ -123,9 +123,10 @@ async fn await_coordinator(
 ) -> Option<ActorRef<RenewLease>> {
     let interval = lease / 3 / LOOKUPS_PER_RENEWAL;
     let lookups = (0..LOOKUPS_PER_RENEWAL).map(|index| {
+        let started = routing.coordinator_started.notified();
         Box::pin(async move {
             if index > 0 {
-                sleep(interval * index).await;
+                _ = timeout(interval * index, started).await;
             }
             find_coordinator(routing, name).await.ok_or(())
         })

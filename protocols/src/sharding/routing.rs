@@ -37,6 +37,7 @@ pub(super) struct RoutingTable {
     pub(super) changed: Notify,
     /// The shard coordinator, if it runs on this node.
     pub(super) local_coordinator: Mutex<Option<ActorRef<RenewLease>>>,
+    pub(super) coordinator_started: Notify,
     /// What that coordinator has heard from the nodes.
     pub(super) reports: Mutex<Option<Reports>>,
     pub(super) cluster_time: Mutex<Option<ClusterTime>>,
@@ -67,6 +68,7 @@ impl RoutingTable {
             started_at: Instant::now(),
             changed: Notify::new(),
             local_coordinator: Mutex::default(),
+            coordinator_started: Notify::new(),
             reports: Mutex::default(),
             cluster_time: Mutex::default(),
             is_clock_skewed: AtomicBool::new(false),

@@ -55,6 +55,8 @@ pub struct ShardCoordinator<N> {
     is_recording_lease: bool,
     /// Whether every live owner has renewed. That is certain at `previous_leases_expiry`.
     may_move: bool,
+    /// Whether all owners had [exited](Self::end_leases) when this coordinator started.
+    has_lost_all_owners: bool,
     /// The target owners of each entity type that some node can take.
     plans: BTreeMap<String, Plan<N>>,
     /// The entity types whose hosts may have changed, each with the time of its next rebalance.
@@ -177,6 +179,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             previous_leases_expiry,
             is_recording_lease: false,
             may_move: is_first,
+            has_lost_all_owners: false,
             plans: BTreeMap::new(),
             rebalance_at: BTreeMap::new(),
             needs_reconcile: false,
@@ -187,6 +190,13 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         };
         coordinator.record_lease_if_due(now);
         coordinator
+    }
+
+    /// Ends the leases of the owners that `has_exited` selects. Call it before the first input, and
+    /// only for processes that certainly no longer run.
+    pub fn end_leases(&mut self, has_exited: impl Fn(&N) -> bool) {
+        self.nodes.retain(|node, _| !has_exited(node));
+        self.has_lost_all_owners = self.nodes.is_empty();
     }
 
     /// Returns whether the sender of `renewal` has this coordinator's number of shards. Other
@@ -260,9 +270,13 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 if previous.weight_for(name) != renewal.weight_for(name)
                     || previous.health != renewal.health
                 {
+                    // Like a failover, a restart does not wait for further hosts.
+                    let is_restart = self.has_lost_all_owners
+                        && !self.plans.contains_key(name)
+                        && !self.shard_map.owners(name).is_empty();
                     self.rebalance_at
                         .entry(name.clone())
-                        .or_insert(rebalance_at);
+                        .or_insert(if is_restart { now } else { rebalance_at });
                 }
             }
         }
