@@ -80,7 +80,7 @@ pub fn round_trip<T: Serialize + DeserializeOwned>(
 ///
 /// Fails if the value cannot be serialized or exceeds [`MAX_DEPTH`].
 pub fn encode_unverified<T: Serialize>(version: u32, value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut record = Vec::with_capacity(64);
+    let mut record = Vec::with_capacity(128);
     record.extend_from_slice(HEADER);
     write(&version, &mut record)?;
     write(value, &mut record)?;
