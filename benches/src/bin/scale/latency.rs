@@ -39,7 +39,8 @@ async fn append(app: &App, key: u64) {
 
 async fn put(app: &App, key: u64) {
     let put = KvCommand::Put(key.to_string(), ledger::event(key).into());
-    app.log.propose(&put).await.expect("there are no faults");
+    let applied = app.log.propose(&put).await.expect("there are no faults");
+    applied.expect("a put cannot fail");
 }
 
 /// Returns the mean latency of `request`. Each caller pauses for up to 12 ms before each call.
