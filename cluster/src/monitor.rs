@@ -125,6 +125,7 @@ impl Monitor {
                 keys: vec![]..vec![],
                 limit: 1,
                 sequence: None,
+                skip: None,
             };
             let scans: Vec<_> = shards.keys().map(scan).collect();
             let pages = store.read(&entity_type, &scans).await?;
@@ -290,6 +291,14 @@ impl EntityStore for MonitoredEntityStore {
         self.0.max_write_size()
     }
 
+    fn max_concurrent_writes(&self) -> usize {
+        self.0.max_concurrent_writes()
+    }
+
+    fn can_pipeline(&self) -> bool {
+        self.0.can_pipeline()
+    }
+
     fn partition_of(&self, shard: u32) -> usize {
         self.0.partition_of(shard)
     }
@@ -319,18 +328,26 @@ impl EntityStore for MonitoredEntityStore {
 
     fn write<'a>(
         &'a self,
-        entity_type: &'a str,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         Box::pin(async move {
             self.1.reach_store().await?;
-            let results = self.0.write(entity_type, writes).await?;
+            let results = self.0.write(writes).await?;
             let mut state = self.1.monitor.state.lock();
-            let shards = state.writes.entry(entity_type.to_owned()).or_default();
             for (write, _) in writes.iter().zip(&results).filter(|it| it.1.is_ok()) {
+                let shards = state
+                    .writes
+                    .entry(write.entity_type.to_string())
+                    .or_default();
                 let last = shards.entry(write.shard).or_default();
                 if write.sequence > last.sequence {
-                    let values = write.changes.values().flatten();
+                    let inserted = write.inserts.iter().map(|(_, value)| value);
+                    let values = write
+                        .changes
+                        .values()
+                        .flatten()
+                        .chain(inserted)
+                        .chain([&write.appended]);
                     last.checksum = values.fold(last.checksum, |sum, it| crc32c_append(sum, it));
                     last.sequence = write.sequence;
                 }

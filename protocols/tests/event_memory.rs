@@ -115,13 +115,14 @@ impl Events {
         for (sequence, entity) in (last + 1..).zip(entities) {
             let (key, event) = self.record(entity, round);
             let writes = [Arc::new(ShardWrite {
+                entity_type: "accounts".into(),
                 shard,
                 owner: OWNER,
                 sequence,
-                deleted_ranges: Vec::new(),
                 changes: BTreeMap::from([(key, Some(event))]),
+                ..ShardWrite::default()
             })];
-            let written = store.write("accounts", &writes).await;
+            let written = store.write(&writes).await;
             assert_eq!(written.expect("the store is available"), [Ok(())]);
         }
     }
@@ -134,6 +135,7 @@ impl Events {
                     keys: Self::key(entity, round)..Self::key(entity, ROUNDS),
                     limit: 1,
                     sequence: Some(1),
+                    skip: None,
                 }];
                 let pages = store.read("accounts", &scans).await;
                 let records = pages.expect("the store is available").remove(0).records;

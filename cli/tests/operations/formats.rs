@@ -12,7 +12,7 @@ use std::process::Command;
 use greenroom_support::postgres;
 use rustix::process::Signal;
 
-use crate::rig::{Rig, eventually, send};
+use crate::rig::{Rig, assert_contains, eventually, send};
 
 fn run(rig: &Rig, program: &str, arguments: &[&str]) {
     let mut command = Command::new(program);
@@ -84,12 +84,10 @@ async fn refuse(archive: &str, postgres: Option<&postgres::Server>) {
     let copy = "CREATE TABLE before AS TABLE greenroom_greenroom.greenroom_records";
     postgres.inspect(|server| server.psql(copy));
     rig.spawn("n1");
-    let is_refused = async || {
-        let (status, reason) = rig.get("n1", "/readyz").await;
-        status == 503 && reason.contains("format that this release cannot read")
-    };
-    eventually("the node reports the format", is_refused).await;
-    assert_ne!(rig.get("n1", "/counters/other").await.0, 200, "{archive}");
+    assert_contains(
+        &rig.failure("n1").await,
+        &["format that this release cannot read"],
+    );
     let compare = "DO $$ BEGIN
         ASSERT (SELECT array_agg(it::text ORDER BY it::text) FROM before it) =
             (SELECT array_agg(it::text ORDER BY it::text)

@@ -80,6 +80,7 @@ impl CheckedStore {
             keys: vec![]..vec![],
             limit: 1,
             sequence: None,
+            skip: None,
         };
         let problem = match timeout(limit, self.store.read("greenroom.health", &[scan])).await {
             Ok(result) => format!("failed: {}", result.err()?),
@@ -98,6 +99,14 @@ impl CheckedStore {
 impl EntityStore for CheckedStore {
     fn max_write_size(&self) -> usize {
         self.store.max_write_size()
+    }
+
+    fn max_concurrent_writes(&self) -> usize {
+        self.store.max_concurrent_writes()
+    }
+
+    fn can_pipeline(&self) -> bool {
+        self.store.can_pipeline()
     }
 
     fn partition_of(&self, shard: u32) -> usize {
@@ -119,10 +128,9 @@ impl EntityStore for CheckedStore {
 
     fn write<'a>(
         &'a self,
-        entity_type: &'a str,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
-        self.used().write(entity_type, writes)
+        self.used().write(writes)
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {

@@ -128,12 +128,13 @@ impl Data {
         }
         // All nodes are the same owner, so the first write wins and the others count as repeats.
         let write = ShardWrite {
+            entity_type: RECORD.into(),
             sequence: 1,
             changes: [(vec![0], Some(location.clone().into_bytes()))].into(),
             ..ShardWrite::default()
         };
         store.claim(RECORD, 1, &[(0, Owner::default())]).await?;
-        store.write(RECORD, &[Arc::new(write)]).await?;
+        store.write(&[Arc::new(write)]).await?;
         let recorded = read_location(store).await?;
         let recorded = recorded.ok_or_else(|| Failure::message("the record was rejected"))?;
         Ok(compare(recorded))
@@ -154,6 +155,7 @@ async fn read_location(store: &ReplicatedEntityStore) -> Result<Option<String>, 
         keys: vec![0]..vec![1],
         limit: 1,
         sequence: None,
+        skip: None,
     };
     let pages = store.read(RECORD, &[scan]).await?;
     let record = pages.iter().find_map(|page| page.records.first());

@@ -55,7 +55,7 @@ where
 fn projection_that_is_added_later_gets_all_events_and_migrates_them() {
     ledgers(1, DurableConfig::default(), &[]).run(0..1, async |sim| {
         let node = begin(sim).await;
-        // A shard stores the end of its feed only now and then, so the restart must search it.
+        // The restart finds a part of the feed in rows, and the rest in the tail.
         for number in 1..=110 {
             join_all((0..3).map(|key| node.book(key, [number]))).await;
         }

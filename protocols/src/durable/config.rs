@@ -35,6 +35,12 @@ pub struct DurableConfig {
     /// the wall clock. The record of a message or a saga step is kept for at least as long, and
     /// until its sender has finished with it. Default: 24 h.
     pub request_retention: Duration,
+    /// The most stored request IDs of which the active entities keep a hash, at about 8 bytes each.
+    /// With those, a new ID needs no lookup in the store. Default: 10,000,000.
+    pub max_cached_request_ids: usize,
+    /// The most bytes of recent events that are kept in memory until the projections have handled
+    /// them. They read the others from the store. Default: 16 MiB.
+    pub projection_buffer_size: usize,
     /// The time after which the handler of a call is cancelled, so that its entity can continue.
     /// The call then fails, and nothing is stored. It is also the handler's deadline, unless the
     /// caller's is earlier. Default: 30 s, like `delivery_timeout`.
@@ -76,6 +82,8 @@ impl Default for DurableConfig {
             snapshot_interval: 100,
             event_retention: None,
             request_retention: Duration::from_secs(24 * 60 * 60),
+            max_cached_request_ids: 10_000_000,
+            projection_buffer_size: 16 << 20,
             call_timeout: Duration::from_secs(30),
             max_timers: 100,
             max_backlog: 500_000,

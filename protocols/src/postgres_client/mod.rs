@@ -29,7 +29,7 @@ pub use shard_range::{InvalidShardRange, ShardRange};
 
 /// The schema of the table that holds the fencing state of each journal and each two-phase commit
 /// participant, and the number of writes of each event or entity store.
-const OWNERS_SCHEMA_SQL: &str = "
+pub(crate) const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";

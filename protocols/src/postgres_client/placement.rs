@@ -152,7 +152,7 @@ impl Placement {
     pub(crate) fn verify(&self, record: Option<&Record>) -> Result<(), PostgresError> {
         let record = record.ok_or_else(empty)?;
         if self.is_verified() {
-            return self.compare_store(record);
+            return self.compare_store(&record.store_id);
         }
         self.compare(record)?;
         if record.state != ACTIVE {
@@ -166,7 +166,7 @@ impl Placement {
 
     /// Fails unless `record` is that of this database, although its first start may be incomplete.
     pub(crate) fn compare(&self, record: &Record) -> Result<(), PostgresError> {
-        self.compare_store(record)?;
+        self.compare_store(&record.store_id)?;
         let reason = if record.shard_count != self.shard_count {
             let count = record.shard_count;
             format!("its cluster has {count} shards; set `sharding.shard_count` to that number")
@@ -184,13 +184,13 @@ impl Placement {
         Err(PostgresError::Mismatch(reason))
     }
 
-    fn compare_store(&self, record: &Record) -> Result<(), PostgresError> {
-        if record.store_id == self.store_id {
+    pub(crate) fn compare_store(&self, store_id: &str) -> Result<(), PostgresError> {
+        if store_id == self.store_id {
             return Ok(());
         }
         Err(PostgresError::Mismatch(format!(
-            "it has another cluster's data, with the ID {} instead of {}; correct the URL",
-            record.store_id, self.store_id
+            "it has another cluster's data, with the ID {store_id} instead of {}; correct the URL",
+            self.store_id
         )))
     }
 }

@@ -224,6 +224,27 @@ impl Pool {
         Ok(row)
     }
 
+    /// Like [`commit_one`](Self::commit_one), but without the pool's settings, for a function that
+    /// takes care of them. That saves the server several statements.
+    pub(crate) async fn call(
+        &self,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+        reconnect_timeout: Duration,
+    ) -> Result<Row, PostgresError> {
+        let transaction = Transaction(Some(retry(reconnect_timeout, || self.get()).await?));
+        // The row arrives before the commit, whose result is at the end of the response.
+        let mut rows = transaction.query_typed(sql, parameters).await?;
+        transaction.release()?;
+        let no_row = || PostgresError::Unavailable("a function has returned no row".to_owned());
+        rows.pop().ok_or_else(no_row)
+    }
+
+    /// Closes the connections that are not in use.
+    pub(crate) fn close_idle(&self) {
+        self.connections.retain(|_, _| false);
+    }
+
     /// Returns the shards that the database may serve, as `transaction` sees them. With `locks`, no
     /// move can fence them until it ends. Takes one statement, or none unless the pool is lazy.
     pub(crate) async fn unfenced_shards(
@@ -254,11 +275,6 @@ impl Pool {
     /// If cancelled, the table may have been created.
     pub async fn create_table(&self, table: &str, sql: &str) -> Result<(), PostgresError> {
         self.create("to_regclass", table, sql).await
-    }
-
-    /// Like [`create_table`](Self::create_table), for a function.
-    pub(crate) async fn create_function(&self, name: &str, sql: &str) -> Result<(), PostgresError> {
-        self.create("to_regproc", name, sql).await
     }
 
     /// Runs `sql` unless the SQL function `lookup` finds the object `name`.

@@ -17,11 +17,13 @@ use crate::shop::{CounterCalls as _, Counters, assert_contains, counters, eventu
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-const TABLES: [&str; 4] = [
+const TABLES: [&str; 6] = [
     "greenroom_owners",
     "greenroom_journal",
     "greenroom_records",
     "greenroom_shards",
+    "greenroom_writers",
+    "greenroom_writes",
 ];
 
 /// The first user of the database after the loss.
@@ -114,8 +116,8 @@ impl Shop {
             assert!(self.write(index).await, "{scenario:?}");
         }
         let restore = TABLES.map(|it| format!("DELETE FROM {it}; INSERT INTO {it} TABLE old_{it}"));
-        // Entities also write in the background, and lock their shards first.
-        let lock = "LOCK greenroom_shards IN EXCLUSIVE MODE";
+        // Entities also write in the background, and begin with this table.
+        let lock = "LOCK greenroom_writes IN EXCLUSIVE MODE";
         execute(format!("{lock}; {}", restore.join(";"))).await;
     }
 

@@ -37,3 +37,5 @@ mod shop;
 #[cfg(unix)]
 mod takeover;
 mod traces;
+#[cfg(unix)]
+mod views;

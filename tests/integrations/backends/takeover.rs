@@ -91,6 +91,10 @@ async fn sagas_outlive_their_node_a_stale_owner_and_a_database_restart() {
     let claim = "UPDATE greenroom_greenroom.greenroom_shards SET token = ~token
         WHERE entity_type = 'greenroom.sagas.orders'";
     assert!(connect(&server).await.execute(claim, &[]).await.unwrap() > 1);
+    server.psql(
+        "SET search_path = greenroom_greenroom; SET lock_timeout = 0;
+        SELECT greenroom_fence_v1(array_agg(writer)) FROM greenroom_writers",
+    );
     server.kill();
     server.start_process();
     services.set_failing(&[]);

@@ -290,6 +290,7 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
     put(&journal, 0, 0).await?;
     let (claims, start) = ([(0, owner)], Position::default());
     let writes = [Arc::new(ShardWrite {
+        entity_type: "a".into(),
         owner,
         sequence: 1,
         ..ShardWrite::default()
@@ -299,7 +300,7 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
     // The second attempt finds the effect of the first.
     for _ in 0..2 {
         assert_unreplicated(while_cancelling(&admin, entities.claim("a", 1, &claims)).await);
-        assert_unreplicated(while_cancelling(&admin, entities.write("a", &writes)).await);
+        assert_unreplicated(while_cancelling(&admin, entities.write(&writes)).await);
     }
     assert_unreplicated(while_cancelling(&admin, log.sync(start, Some("a".into()))).await);
     assert_unreplicated(while_cancelling(&admin, log.sync(start, None)).await);
@@ -308,7 +309,7 @@ async fn commit_whose_wait_for_the_standby_is_cancelled_is_not_acknowledged() ->
 
     require_standby(&admin, "").await?;
     written.await?;
-    assert_eq!(entities.write("a", &writes).await?, [Ok(())]);
+    assert_eq!(entities.write(&writes).await?, [Ok(())]);
     assert_eq!(log.sync(start, None).await?.last_index, 1);
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{Either, join, join_all, select};
 use greenroom::durable::store::{
@@ -13,6 +14,7 @@ use greenroom::journal::StorageError;
 use greenroom::postgres::{Postgres, PostgresError};
 use greenroom::{ActorResult, Failure, System};
 use greenroom_support::postgres::Server;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
 const FIRST: Owner = Owner { epoch: 1, token: 1 };
@@ -49,11 +51,12 @@ async fn claim(
 /// Returns a write that stores the owner's token under the sequence number.
 fn put(shard: u32, owner: Owner, sequence: u64) -> Arc<ShardWrite> {
     Arc::new(ShardWrite {
+        entity_type: "accounts".into(),
         shard,
         owner,
         sequence,
-        deleted_ranges: Vec::new(),
         changes: BTreeMap::from([(vec![sequence as u8], Some(vec![owner.token as u8]))]),
+        ..ShardWrite::default()
     })
 }
 
@@ -63,7 +66,7 @@ async fn write(
     sequence: u64,
 ) -> Result<Result<(), Rejection>, StorageError> {
     let writes = [put(0, owner, sequence)];
-    Ok(store.write("accounts", &writes).await?.remove(0))
+    Ok(store.write(&writes).await?.remove(0))
 }
 
 async fn read(store: &PostgresEntityStore, sequence: Option<u64>) -> Result<Page, StorageError> {
@@ -72,6 +75,7 @@ async fn read(store: &PostgresEntityStore, sequence: Option<u64>) -> Result<Page
         keys: Vec::new()..vec![0xff],
         limit: 1000,
         sequence,
+        skip: None,
     }];
     Ok(store.read("accounts", &scans).await?.remove(0))
 }
@@ -149,7 +153,7 @@ async fn of_two_concurrent_owners_with_one_epoch_only_one_writes() -> ActorResul
         }
         let writes = owners.map(|(store, owner, shards)| async move {
             let writes = shards.map(|shard| put(shard, owner, sequence));
-            store.write("accounts", &writes).await
+            store.write(&writes).await
         });
         let mut results = join_all(writes).await;
         let winner = usize::from(results[1].clone()?[0].is_ok());
@@ -195,8 +199,8 @@ async fn every_call_reports_lost_writes() -> ActorResult {
     let store = open(&server).await?;
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
-    let restore = "DELETE FROM greenroom_records; UPDATE greenroom_shards SET sequence = 0;
-        UPDATE greenroom_owners SET sequence = sequence - 1";
+    let restore = "DELETE FROM greenroom_records;
+        DELETE FROM greenroom_writes WHERE sequences[1] = 1";
     admin.batch_execute(restore).await?;
     for error in [
         write(&store, FIRST, 2).await.unwrap_err(),
@@ -218,8 +222,7 @@ async fn standby_that_is_behind_is_not_data_loss() -> ActorResult {
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
     assert_eq!(write(&store, FIRST, 2).await?, Ok(()));
     // The server restarts as a standby that lacks the second write.
-    let demote = "UPDATE greenroom_shards SET sequence = 1;
-        UPDATE greenroom_owners SET sequence = sequence - 1;
+    let demote = "DELETE FROM greenroom_writes WHERE sequences[1] = 2;
         COPY (SELECT) TO PROGRAM 'cat > standby.signal'";
     admin.batch_execute(demote).await?;
     server.kill();
@@ -287,5 +290,153 @@ async fn role_without_create_privilege_uses_existing_tables() -> ActorResult {
     assert_eq!(claim(&store, FIRST).await?, Ok(0));
     assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
     assert_eq!(read(&store, None).await?.records.len(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn writes_override_unsafe_defaults_of_the_server() -> ActorResult {
+    let (server, admin) = start().await?;
+    admin.batch_execute(PostgresEntityStore::SCHEMA_SQL).await?;
+    let check = "
+        CREATE FUNCTION check_settings() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            ASSERT current_setting('synchronous_commit') = 'on';
+            ASSERT current_setting('transaction_isolation') = 'read committed';
+            ASSERT current_setting('client_min_messages') <> 'error';
+            ASSERT current_setting('lock_timeout') <> '0';
+            RETURN NULL;
+        END $$;
+        CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON greenroom_records
+            INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION check_settings()";
+    admin.batch_execute(check).await?;
+    for (sequence, setting) in (1..).zip([
+        "synchronous_commit=off",
+        "default_transaction_isolation=serializable",
+        "client_min_messages=error",
+        "lock_timeout=0",
+    ]) {
+        let store = open_at(
+            &server
+                .connection_string()
+                .replace("lock_timeout=500ms", setting),
+        )
+        .await?;
+        assert_eq!(claim(&store, FIRST).await?, Ok(sequence - 1));
+        assert_eq!(write(&store, FIRST, sequence).await?, Ok(()), "{setting}");
+    }
+    Ok(())
+}
+
+/// Each store keeps writing to a shard of its own, while they take another one from each other.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn appends_survive_takeovers_merges_and_cancelled_calls() -> ActorResult {
+    const WRITES: u64 = 300;
+    let (server, admin) = start().await?;
+    let stores = [open(&server).await?, open(&server).await?];
+    let append = async |store: &PostgresEntityStore, shard, owner, sequence: u64, len| {
+        let mut write = put(shard, owner, sequence);
+        Arc::make_mut(&mut write).appended = vec![sequence as u8; len];
+        let writes = [write];
+        if sequence.is_multiple_of(7) && len == 1 {
+            drop(timeout(Duration::ZERO, store.write(&writes)).await);
+        }
+        store.write(&writes).await.expect("the server runs")[0]
+    };
+    let run = async |(store, shard): (&PostgresEntityStore, u32)| {
+        let own = async {
+            assert_eq!(
+                store.claim("accounts", 8, &[(shard, FIRST)]).await,
+                Ok(vec![Ok(0)])
+            );
+            for sequence in 1..=WRITES {
+                assert_eq!(append(store, shard, FIRST, sequence, 1).await, Ok(()));
+            }
+        };
+        let contested = async {
+            for token in (u64::from(shard)..).step_by(2) {
+                let owner = Owner { epoch: 1, token };
+                let mut last = claim(store, owner).await.unwrap().unwrap();
+                while last < 100 && append(store, 0, owner, last + 1, 1).await.is_ok() {
+                    last += 1;
+                }
+                if last == 100 {
+                    return;
+                }
+                sleep(Duration::from_millis(token % 20)).await;
+            }
+        };
+        join(own, contested).await;
+    };
+    join_all(stores.iter().zip(1..).map(run)).await;
+    for (shard, count) in [(0, 100), (1, WRITES), (2, WRITES)] {
+        let scans = [Scan {
+            shard,
+            keys: vec![]..vec![0],
+            limit: 1,
+            sequence: None,
+            skip: None,
+        }];
+        let page = stores[0].read("accounts", &scans).await?.remove(0);
+        assert_eq!(page.sequence, count);
+        assert_eq!(
+            page.records[0].1,
+            Vec::from_iter((1..=count).map(|it| it as u8))
+        );
+    }
+    for sequence in WRITES + 1..=WRITES + 10 {
+        assert_eq!(
+            append(&stores[0], 1, FIRST, sequence, 1 << 20).await,
+            Ok(())
+        );
+    }
+    let unmerged = "SELECT count(*) FROM greenroom_writes WHERE shards = '{1}'";
+    assert!(count(&admin, unmerged).await <= 4);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn write_updates_no_row_and_fails_with_its_commit() -> ActorResult {
+    let (server, admin) = start().await?;
+    let store = open(&server).await?;
+    assert_eq!(claim(&store, FIRST).await?, Ok(0));
+    // An update would leave a dead row for each later write to pass while a snapshot is open.
+    let versions = "SELECT xmin, xmax FROM greenroom_shards
+        UNION ALL SELECT xmin, xmax FROM greenroom_writers";
+    let before = server.query(versions);
+    assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
+    assert_eq!(server.query(versions), before);
+
+    // The function has returned its result by the time that this is checked.
+    let unique = "ALTER TABLE greenroom_records ADD UNIQUE (value) INITIALLY DEFERRED";
+    admin.batch_execute(unique).await?;
+    let error = write(&store, FIRST, 2).await.unwrap_err();
+    assert!(!error.is_data_loss(), "{error}");
+    assert_eq!(read(&store, None).await?.sequence, 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn calls_do_not_read_the_rows_of_all_earlier_writes() -> ActorResult {
+    let (server, admin) = start().await?;
+    let store = open(&server).await?;
+    // The plans are made for the empty tables, and then kept.
+    admin.batch_execute("ANALYZE").await?;
+    assert_eq!(claim(&store, FIRST).await?, Ok(0));
+    for sequence in 1..=200 {
+        assert_eq!(write(&store, FIRST, sequence).await?, Ok(()));
+        store.read("accounts", &[]).await?;
+    }
+    // A backend reports its statistics when it exits.
+    drop(store);
+    let statistic = |name| {
+        format!("SELECT {name} FROM pg_stat_user_indexes WHERE relname = 'greenroom_writes'")
+    };
+    let reported = async { while count(&admin, &statistic("idx_scan")).await < 400 {} };
+    timeout(Duration::from_secs(30), reported).await?;
+    let rows = count(&admin, &statistic("idx_tup_read")).await;
+    assert!(rows < 800, "{rows}");
     Ok(())
 }

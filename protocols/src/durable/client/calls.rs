@@ -14,6 +14,7 @@ use greenroom::codec::{self, CodecError, Stored};
 use greenroom_resilience::deadline::Deadline;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use smol_str::SmolStr;
 use tokio::time::{Instant, sleep};
 
 use crate::durable::entity::context::EntityContext;
@@ -52,7 +53,7 @@ pub struct EntityRef<E> {
 pub(in crate::durable) struct Target {
     /// `None` in a unit test.
     pub(in crate::durable) runtime: Option<EntityRuntime>,
-    pub(in crate::durable) key: Result<String, CodecError>,
+    pub(in crate::durable) key: Result<SmolStr, CodecError>,
 }
 
 /// The future of a command to a durable entity, which resolves to the handler's reply once its
@@ -117,7 +118,7 @@ impl<E: DurableEntity> EntityContext<E> {
 
 impl<E: DurableEntity> EntityRef<E> {
     pub(in crate::durable) fn new(runtime: Option<EntityRuntime>, key: &E::Key) -> Self {
-        let key = key_text(key);
+        let key = key_text(key).map(SmolStr::from);
         let entity = PhantomData;
         Self {
             target: Target { runtime, key },

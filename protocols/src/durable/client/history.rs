@@ -138,7 +138,8 @@ impl EntityRuntime {
         Box::pin(async move {
             let records = self.event_records(entity_type, key, after, limit).await?;
             let convert = |(number, value): (u64, Vec<u8>)| {
-                let StoredEvent { time, event } = decode(&value).map_err(CommandError::Response)?;
+                let StoredEvent { time, event } =
+                    StoredEvent::decode(&value).map_err(CommandError::Response)?;
                 let time = system_time(time);
                 let event = event.to_vec();
                 Ok(RecordedEvent {
@@ -205,6 +206,7 @@ impl EntityRuntime {
                 keys,
                 limit,
                 sequence: None,
+                skip: None,
             };
             let mut records = Vec::<(u64, Vec<u8>)>::new();
             let mut has_more = true;
@@ -257,6 +259,7 @@ impl EntityRuntime {
                     },
                     limit: limit - listings.len(),
                     sequence: None,
+                    skip: None,
                 };
                 // A page must not depend on a further partition unless it needs keys from there.
                 let partition = |shard| self.partitions().of_shard(shard);

@@ -95,6 +95,7 @@ impl EntityRuntime {
                         keys: ShardKey::parked(),
                         limit: limit - parked.len(),
                         sequence: None,
+                        skip: None,
                     };
                     let mut scans: Vec<_> =
                         (shard..shard_count).take(MAX_SCANS).map(scan).collect();
@@ -177,7 +178,7 @@ impl EntityRuntime {
             }
             let target = Target {
                 runtime: Some(self.clone()),
-                key: Ok(key.to_owned()),
+                key: Ok(key.into()),
             };
             let parked = ParkedRequest {
                 position,

@@ -166,7 +166,7 @@ impl SharedPoll {
         self.close_if(|| self.after.is_none());
         let target = Target {
             runtime: Some(self.runtime.clone()),
-            key: Ok(key.clone()),
+            key: Ok(key.into()),
         };
         let request = |_: &_, _, reply| self.request(false, reply);
         Some(target.call(name, DEFAULT_TIMEOUT, request).await)

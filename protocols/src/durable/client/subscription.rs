@@ -95,7 +95,7 @@ impl<E: DurableEntity> Subscription<E> {
         let unavailable = |text: &str| CommandError::Unavailable(text.to_owned());
         let runtime = runtime.as_ref();
         let runtime = runtime.ok_or_else(|| unavailable("a unit test has no other entities"))?;
-        let poll = runtime.poll_entity((E::NAME, key), self.revision);
+        let poll = runtime.poll_entity((E::NAME, key.into()), self.revision);
         let Some(deadline) = Deadline::current() else {
             return poll.await;
         };

@@ -95,6 +95,7 @@ impl HostedType {
             keys: key.clone()..successor(&key),
             limit: 1,
             sequence: None,
+            skip: None,
         }];
         let read = self.runtime.read_all(sender.entity_type, scans, 1);
         let cause = match timeout(DEFAULT_TIMEOUT, read).await {

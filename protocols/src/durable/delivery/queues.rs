@@ -4,11 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::durable::partitions::Partitions;
-use crate::durable::shard::state::{Ownership, lower};
+use crate::durable::schedule::MAX_MILLIS;
+use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::Position;
 
 /// The fewest entries that are read from a shard at once.
 const MIN_PAGE_LEN: usize = 64;
+
+/// The most unread spans of a shard. Beyond that, the two closest are joined.
+const MAX_SPANS: usize = 8;
+
+/// A part of a queue that can have timers which have not been passed to the dispatcher.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UnreadSpan {
+    pub(super) first: Position,
+    pub(super) last_due: u64,
+}
 
 /// The queues of the open shards. Times are in milliseconds since the Unix epoch.
 pub(in crate::durable) struct ShardQueues {
@@ -21,8 +32,28 @@ struct ShardQueue {
     ownership: Ownership,
     partition: usize,
     parked: BTreeSet<Position>,
-    /// The timers before this position have been passed to the dispatcher.
-    next_due: Option<Position>,
+    /// In order. Nothing between them is read, so that a search for the next timer does not pass
+    /// the same cancelled ones again and again.
+    unread: Vec<UnreadSpan>,
+}
+
+impl ShardQueue {
+    fn mark_unread(&mut self, span: UnreadSpan) {
+        let spans = &mut self.unread;
+        spans.insert(spans.partition_point(|it| it.first < span.first), span);
+        loop {
+            let gaps = spans
+                .windows(2)
+                .map(|it| it[1].first.due.saturating_sub(it[0].last_due));
+            let closest = gaps.zip(0..).min();
+            let Some((_, index)) = closest.filter(|(gap, _)| *gap == 0 || spans.len() > MAX_SPANS)
+            else {
+                return;
+            };
+            let next = spans.remove(index + 1);
+            spans[index].last_due = spans[index].last_due.max(next.last_due);
+        }
+    }
 }
 
 /// What the task that reads the timers of a partition waits for.
@@ -36,8 +67,8 @@ struct TimerReader {
 
 /// The timers to read next.
 pub(super) struct DueTimers {
-    /// The shards to read, with their first positions.
-    pub(super) shards: Vec<(Ownership, Position)>,
+    /// The shards to read, and where.
+    pub(super) shards: Vec<(Ownership, UnreadSpan)>,
     /// How many entries to read from each.
     pub(super) limit: usize,
     /// The next due time of the shards that have nothing due.
@@ -59,11 +90,13 @@ impl ShardQueues {
         parked: BTreeSet<Position>,
         next_due: Option<Position>,
     ) {
+        // An expiry is rounded up to a whole second.
+        let last_due = MAX_MILLIS + 1;
         let queue = ShardQueue {
             ownership,
             partition,
             parked,
-            next_due,
+            unread: Vec::from_iter(next_due.map(|first| UnreadSpan { first, last_due })),
         };
         self.shards.insert(ownership.shard, queue);
     }
@@ -95,7 +128,7 @@ impl ShardQueues {
 
     /// Returns the first due time in `shard` that has not been read.
     pub(in crate::durable) fn next_due(&self, shard: u32) -> Option<u64> {
-        Some(self.shards.get(&shard)?.next_due?.due)
+        Some(self.shards.get(&shard)?.unread.first()?.first.due)
     }
 
     /// Notes a durable timer, and returns whether the reader of its partition must wake up.
@@ -103,15 +136,18 @@ impl ShardQueues {
         let Some(queue) = self.shards.get_mut(&shard) else {
             return false;
         };
-        lower(&mut queue.next_due, position);
+        queue.mark_unread(UnreadSpan {
+            first: position,
+            last_due: position.due,
+        });
         let wake_at = self.readers[queue.partition].wake_at;
         wake_at.is_none_or(|it| position.due < it)
     }
 
-    /// Notes that the timers of `shard` from `position` on have not been read.
-    pub(super) fn mark_unread(&mut self, shard: u32, position: Position) {
+    /// Notes that the timers of `shard` in `span` have not been read.
+    pub(super) fn mark_unread(&mut self, shard: u32, span: UnreadSpan) {
         if let Some(queue) = self.shards.get_mut(&shard) {
-            lower(&mut queue.next_due, position);
+            queue.mark_unread(span);
         }
     }
 
@@ -120,7 +156,7 @@ impl ShardQueues {
     pub(super) fn take_due(&mut self, partition: usize, now: u64, wanted: usize) -> DueTimers {
         let queues = self.shards.values_mut();
         let queues = queues.filter(|it| it.partition == partition);
-        let queues = queues.filter_map(|queue| Some((queue.next_due?, queue)));
+        let queues = queues.filter_map(|queue| Some((queue.unread.first()?.first, queue)));
         let (mut due, later): (Vec<_>, Vec<_>) = queues.partition(|(next, _)| next.due <= now);
         let wake_at = later.iter().map(|(next, _)| next.due).min();
         self.readers[partition] = TimerReader {
@@ -130,9 +166,10 @@ impl ShardQueues {
         due.sort_by_key(|(next, _)| *next);
         due.truncate(wanted.div_ceil(MIN_PAGE_LEN));
         let limit = wanted / due.len().max(1);
-        let due = due.into_iter().map(|(next, queue)| {
-            queue.next_due = None;
-            (queue.ownership, next)
+        let due = due.into_iter().map(|(first, queue)| {
+            let begun = queue.unread.extract_if(.., |it| it.first.due <= now);
+            let last_due = begun.map(|it| it.last_due).fold(first.due, u64::max);
+            (queue.ownership, UnreadSpan { first, last_due })
         });
         DueTimers {
             shards: due.collect(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use tokio::time::timeout;
 
-use super::queues::DueTimers;
+use super::queues::{DueTimers, UnreadSpan};
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::queue::dispatchable;
@@ -20,6 +20,10 @@ use crate::host::Retry;
 
 /// The longest sleep before a timer, because a step of the wall clock causes no event.
 const CLOCK_CHECK_INTERVAL: u64 = 1_000;
+
+/// How far ahead the next timer is sought first, in milliseconds. A store looks beyond the record
+/// that it returns, and would pass all cancelled timers that follow it.
+const LOOKAHEAD: u64 = 60_000;
 
 impl HostedType {
     pub(in crate::durable) async fn run_timers(self: Arc<Self>, partition: usize) -> Infallible {
@@ -47,8 +51,8 @@ impl HostedType {
                 continue;
             }
             let mut loads = Vec::new();
-            for (ownership, from) in due {
-                loads.push(self.load_due(ownership, from, now, limit));
+            for (ownership, span) in due {
+                loads.push(self.load_due(ownership, span, now, limit));
             }
             match join_all(loads).await.into_iter().all(|is_loaded| is_loaded) {
                 true => retry.reset(),
@@ -57,17 +61,37 @@ impl HostedType {
         }
     }
 
-    /// Dispatches up to `limit` entries from `from` to `now`. Returns whether that succeeded.
-    async fn load_due(&self, ownership: Ownership, from: Position, now: u64, limit: usize) -> bool {
-        let later = ShardKey::queue_from(Position::first_at(now + 1));
-        let due = ShardKey::Queue(from).encode()..later.start.clone();
-        let pages = join(
-            self.scan(ownership, due, limit),
-            self.scan(ownership, later, 1),
-        )
-        .await;
-        let result = match pages {
-            (Ok(due), Ok(later)) => self.dispatch_due(ownership, &due, &later),
+    /// Returns a page with the first entry after `now`, if it is due by `last_due`.
+    async fn find_next(
+        &self,
+        ownership: Ownership,
+        now: u64,
+        last_due: u64,
+    ) -> Result<Page, Refusal> {
+        let (near, mut page) = (last_due.min(now + LOOKAHEAD), Page::default());
+        for (after, until) in [(now, near), (near, last_due)] {
+            if after < until && page.records.is_empty() {
+                page = self
+                    .scan(ownership, key_after(after)..key_after(until), 1)
+                    .await?;
+            }
+        }
+        Ok(page)
+    }
+
+    /// Dispatches up to `limit` entries of `span` that are due. Returns whether that succeeded.
+    async fn load_due(
+        &self,
+        ownership: Ownership,
+        span: UnreadSpan,
+        now: u64,
+        limit: usize,
+    ) -> bool {
+        let UnreadSpan { first, last_due } = span;
+        let due = ShardKey::Queue(first).encode()..key_after(now.min(last_due));
+        let due = self.scan(ownership, due, limit);
+        let result = match join(due, self.find_next(ownership, now, last_due)).await {
+            (Ok(due), Ok(later)) => self.dispatch_due(ownership, &due, &later, last_due),
             (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
         };
         let Err(refusal) = result else {
@@ -88,12 +112,18 @@ impl HostedType {
         }
         let mut state = self.state.lock();
         if state.shards.owned(ownership).is_ok() {
-            state.queues.mark_unread(ownership.shard, from);
+            state.queues.mark_unread(ownership.shard, span);
         }
         false
     }
 
-    fn dispatch_due(&self, ownership: Ownership, due: &Page, later: &Page) -> Result<(), Refusal> {
+    fn dispatch_due(
+        &self,
+        ownership: Ownership,
+        due: &Page,
+        later: &Page,
+        last_due: u64,
+    ) -> Result<(), Refusal> {
         let position = |key: &[u8]| match ShardKey::decode(key)? {
             ShardKey::Queue(position) => Ok(position),
             _ => Err(Refusal::failed(
@@ -120,7 +150,7 @@ impl HostedType {
             }
             let mut commit = Commit::default();
             match entry {
-                Queued::Expiry(expired) => commit.delete(expired.into()),
+                Queued::Expiry(keys) => keys.into_iter().for_each(|it| commit.delete(it.into())),
                 Queued::ListExpiry(prefix, numbers) => {
                     for number in numbers {
                         commit.delete([&prefix, &number.to_be_bytes()[..]].concat());
@@ -137,12 +167,18 @@ impl HostedType {
             commit.delete(key.clone());
             self.push(&mut state, ownership, commit)?;
         }
-        if let Some(next) = next {
+        if let Some(first) = next {
             state.shards.owned(ownership)?;
-            // A timer that was set during the read may be earlier.
-            state.queues.mark_unread(ownership.shard, next);
+            state
+                .queues
+                .mark_unread(ownership.shard, UnreadSpan { first, last_due });
         }
         self.wake.delivery.notify_one();
         Ok(())
     }
+}
+
+/// Returns the first key of the queue that is due after `due`.
+fn key_after(due: u64) -> Vec<u8> {
+    ShardKey::queue_from(Position::first_at(due + 1)).start
 }

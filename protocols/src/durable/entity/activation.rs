@@ -2,7 +2,9 @@
 
 use std::future::{poll_fn, ready};
 use std::mem::take;
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -15,13 +17,14 @@ use tokio::time::timeout;
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 
-use super::context::{HostLink, Scope};
+use super::context::{Events, HostLink, Scope};
 use super::definition::Output;
 use super::followers::Followers;
 use super::instance::AnyInstance;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::{Tick, system_time};
 use crate::durable::shard::commit::Commit;
+use crate::durable::shard::feed::{Content, Item};
 use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::{
     Address, Body, Destination, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey,
@@ -29,9 +32,8 @@ use crate::durable::store::records::{
 };
 use crate::durable::wire::{Refusal, Response, Updates};
 
-/// The records in the first and in further pages of a load. The first is short, because it may
-/// have events that the snapshot includes.
-const PAGE_LENS: [usize; 2] = [16, 512];
+/// The most records in one page of a load, besides the events between two snapshots.
+const PAGE_LEN: u64 = 512;
 
 /// What has caused a command.
 #[derive(Clone, Copy)]
@@ -107,6 +109,14 @@ impl Activation {
         ownership: Ownership,
         key: &str,
     ) -> Result<Box<Self>, Refusal> {
+        let keys = EntityKeys(key);
+        let limit = PAGE_LEN.saturating_add(host.config.snapshot_interval) as usize;
+        let mut range = keys.state();
+        let scan = |range: &Range<_>| {
+            host.scan_with_skip(ownership, range.clone(), limit, Some(keys.skip()))
+        };
+        // First, to share a call to the store with the reads that the caller has started.
+        let mut next_page = scan(&range);
         let mut this = Box::new(Self {
             instance: run_user_code(|| (host.entity_type.factory)(key))?,
             revision: 0,
@@ -114,11 +124,8 @@ impl Activation {
             digest: [0; 2],
             followers: Followers::default(),
         });
-        let keys = EntityKeys(key);
-        let mut limit = PAGE_LENS[0];
-        let mut range = keys.state();
         loop {
-            let page = host.scan(ownership, range.clone(), limit).await?;
+            let page = next_page.await?;
             for (record, value) in &page.records {
                 let record = keys.decode(record)?;
                 let joined = match record {
@@ -136,7 +143,7 @@ impl Activation {
             if range.start > keys.snapshot() {
                 range.start = range.start.max(keys.event(this.revision + 1));
             }
-            limit = PAGE_LENS[1];
+            next_page = scan(&range);
         }
         if !this.instance.has_events() {
             this.digest = digest(&run_user_code(|| this.instance.encode_state())?);
@@ -146,11 +153,11 @@ impl Activation {
 
     fn restore(&mut self, key: StateKey<'_>, value: &[u8]) -> Result<(), CodecError> {
         match key {
-            StateKey::Timer(name) => {
+            StateKey::Timer(name, position) => {
                 self.instance
                     .scope()
                     .timers
-                    .insert(name.to_owned(), decode(value)?);
+                    .insert(name.to_owned(), position);
             }
             StateKey::Marks => {
                 self.marks = decode(value)?;
@@ -165,11 +172,10 @@ impl Activation {
                     .restore(state)
                     .map_err(|it| it.in_record("the snapshot"))?;
             }
+            StateKey::Skip => {}
             StateKey::Event(number) if number <= self.revision => {}
             StateKey::Event(number) if number == self.revision + 1 => {
-                let replayed = self
-                    .instance
-                    .replay(decode::<StoredEvent<'_>>(value)?.event);
+                let replayed = self.instance.replay(StoredEvent::decode(value)?.event);
                 replayed.map_err(|it| it.in_record(format_args!("event {number}")))?;
                 self.revision = number;
             }
@@ -291,14 +297,14 @@ impl Activation {
             };
             if let Some(&position) = scope.timers.get(&name) {
                 commit.delete(ShardKey::Queue(position).encode());
-                commit.delete(keys.timer(&name));
+                commit.delete(keys.timer(&name, position));
                 commit.remove_timer(ownership.shard, Arc::clone(key), to.clone(), position);
                 count -= 1;
             }
             let position = body.map(|body| {
                 let scheduled = body.timer.as_ref().map_or(0, |timer| timer.scheduled);
                 let position = enqueue(commit, scheduled.max(now).max(1), to, body);
-                commit.put(keys.timer(&name), encode(&position));
+                commit.put(keys.timer(&name, position), Vec::new());
                 count += 1;
                 position
             });
@@ -311,7 +317,7 @@ impl Activation {
         }
         let has_more_timers = count > scope.timers.len();
         if is_dirty {
-            self.prepare_state(key, events, &mut prepared, commit)?;
+            self.prepare_state(host, key, events, &mut prepared, commit)?;
         }
         commit.needs_space =
             !is_deleted && (prepared.revision > self.revision || has_messages || has_more_timers);
@@ -320,8 +326,9 @@ impl Activation {
 
     fn prepare_state(
         &mut self,
+        host: &HostedType,
         key: &Arc<str>,
-        events: Vec<Vec<u8>>,
+        events: Events,
         prepared: &mut Prepared,
         commit: &mut Commit,
     ) -> Result<(), Refusal> {
@@ -336,21 +343,27 @@ impl Activation {
             is_deletion: is_deleted && (existed || !events.is_empty()),
             time: scope.now,
         };
-        for event in &events {
-            prepared.revision += 1;
-            let number = prepared.revision;
-            let time = entry.time;
-            commit.put(keys.event(number), encode(&StoredEvent { time, event }));
-        }
         let has_events = self.instance.has_events();
         let has_followers = !self.followers.is_empty();
         if has_events && entry.len() > 0 {
             commit.add_to_feed(&entry);
+            if host.has_projections.load(Ordering::Relaxed) {
+                commit.items = copy_items(key, &entry, &events);
+            }
         }
-        if has_events && !is_deleted {
-            let events = || Updates::Events(events.into_iter().map(Bytes::from).collect());
-            prepared.updates = has_followers.then(events);
-        } else {
+        if has_events && has_followers {
+            prepared.updates = Some(Updates::Events(
+                events.iter().cloned().map(Bytes::from).collect(),
+            ));
+        }
+        for event in events {
+            prepared.revision += 1;
+            commit.insert(
+                keys.event(prepared.revision),
+                StoredEvent::encode(event, entry.time),
+            );
+        }
+        if !has_events || is_deleted {
             let state = run_user_code(|| self.instance.encode_state())?;
             prepared.digest = digest(&state);
             if entry.is_deletion {
@@ -423,6 +436,7 @@ impl Activation {
             keys.snapshot(),
             snapshot_record(revision, commits.len() as u32, inline),
         );
+        last.put(keys.skip(), keys.event(revision + 1));
         last.delete_range(keys.part(0, 0)..keys.part(revision, 0));
         if host.config.event_retention.is_some() {
             let first = prepared.marks.trimmed + 1;
@@ -472,6 +486,7 @@ impl Prepared {
         self.marks.deleted = self.revision;
         commit.delete(keys.listing());
         commit.delete(keys.snapshot());
+        commit.delete(keys.skip());
         commit.delete_range(keys.part(0, 0)..keys.part(u64::MAX, 0));
         match time {
             Some(time) => self.trim(key, first, time, commit),
@@ -516,6 +531,19 @@ fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body) -> Result<(), Refus
         missed,
     }));
     Ok(())
+}
+
+/// Returns the items of `entry`, with their `events`.
+fn copy_items(entity: &Arc<str>, entry: &FeedEntry<'_>, events: &[Vec<u8>]) -> Vec<Item> {
+    let events = events.iter().map(|it| Content::Event(it[..].into()));
+    let contents = events.chain(entry.is_deletion.then_some(Content::Deletion));
+    let item = |(content, number)| Item {
+        entity: Arc::clone(entity),
+        number,
+        time: entry.time,
+        content,
+    };
+    contents.zip(entry.first..).map(item).collect()
 }
 
 fn snapshot_record(revision: u64, parts: u32, state: &[u8]) -> Vec<u8> {

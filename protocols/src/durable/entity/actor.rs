@@ -18,15 +18,18 @@ use super::activation::{Activation, Origin, run_user_code};
 use super::context::HostLink;
 use super::definition::Output;
 use super::followers::fit_message;
+use super::request_filter::RequestFilter;
 use crate::durable::delivery::dispatcher::Continuation;
 use crate::durable::delivery::inbox::Sender;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::millis;
-use crate::durable::shard::commit::{Commit, ResendableCall};
+use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
+use crate::durable::shard::tail::MAX_TAIL_AGE;
+use crate::durable::store::Page;
 use crate::durable::store::records::{
-    EntityKeys, Inbox, Queued, ShardKey, StepOutcome, StoredCall, StoredEvent, StoredParked,
-    StoredRequest, Timer, decode, encode, last_number,
+    EntityKeys, Inbox, Queued, ShardKey, StepOutcome, StoredEvent, StoredParked, StoredRequest,
+    TailEntry, Timer, decode, encode, last_number,
 };
 use crate::durable::wire::{
     Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ParkedRequest,
@@ -61,6 +64,7 @@ pub(in crate::durable) struct EntityActor {
     /// The end of the shard's feed after the last commit, if that is known.
     feed_end: Option<u64>,
     activation: Option<Box<Activation>>,
+    requests: Option<Box<RequestFilter>>,
 }
 
 impl Actor for EntityActor {
@@ -138,6 +142,7 @@ impl EntityActor {
             last_write: AwaitedWrite::Last,
             feed_end: None,
             activation: None,
+            requests: None,
         }
     }
 
@@ -147,6 +152,7 @@ impl EntityActor {
             (self.ownership, self.last_write, self.activation) =
                 (ownership, AwaitedWrite::Last, None);
             self.feed_end = None;
+            self.requests = None;
         }
         Ok(())
     }
@@ -172,10 +178,74 @@ impl EntityActor {
         if let Some(activation) = self.activation.take() {
             return Ok(activation);
         }
+        Box::pin(async {
+            self.flush().await?;
+            if self.requests.is_none() && self.host.request_filters.is_used() {
+                self.reset_filter();
+            }
+            let page = self.read_requests();
+            let loaded = Activation::load(&self.host, self.ownership, &self.key).await;
+            self.add_requests(page.await);
+            loaded.inspect_err(|refusal| self.log_failure("cannot load an entity", refusal))
+        })
+        .await
+    }
+
+    async fn flush(&mut self) -> Result<(), Refusal> {
         self.host.flush(self.ownership, self.last_write).await?;
         self.last_write = AwaitedWrite::Nothing;
-        let loaded = Box::pin(Activation::load(&self.host, self.ownership, &self.key)).await;
-        loaded.inspect_err(|refusal| self.log_failure("cannot load an entity", refusal))
+        Ok(())
+    }
+
+    fn reset_filter(&mut self) {
+        let (usage, limit) = (
+            &self.host.request_filters,
+            self.host.config.max_cached_request_ids,
+        );
+        self.requests = Some(Box::new(RequestFilter::new(&self.key, usage, limit)));
+    }
+
+    /// Starts to read the next page of request IDs, if the filter needs one.
+    fn read_requests(&self) -> impl Future<Output = Option<Result<Page, Refusal>>> + use<> {
+        let next = self.requests.as_ref().and_then(|it| it.next_page());
+        OptionFuture::from(next.map(|(keys, len)| self.host.scan(self.ownership, keys, len)))
+    }
+
+    /// After an error, the next lookup reads the page again.
+    fn add_requests(&mut self, page: Option<Result<Page, Refusal>>) {
+        if let (Some(filter), Some(Ok(page))) = (&mut self.requests, page) {
+            filter.add_page(&page);
+        }
+    }
+
+    /// Returns the record `key` of a request, which the caller may then store.
+    async fn find_request(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
+        let retention = self.host.config.request_retention;
+        if self
+            .requests
+            .as_ref()
+            .is_none_or(|it| it.is_stale(retention))
+        {
+            self.flush().await?;
+            self.reset_filter();
+        }
+        if let Some(filter) = &mut self.requests {
+            let is_new = filter.excludes(key);
+            filter.insert(key);
+            if is_new {
+                return Ok(None);
+            }
+        }
+        self.host.state.lock().counters.request_lookups += 1;
+        let record = self.host.get(self.ownership, key.to_vec());
+        // These reads share its round trip. A repeat gets its reply even if they fail.
+        if self.activation.is_none() {
+            self.activation = self.take_activation().await.ok();
+        } else {
+            let page = self.read_requests().await;
+            self.add_requests(page);
+        }
+        record.await
     }
 
     fn log_failure(&self, what: &'static str, refusal: &Refusal) {
@@ -336,22 +406,18 @@ impl EntityActor {
             (_, Some(key)) if !is_resident && (has_changes || command.attempt > 1) => {
                 (key, &[][..], remaining.saturating_add(CLOCK_MARGIN))
             }
-            _ if has_changes => {
-                let call = StoredCall {
-                    remaining: command.remaining,
-                    reply,
-                };
-                commit.call = Some(ResendableCall {
-                    id: command.id,
-                    remaining,
-                });
-                return commit.put(ShardKey::Call(command.id).encode(), encode(&call));
-            }
+            _ if has_changes => return commit.store_reply(command.id, command.remaining, reply),
             _ => return,
         };
-        let expires_at = self.host.wall_time().saturating_add(millis(retention));
-        let position = self.host.expiry_position(self.ownership, expires_at);
-        commit.enqueue(position, encode(&Queued::Expiry(key.clone().into())));
+        let due = self.host.wall_time().saturating_add(millis(retention));
+        // The records of one tail expire with the last of them, which must add little to their
+        // time.
+        if retention == self.host.config.request_retention && retention >= 100 * MAX_TAIL_AGE {
+            commit.add_to_tail(&TailEntry::Expiry { due, key: &key });
+        } else {
+            let position = self.host.expiry_position(self.ownership, due);
+            commit.enqueue(position, encode(&Queued::Expiry(vec![key.clone().into()])));
+        }
         let command = payload;
         commit.put(key, encode(&StoredRequest { command, reply }));
     }
@@ -367,19 +433,19 @@ impl EntityActor {
         let ownership = self.ownership;
         let remaining = is_resident.then(|| Duration::from_millis(command.remaining));
         if host.check_call(ownership, command, remaining)? {
-            let call = host
-                .get(ownership, ShardKey::Call(command.id).encode())
-                .await?;
-            let expired = || Refusal::Unavailable("the call has timed out".to_owned());
-            let call = call.ok_or_else(expired)?;
-            return Ok(Some(Bytes::copy_from_slice(
-                decode::<StoredCall<'_>>(&call)?.reply,
-            )));
+            return Box::pin(host.read_reply(ownership, command.id))
+                .await
+                .map(Some);
         }
-        let Some(key) = key else {
-            return Ok(None);
+        let stored = match key {
+            None => None,
+            // A resent call is rare, and stores no such record.
+            Some(key) if is_resident && command.request_id().is_none() => {
+                host.get(ownership, key.clone()).await?
+            }
+            Some(key) => Box::pin(self.find_request(key)).await?,
         };
-        let Some(stored) = host.get(ownership, key.clone()).await? else {
+        let (Some(stored), host) = (stored, &self.host) else {
             return Ok(None);
         };
         let stored: StoredRequest<'_> = decode(&stored)?;
@@ -662,7 +728,7 @@ impl EntityActor {
             continuation = discarded.await?;
             // A timer that is parked is the one with its name, because replacing it unparks it.
             if let Some(name) = &parked.timer {
-                commit.delete(EntityKeys(&self.key).timer(name));
+                commit.delete(EntityKeys(&self.key).timer(name, position));
                 self.activation = None;
             }
         }
@@ -711,9 +777,7 @@ impl HostedType {
             if last_number(&record)? != number {
                 break;
             }
-            events.push(Bytes::copy_from_slice(
-                decode::<StoredEvent<'_>>(&value)?.event,
-            ));
+            events.push(Bytes::copy_from_slice(StoredEvent::decode(&value)?.event));
             size += value.len();
             if size >= MAX_SIZE {
                 break;

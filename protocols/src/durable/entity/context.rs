@@ -12,6 +12,7 @@ use greenroom::trace::TraceParent;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use smallvec::SmallVec;
 
 use super::definition::{CommandTarget, DurableEntity, NoEvents};
 use super::keys::key_text;
@@ -24,6 +25,9 @@ use crate::durable::store::records::{Address, Body, Destination, Position, Timer
 
 /// The longest name of a timer, which has room for a UUID and a prefix.
 const MAX_TIMER_NAME_LEN: usize = 128;
+
+/// The encoded events of a command, which usually has one.
+pub(in crate::durable) type Events = SmallVec<[Vec<u8>; 1]>;
 
 /// The state of a durable entity, and the changes that the current command makes.
 ///
@@ -60,7 +64,7 @@ pub(in crate::durable) struct Scope {
 
 #[derive(Default)]
 pub(in crate::durable) struct Changes {
-    pub(in crate::durable) events: Vec<Vec<u8>>,
+    pub(in crate::durable) events: Events,
     /// Whether the state in memory may differ from the committed one.
     pub(in crate::durable) is_dirty: bool,
     /// Whether the entity is deleted after `events`.

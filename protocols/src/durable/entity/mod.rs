@@ -11,5 +11,6 @@ pub(super) mod followers;
 pub(super) mod handler_log;
 pub(super) mod instance;
 pub(super) mod keys;
+pub(super) mod request_filter;
 #[cfg(feature = "testkit")]
 mod testkit;

@@ -17,12 +17,11 @@ use crate::durable::entity::keys::key_text;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::EntityRuntime;
 use crate::durable::schedule::unix_millis;
-use crate::durable::shard::feed::{Feed, HEAD_INTERVAL};
+use crate::durable::shard::feed::Feed;
 use crate::durable::shard::queue::PROJECTION_KEY_PREFIX;
+use crate::durable::shard::tail::feed_entries;
 use crate::durable::store::Scan;
-use crate::durable::store::records::{
-    ShardKey, StoredCursor, decode, decode_feed_row, feed_from, last_number,
-};
+use crate::durable::store::records::{ShardKey, StoredCursor, decode, decode_feed_row, feed_from};
 use crate::durable::wire::{Control, ProjectionRequest, Request};
 
 /// How long a request to a shard is resent. A pause must outlast a handler's default timeout.
@@ -169,6 +168,7 @@ struct Progress {
     shard: u32,
     /// Near the end of the feed.
     feed: Feed,
+    tail: Vec<u8>,
     cursors: BTreeMap<String, StoredCursor>,
 }
 
@@ -291,7 +291,7 @@ impl EntityRuntime {
         Box::pin(async move {
             let target = Target {
                 runtime: Some(self.clone()),
-                key,
+                key: key.map(Into::into),
             };
             let request = |_: &_, _, reply| {
                 let name = name.to_owned();
@@ -305,9 +305,10 @@ impl EntityRuntime {
     async fn read_progress(&self, entity_type: &str) -> Result<Vec<Progress>, CommandError> {
         let scan = |shard| Scan {
             shard,
-            keys: ShardKey::head_and_cursors(),
+            keys: ShardKey::progress(),
             limit: PAGE_LEN,
             sequence: None,
+            skip: None,
         };
         let scans = (0..self.sharding().shard_count()).map(scan).collect();
         let mut shards = Vec::new();
@@ -315,7 +316,11 @@ impl EntityRuntime {
             if records.is_empty() {
                 continue;
             }
-            let feed = Feed::from_first_record(records.first())?;
+            let [head, tail] = [ShardKey::Head, ShardKey::Tail].map(|wanted| {
+                let record = records.iter().find(|(key, _)| *key == wanted.encode());
+                record.map(|(_, value)| value.clone()).unwrap_or_default()
+            });
+            let feed = Feed::load(&head, &tail)?;
             let mut cursors = BTreeMap::new();
             for (key, value) in &records {
                 if let Ok(ShardKey::Cursor(name)) = ShardKey::decode(key) {
@@ -328,6 +333,7 @@ impl EntityRuntime {
             shards.push(Progress {
                 shard,
                 feed,
+                tail,
                 cursors,
             });
         }
@@ -339,33 +345,23 @@ impl EntityRuntime {
         entity_type: &'a str,
     ) -> BoxFuture<'a, Result<Vec<ProjectionStatus>, CommandError>> {
         Box::pin(async move {
-            let mut shards = self.read_progress(entity_type).await?;
+            let shards = self.read_progress(entity_type).await?;
             let names = shards.iter().flat_map(|it| it.cursors.keys().cloned());
             let names: std::collections::BTreeSet<_> = names.collect();
             if names.is_empty() {
                 return Ok(Vec::new());
             }
-            let rows = |shard: &Progress, offset, limit| Scan {
+            let rows = |shard: &Progress, offset| Scan {
                 shard: shard.shard,
                 keys: feed_from(offset),
-                limit,
+                limit: 1,
                 sequence: None,
+                skip: None,
             };
-            let limit = HEAD_INTERVAL as usize;
-            let scans = shards
-                .iter()
-                .map(|it| rows(it, it.feed.end, limit))
-                .collect();
-            let last_rows = self.read_all(entity_type, scans, limit).await?;
-            for (shard, rows) in shards.iter_mut().zip(last_rows) {
-                if let Some((key, _)) = rows.last() {
-                    shard.feed.end = last_number(key).map_err(CommandError::Response)?;
-                }
-            }
             let mut statuses = Vec::new();
             for name in names {
                 let offset = |it: &Progress| it.cursors.get(&name).map_or(0, |it| it.offset);
-                let scans = shards.iter().map(|it| rows(it, offset(it), 1)).collect();
+                let scans = shards.iter().map(|it| rows(it, offset(it))).collect();
                 let next_rows = self.read_all(entity_type, scans, 1).await?;
                 let mut status = ProjectionStatus {
                     entity_type: entity_type.to_owned(),
@@ -401,11 +397,15 @@ impl ProjectionStatus {
         self.paused_shards += u32::from(cursor.is_paused);
         self.failing_shards += u32::from(cursor.error.is_some());
         self.error = self.error.take().or(cursor.error);
-        if let Some((key, value)) = next_row.filter(|_| cursor.offset < shard.feed.end) {
-            let oldest = decode_feed_row(key, value)?
+        if cursor.offset < shard.feed.end {
+            let entries = match next_row {
+                Some((key, value)) => decode_feed_row(key, value)?,
+                None => feed_entries(&shard.tail, shard.feed.rows_end).collect(),
+            };
+            let unhandled = entries
                 .iter()
-                .map(|(_, entry)| entry.time)
-                .min();
+                .filter(|(offset, it)| offset + it.len() > cursor.offset);
+            let oldest = unhandled.map(|(_, entry)| entry.time).min();
             self.lag_ms = self.lag_ms.max(now.saturating_sub(oldest.unwrap_or(now)));
         }
         Ok(())

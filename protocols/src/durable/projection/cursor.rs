@@ -1,12 +1,14 @@
 //! [`Cursor`]: the progress of a projection in one shard, and the requests that concern it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::definition::{Definition, Mode};
 use super::outbox::undelivered;
 use crate::durable::runtime::hosted_type::{HostedType, State};
 use crate::durable::shard::commit::Commit;
+use crate::durable::shard::feed::Item;
 use crate::durable::shard::state::{AwaitedWrite, Ownership, Shard};
 use crate::durable::store::records::{ShardKey, StoredCursor, encode};
 use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
@@ -14,8 +16,17 @@ use crate::durable::wire::{Control, ProjectionRequest, Refusal, Response};
 /// The number of items that are read first. It is small, because their size is not known yet.
 const FIRST_PAGE_LEN: usize = 4;
 
+/// The first handled item whose progress waits for the timer.
+#[derive(Clone, Copy)]
+pub(in crate::durable) struct Unsaved {
+    pub(super) offset: u64,
+    /// In milliseconds since the Unix epoch.
+    pub(in crate::durable) time: u64,
+}
+
 pub(in crate::durable) struct Cursor {
     pub(in crate::durable) stored: StoredCursor,
+    pub(in crate::durable) unsaved: Option<Unsaved>,
     /// The time of the oldest item that is not handled, or an estimate of it.
     pub(in crate::durable) behind_since: Option<u64>,
     /// Whether the offset is known to agree with the one in the user's database.
@@ -37,6 +48,7 @@ impl Cursor {
     pub(super) const fn new(stored: StoredCursor) -> Self {
         Self {
             stored,
+            unsaved: None,
             behind_since: None,
             is_verified: false,
             is_running: false,
@@ -47,6 +59,32 @@ impl Cursor {
             waiters: Vec::new(),
             stoppers: Vec::new(),
         }
+    }
+
+    pub(super) const fn has_work(&self) -> bool {
+        let is_behind = self.behind_since.is_some() || !self.is_verified;
+        self.is_running || self.is_delivering || (is_behind && !self.stored.is_paused)
+    }
+
+    /// Returns whether to store what a round has changed since `before`, or leaves it to the timer.
+    /// `first` is the first item of the round.
+    pub(super) fn must_save(
+        &mut self,
+        definition: &Definition,
+        before: &StoredCursor,
+        first: Option<&Item>,
+    ) -> bool {
+        if self.stored == *before {
+            return false;
+        }
+        let (offset, time) = (before.offset, first.map_or(0, |it| it.time));
+        let unsaved = self.unsaved.unwrap_or(Unsaved { offset, time });
+        let can_wait = matches!(definition.mode, Mode::AtLeastOnce(_))
+            && !self.stored.is_paused
+            && self.stored.error == before.error
+            && self.stored.offset.abs_diff(unsaved.offset) < definition.batch_size as u64;
+        self.unsaved = can_wait.then_some(unsaved);
+        !can_wait
     }
 
     /// Returns the number of items that have taken effect, if that is known.
@@ -99,6 +137,7 @@ impl HostedType {
         {
             return false;
         }
+        self.has_projections.store(true, Ordering::Relaxed);
         let open = state.shards.values().filter(|shard| shard.is_open());
         for ownership in open.map(Shard::ownership).collect::<Vec<_>>() {
             self.register_projections(&mut state, ownership);

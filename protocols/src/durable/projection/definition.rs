@@ -104,7 +104,7 @@ impl<E: DurableEntity> FeedItem<E> {
 
 impl<E: DurableEntity> Projection<E> {
     /// Defines the projection `name`, whose `handler` gets each item at least once. After a crash
-    /// or a move of a shard, it gets the most recent ones again.
+    /// or a move of a shard, it gets those of about the last second again.
     ///
     /// The name has 1 to 64 ASCII letters, digits, hyphens, dots or underscores, and identifies the
     /// stored progress.

@@ -16,6 +16,7 @@ mod definition;
 mod outbox;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod recent;
 mod runner;
 pub(super) mod table;
 

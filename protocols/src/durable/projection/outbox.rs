@@ -207,18 +207,6 @@ impl HostedType {
 }
 
 impl State {
-    /// Notes in which shards of `partition` the messages of the projection `name` have arrived.
-    pub(super) fn update_deliveries(&mut self, name: &str, partition: usize) {
-        for shard in self
-            .shards
-            .values()
-            .filter(|it| it.partition() == partition)
-        {
-            self.projections
-                .update_delivery(shard, name, &self.dispatcher);
-        }
-    }
-
     /// Fails while the projection `name` has undelivered messages in a shard.
     pub(super) fn check_delivered(
         &mut self,

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use greenroom::panic::catch_panic;
 use greenroom::{ActorResult, Failure};
@@ -33,6 +34,9 @@ use crate::host::delay_after;
 /// The most shards in one transaction.
 #[cfg(feature = "postgres")]
 const SHARDS_PER_TRANSACTION: usize = 64;
+
+/// How long the progress of an at-least-once projection stays unsaved, unless it fills a batch.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The work of one round in one shard.
 pub(super) struct Part {
@@ -86,38 +90,59 @@ impl HostedType {
         let wake = &self.wake.partitions[partition].projections;
         let mut running = FuturesUnordered::new();
         let mut last_shard = 0;
+        let mut save_at = None;
         loop {
             let changed = wake.notified();
             let now = self.uptime();
             let room = definition.concurrency - running.len();
+            if save_at.take_if(|at| *at <= now).is_some() {
+                self.save_cursors(&definition.name, partition);
+            }
             let (rounds, retry_at) = {
                 let state = &mut *self.state.lock();
-                state.update_deliveries(&definition.name, partition);
-                let shards = state
-                    .shards
-                    .values()
-                    .filter(|it| it.partition() == partition);
                 let table = &mut state.projections;
-                table.plan(
-                    &definition,
-                    shards.collect(),
-                    room,
-                    &mut last_shard,
-                    self.uptime(),
-                )
+                let active = table.active_shards(&definition.name).into_iter();
+                let shards = active.filter_map(|shard| state.shards.get(shard));
+                let shards: Vec<_> = shards.filter(|it| it.partition() == partition).collect();
+                for shard in &shards {
+                    table.update_delivery(shard, &definition.name, &state.dispatcher);
+                }
+                table.plan(&definition, shards, room, &mut last_shard, now)
             };
             running.extend(rounds.into_iter().map(|it| self.run_round(&definition, it)));
+            let wake_at = retry_at.into_iter().chain(save_at).min();
             let delay = async {
-                match retry_at {
-                    Some(retry_at) => sleep(retry_at.saturating_sub(now)).await,
+                match wake_at {
+                    Some(wake_at) => sleep(wake_at.saturating_sub(now)).await,
                     None => pending().await,
                 }
             };
             tokio::select! {
                 biased;
-                Some(()) = running.next() => {}
+                Some(()) = running.next() => {
+                    // One plan serves all the rounds that end without waiting.
+                    while running.next().now_or_never().flatten().is_some() {}
+                    save_at.get_or_insert_with(|| self.uptime() + SAVE_INTERVAL);
+                }
                 () = changed, if running.len() < definition.concurrency => {}
                 () = delay => {}
+            }
+        }
+    }
+
+    /// Stores the cursors of the projection `name` that have waited for the timer.
+    fn save_cursors(&self, name: &str, partition: usize) {
+        let mut state = self.state.lock();
+        let shards = state
+            .shards
+            .values()
+            .filter(|it| it.partition() == partition);
+        for ownership in shards.map(Shard::ownership).collect::<Vec<_>>() {
+            if let Some(cursor) = state.projections.cursor_mut(ownership.shard, name)
+                && cursor.unsaved.take().is_some()
+            {
+                let commit = store(name, &cursor.stored);
+                drop(self.push(&mut state, ownership, commit));
             }
         }
     }
@@ -141,7 +166,9 @@ impl HostedType {
                 }
             }
             #[cfg(feature = "postgres")]
-            Mode::ExactlyOnce(database) => database.run_round(self, definition, &mut parts).await,
+            Mode::ExactlyOnce(database) => {
+                Box::pin(database.run_round(self, definition, &mut parts)).await
+            }
         }
         for part in parts {
             self.finish_part(definition, &part);
@@ -166,11 +193,22 @@ impl HostedType {
             )));
         }
         let offsets = part.offset..part.feed.end.min(part.offset + part.limit as u64);
-        if !offsets.is_empty() {
-            let mut items = self.read_feed(part.ownership, offsets).await?;
-            self.read_contents(part.ownership, &mut items).await?;
-            part.items = items;
+        if offsets.is_empty() {
+            return Ok(());
         }
+        let ownership = part.ownership;
+        let mut items = {
+            let state = self.state.lock();
+            state.shards.owned(ownership)?;
+            state.projections.recent.get(ownership.shard, &offsets)
+        };
+        if items.is_empty() {
+            self.state.lock().counters.projection_reads += 1;
+            // Boxed, so that the future of a round is small.
+            items = Box::pin(self.read_feed(ownership, offsets)).await?;
+            Box::pin(self.read_contents(ownership, &mut items)).await?;
+        }
+        part.items = items;
         Ok(())
     }
 
@@ -225,10 +263,13 @@ impl HostedType {
         if before.generation == part.generation {
             self.advance(definition, cursor, part, end);
         }
-        let commit = (cursor.stored != before).then(|| store(name, &cursor.stored));
+        let commit = cursor
+            .must_save(definition, &before, part.items.first())
+            .then(|| store(name, &cursor.stored));
         cursor.answer_waiters();
         let stoppers = std::mem::take(&mut cursor.stoppers);
         let attempts = cursor.failures;
+        state.projections.release_handled(part.ownership.shard);
         if let Some(commit) = commit {
             drop(self.push(&mut state, part.ownership, commit));
         }

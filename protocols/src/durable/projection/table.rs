@@ -1,9 +1,10 @@
 //! [`ProjectionTable`]: the projections of one entity type, and their cursors. It does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::cursor::Cursor;
+use super::recent::RecentItems;
 use crate::durable::delivery::dispatcher::MessageDispatcher;
 use crate::durable::shard::state::Shard;
 use crate::durable::store::records::StoredCursor;
@@ -14,6 +15,7 @@ pub(in crate::durable) struct ProjectionTable {
     running: BTreeMap<Arc<str>, RunningProjection>,
     /// The projections that are registered in each open shard, by name.
     cursors: BTreeMap<u32, BTreeMap<Arc<str>, Cursor>>,
+    pub(in crate::durable) recent: RecentItems,
 }
 
 /// What a node knows about a projection that it runs.
@@ -22,6 +24,8 @@ struct RunningProjection {
     starts_at_oldest: bool,
     /// The key that sends its messages in each shard. It is empty if it sends none.
     senders: Vec<Arc<str>>,
+    /// The shards in which it may have work. The others are not visited.
+    active: BTreeSet<u32>,
 }
 
 // The projections that this node runs.
@@ -40,6 +44,7 @@ impl ProjectionTable {
             failures: 0,
             starts_at_oldest,
             senders,
+            active: self.cursors.keys().copied().collect(),
         };
         self.running.insert(Arc::clone(name), running);
         true
@@ -88,10 +93,40 @@ impl ProjectionTable {
     ) {
         let cursors = stored.into_iter().map(|(name, it)| (name, Cursor::new(it)));
         self.cursors.insert(shard, cursors.collect());
+        self.activate(shard);
+    }
+
+    fn activate(&mut self, shard: u32) {
+        for running in self.running.values_mut() {
+            running.active.insert(shard);
+        }
+    }
+
+    /// Returns the shards in which the projection `name` has work, in ascending order.
+    pub(super) fn active_shards(&mut self, name: &str) -> Vec<u32> {
+        let Some(running) = self.running.get_mut(name) else {
+            return Vec::new();
+        };
+        let cursor = |shard: &u32| self.cursors.get(shard)?.get(name);
+        running
+            .active
+            .retain(|shard| cursor(shard).is_some_and(Cursor::has_work));
+        running.active.iter().copied().collect()
+    }
+
+    /// Frees the recent items of `shard` that all projections of this node have handled.
+    pub(super) fn release_handled(&mut self, shard: u32) {
+        let running = self
+            .cursors(shard)
+            .filter(|(name, _)| self.is_running(name));
+        if let Some(offset) = running.map(|(_, it)| it.stored.offset).min() {
+            self.recent.release(shard, offset);
+        }
     }
 
     pub(in crate::durable) fn remove_shard(&mut self, shard: u32) {
         self.cursors.remove(&shard);
+        self.recent.remove_shard(shard);
     }
 
     pub(in crate::durable) fn cursors(
@@ -111,6 +146,7 @@ impl ProjectionTable {
 
     /// Returns the cursor `name`, which is added at the start of the feed if it is missing.
     pub(super) fn register(&mut self, shard: u32, name: &str) -> &mut Cursor {
+        self.activate(shard);
         let cursor = self.cursors.entry(shard).or_default().entry(name.into());
         cursor.or_insert_with(|| Cursor::new(StoredCursor::default()))
     }
@@ -121,9 +157,12 @@ impl ProjectionTable {
         }
     }
 
-    /// Returns the lowest offset that a projection has in `shard`.
+    /// Returns the lowest offset at which a projection could continue in `shard`.
     pub(in crate::durable) fn slowest_offset(&self, shard: u32) -> Option<u64> {
-        self.cursors(shard).map(|(_, it)| it.stored.offset).min()
+        let offsets = self
+            .cursors(shard)
+            .flat_map(|(_, it)| [Some(it.stored.offset), it.unsaved.map(|it| it.offset)]);
+        offsets.flatten().min()
     }
 
     /// Notes that the durable feed of `shard` ends at `end`. Returns whether a cursor has fallen
@@ -138,6 +177,9 @@ impl ProjectionTable {
                 cursor.behind_since = Some(now());
                 has_fallen_behind = true;
             }
+        }
+        if has_fallen_behind {
+            self.activate(shard);
         }
         has_fallen_behind
     }

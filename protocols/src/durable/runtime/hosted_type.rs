@@ -10,8 +10,8 @@
 //! with the others. So a partition that fails or hangs holds up only its own shards.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use greenroom::codec::CodecError;
@@ -25,6 +25,7 @@ use crate::durable::config::DurableConfig;
 use crate::durable::delivery::dispatcher::MessageDispatcher;
 use crate::durable::delivery::queues::ShardQueues;
 use crate::durable::entity::instance::{EntityType, MigrateReply};
+use crate::durable::entity::request_filter::FilterUsage;
 use crate::durable::partitions::Partitions;
 use crate::durable::projection::table::ProjectionTable;
 use crate::durable::schedule::{MAX_MILLIS, unix_millis};
@@ -44,6 +45,10 @@ pub(crate) struct HostedType {
     /// Wakes the entities that wait in [`enter`](Self::enter).
     pub(crate) changed: Notify,
     pub(in crate::durable) wake: Wakers,
+    pub(in crate::durable) this: Weak<Self>,
+    /// Whether this node runs a projection, for which commits then copy their events.
+    pub(in crate::durable) has_projections: AtomicBool,
+    pub(in crate::durable) request_filters: Arc<FilterUsage>,
     started_at: Instant,
     next_message: AtomicU64,
 }
@@ -59,7 +64,6 @@ pub(in crate::durable) struct Wakers {
 #[derive(Default)]
 pub(in crate::durable) struct PartitionWakers {
     pub(in crate::durable) opener: Notify,
-    pub(in crate::durable) writer: Notify,
     pub(in crate::durable) reader: Notify,
     pub(in crate::durable) timers: Notify,
     /// Wakes the tasks of all projections.
@@ -79,6 +83,8 @@ pub(in crate::durable) struct State {
 pub(in crate::durable) struct Counters {
     pub(in crate::durable) commits: u64,
     pub(in crate::durable) duplicates: u64,
+    pub(in crate::durable) request_lookups: u64,
+    pub(in crate::durable) projection_reads: u64,
     pub(in crate::durable) refusals: u64,
     pub(in crate::durable) delivered: u64,
     pub(in crate::durable) failures: u64,
@@ -92,14 +98,14 @@ impl HostedType {
         name: &str,
         config: DurableConfig,
         entity_type: EntityType,
-    ) -> Self {
+    ) -> Arc<Self> {
         let partitions = runtime.partitions();
-        Self {
+        Arc::new_cyclic(|this| Self {
             name: name.into(),
             runtime: runtime.clone(),
             entity_type,
             state: Mutex::new(State {
-                shards: ShardTable::new(partitions),
+                shards: ShardTable::new(name.into(), partitions, runtime.store().can_pipeline()),
                 dispatcher: MessageDispatcher::new(
                     config.clone(),
                     partitions,
@@ -116,9 +122,12 @@ impl HostedType {
                 partitions: partitions.defaults(),
                 ..Wakers::default()
             },
+            this: Weak::clone(this),
+            has_projections: AtomicBool::new(false),
+            request_filters: Arc::default(),
             started_at: Instant::now(),
             next_message: AtomicU64::new(1),
-        }
+        })
     }
 
     /// Creates a type that has shards, writes and timers, but whose actors are not entities.
@@ -126,7 +135,7 @@ impl HostedType {
         runtime: &EntityRuntime,
         name: &str,
         config: DurableConfig,
-    ) -> Self {
+    ) -> Arc<Self> {
         let entity_type = EntityType {
             factory: Box::new(|_| Err(CodecError::new("sagas have no entities"))),
             is_repeat: |_, _| Ok(false),

@@ -23,6 +23,7 @@ use greenroom::panic::catch_panic;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System};
 use parking_lot::RwLock;
+use smol_str::SmolStr;
 
 use self::hosted_type::HostedType;
 use super::client::calls::DurableEntities;
@@ -36,6 +37,7 @@ use super::entity::followers::WaitingPolls;
 use super::entity::instance::{EntityType, erase};
 use super::partitions::Partitions;
 use super::sagas::SagaRecipient;
+use super::shard::writer::{Writer, WriterQueue};
 use super::store::EntityStore;
 use super::wire::{Refusal, Request, Response};
 use crate::sharding::{ShardLease, Sharding};
@@ -62,6 +64,8 @@ pub(super) struct Shared {
     observer: OnceLock<Box<Observer>>,
     pub(super) interceptor: OnceLock<Box<Interceptor>>,
     pub(super) session: Arc<Session>,
+    /// One for each partition.
+    pub(super) writers: Vec<WriterQueue>,
     pub(super) polls: Polls,
     pub(super) waiting_polls: WaitingPolls,
 }
@@ -76,7 +80,7 @@ struct Registry {
 
 impl Registry {
     /// Returns the entities `name`, if they take requests of type `M`.
-    fn entities<M: RemoteMessage>(&self, name: &str) -> Option<&Entities<String, M>> {
+    fn entities<M: RemoteMessage>(&self, name: &str) -> Option<&Entities<SmolStr, M>> {
         let entities: &dyn Any = &**self.entities.get(name)?;
         entities.downcast_ref()
     }
@@ -87,7 +91,7 @@ trait AnyEntities: Any + Send + Sync {
     fn stop_and_wait(&self) -> BoxFuture<'_, ()>;
 }
 
-impl<M: RemoteMessage> AnyEntities for Entities<String, M> {
+impl<M: RemoteMessage> AnyEntities for Entities<SmolStr, M> {
     fn stop_and_wait(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.stop();
@@ -122,10 +126,12 @@ impl EntityRuntime {
     ///
     /// Panics if called outside a Tokio runtime.
     pub fn new(system: &System, sharding: &Sharding, store: Arc<dyn EntityStore>) -> Self {
+        let partitions = Partitions::new(&*store, sharding.shard_count());
         let shared = Arc::new(Shared {
             system: system.clone(),
             sharding: sharding.clone(),
-            partitions: Partitions::new(&*store, sharding.shard_count()),
+            writers: partitions.defaults(),
+            partitions,
             store,
             registry: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
@@ -143,6 +149,15 @@ impl EntityRuntime {
             let guard = guard;
             guard.runtime.system().terminated().await;
         });
+        for partition in 0..runtime.partitions().count() {
+            let (writer, system) = (Writer::run(runtime.clone(), partition), system.clone());
+            let terminated = async move { drop(system.terminated().await) };
+            runtime.supervise(
+                "the writer of the entities".to_owned(),
+                writer.boxed(),
+                terminated.boxed(),
+            );
+        }
         runtime
     }
 
@@ -192,7 +207,7 @@ impl EntityRuntime {
                 let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
-            let host = Arc::new(HostedType::new(self, name, config, entity_type));
+            let host = HostedType::new(self, name, config, entity_type);
             let hosted = Arc::clone(&host);
             let actor = move |key: &str| EntityActor::new(&hosted, key);
             self.start_host(host, actor).await.map(drop)
@@ -204,7 +219,7 @@ impl EntityRuntime {
         &self,
         host: Arc<HostedType>,
         actor: impl Fn(&str) -> A + Send + Sync + 'static,
-    ) -> Result<Entities<String, A::Msg>, SpawnError> {
+    ) -> Result<Entities<SmolStr, A::Msg>, SpawnError> {
         let name = &*host.name;
         let config = &host.config;
         let _starting = self.shared.starting.lock().await;
@@ -212,7 +227,7 @@ impl EntityRuntime {
         self.stop_client(name).await;
         let hosted = Arc::clone(&host);
         let capacity = config.mailbox_capacity;
-        let actor = move |key: &String, lease| {
+        let actor = move |key: &SmolStr, lease| {
             if let Some(observer) = hosted.runtime.shared.observer.get() {
                 observer(&hosted.name, key, lease);
             }
@@ -248,14 +263,13 @@ impl EntityRuntime {
     fn spawn_tasks<M: RemoteMessage>(
         &self,
         host: &Arc<HostedType>,
-        entities: &Entities<String, M>,
+        entities: &Entities<SmolStr, M>,
     ) {
         let host = || Arc::clone(host);
         let mut tasks = Vec::new();
         for partition in 0..self.partitions().count() {
             tasks.extend([
                 host().run_opener(partition).boxed(),
-                host().run_writer(partition).boxed(),
                 host().run_reader(partition).boxed(),
                 host().run_timers(partition).boxed(),
             ]);
@@ -266,26 +280,37 @@ impl EntityRuntime {
         }
     }
 
-    /// Runs `task` as long as `entities`. Without it, the node would look healthy but store or
-    /// deliver nothing, so a panic fails the node.
+    /// Runs `task` as long as `entities`.
     pub(crate) fn spawn_task<M: RemoteMessage>(
         &self,
-        entities: &Entities<String, M>,
+        entities: &Entities<SmolStr, M>,
+        task: BoxFuture<'static, Infallible>,
+    ) {
+        let name = format!("a task of the entities {:?}", entities.name());
+        let entities = entities.clone();
+        self.supervise(
+            name,
+            task,
+            Box::pin(async move { _ = entities.terminated().await }),
+        );
+    }
+
+    /// Runs `task` until `end`. Without it, the node would look healthy but store or deliver
+    /// nothing, so a panic fails the node.
+    fn supervise(
+        &self,
+        name: String,
         mut task: BoxFuture<'static, Infallible>,
+        end: BoxFuture<'static, ()>,
     ) {
         let system = self.system().clone();
-        let entities = entities.clone();
         self.system().spawn_task(async move {
             let panic = poll_fn(|cx| match catch_panic(|| task.as_mut().poll(cx)) {
                 Ok(_) => Poll::Pending,
                 Err(panic) => Poll::Ready(panic),
             });
-            if let Either::Left((panic, _)) = select(panic, pin!(entities.terminated())).await {
-                let text = format!(
-                    "a task of the entities {:?} panicked: {panic}",
-                    entities.name()
-                );
-                system.fail(Failure::message(text));
+            if let Either::Left((panic, _)) = select(panic, end).await {
+                system.fail(Failure::message(format!("{name} panicked: {panic}")));
             }
         });
     }
@@ -321,7 +346,7 @@ impl EntityRuntime {
         self.shared.registry.read().hosts.get(name).cloned()
     }
 
-    pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<String, Request>> {
+    pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<SmolStr, Request>> {
         self.shared.registry.read().entities(name).cloned()
     }
 
@@ -343,7 +368,7 @@ impl EntityRuntime {
         let get = || {
             let registry = self.shared.registry.read();
             let entities = registry.entities::<M>(name)?;
-            Some(entities.get(&key.to_owned()))
+            Some(entities.get(&key.into()))
         };
         if let Some(entity) = get() {
             return entity;
@@ -352,8 +377,8 @@ impl EntityRuntime {
         if let Some(entity) = get() {
             return entity;
         }
-        let client = Box::pin(self.sharding().entity_client::<String, M>(name)).await?;
-        let entity = client.get(&key.to_owned());
+        let client = Box::pin(self.sharding().entity_client::<SmolStr, M>(name)).await?;
+        let entity = client.get(&key.into());
         self.shared
             .registry
             .write()

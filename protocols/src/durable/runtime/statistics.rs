@@ -97,6 +97,10 @@ impl HostedType {
             "greenroom_entity_commits_total" => state.counters.commits,
             /// Repeated commands that got their stored reply.
             "greenroom_entity_duplicates_total" => state.counters.duplicates,
+            /// Request IDs that were looked up in the store.
+            "greenroom_entity_request_lookups_total" => state.counters.request_lookups,
+            /// Pages of events that projections have read from the store instead of from memory.
+            "greenroom_entity_projection_reads_total" => state.counters.projection_reads,
             /// Commands that were refused because of the backlog, or of a full disk.
             "greenroom_entity_refusals_total" => state.counters.refusals,
             /// Messages that their recipients have handled.
@@ -169,7 +173,8 @@ impl EntityRuntime {
                     unfinished.push(format!("shard {number} of {name} is opening or busy"));
                 }
                 for (projection, cursor) in state.projections.cursors(number) {
-                    let is_behind = cursor.behind_since.is_some_and(|it| it <= due_by);
+                    let since = cursor.unsaved.map(|it| it.time).or(cursor.behind_since);
+                    let is_behind = since.is_some_and(|it| it <= due_by);
                     if is_behind
                         && !cursor.stored.is_paused
                         && state.projections.is_running(projection)

@@ -9,8 +9,7 @@ use crate::durable::shard::claims::LoadedShard;
 use crate::durable::shard::commit::{Commit, Committed};
 use crate::durable::shard::queue::{Route, is_projection};
 use crate::durable::shard::state::{Ownership, Shard, Waiter};
-use crate::durable::shard::table::Removed;
-use crate::durable::store::ShardWrite;
+use crate::durable::shard::table::{Acknowledged, Removed};
 use crate::durable::store::records::{Position, ShardKey, StoredParked, Trim, encode};
 use crate::durable::wire::{Receipt, Refusal};
 
@@ -85,8 +84,10 @@ impl HostedType {
                 commit.delete(ShardKey::Parked(position).encode());
             }
         }
+        // The retention deletes whole rows of the feed, and must reach the key of a deleted entity.
+        let ends_row = commit.trim.as_ref().is_some_and(|it| it.is_deletion);
         if let Some(mut trim) = commit.trim.take() {
-            trim.offset = feed_end + commit.feed_entry.as_ref().map_or(0, |it| it.items);
+            trim.offset = feed_end + commit.feed_len;
             let due = self.trim_due(&trim).unwrap_or(trim.time);
             let size = commit.size;
             self.enqueue_trim(&mut commit, ownership, due, trim);
@@ -94,40 +95,49 @@ impl HostedType {
             commit.size = size;
         }
         let max_size = self.runtime.store().max_write_size();
-        let pushed = state
+        if !commit.items.is_empty() {
+            let (items, limit) = (
+                std::mem::take(&mut commit.items),
+                self.config.projection_buffer_size,
+            );
+            let shards = state.shards.values().len();
+            state
+                .projections
+                .recent
+                .push(ownership.shard, feed_end, items, limit, shards);
+        }
+        let sequence = state
             .shards
             .push(ownership, commit, max_size, self.uptime())?;
+        if ends_row || state.shards.owned(ownership)?.is_tail_full(max_size) {
+            self.checkpoint(state, ownership);
+        }
         if state.shards.take_needs_expiry() {
             self.wake.expiry.notify_one();
         }
-        if pushed.was_clean {
-            self.wakers(ownership.shard).writer.notify_one();
-        }
+        self.wake_writer(state, self.partitions().of_shard(ownership.shard));
         for route in &removed_timers {
             state.dispatcher.remove_first(route);
         }
-        Ok(pushed.sequence)
+        Ok(sequence)
     }
 
-    /// Passes on what follows from the durable `write`, and adds those who wait for it to
+    /// Passes on what follows from a durable write to `shard`, and adds those who wait for it to
     /// `waiters`.
     pub(in crate::durable) fn acknowledge(
         &self,
         state: &mut State,
-        write: &ShardWrite,
+        shard: u32,
+        written: Acknowledged,
         waiters: &mut Vec<Waiter>,
     ) {
-        let has_cursors = state.projections.cursors(write.shard).next().is_some();
-        let Some(written) = state.shards.acknowledge(write, has_cursors) else {
-            return;
-        };
         if written.has_feed_grown {
-            self.on_feed_grown(state, write.shard);
+            self.on_feed_grown(state, shard);
         }
-        if let Some(position) = written.first_due
-            && state.queues.add_timer(write.shard, position)
-        {
-            self.wakers(write.shard).timers.notify_one();
+        for position in written.timers {
+            if state.queues.add_timer(shard, position) {
+                self.wakers(shard).timers.notify_one();
+            }
         }
         state.counters.commits += written.commits;
         waiters.extend(written.waiters);

@@ -18,9 +18,9 @@ use super::state::{Ownership, Shard};
 use super::writes::RETRY_DELAYS;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::store::records::{
-    Position, ShardKey, StoredCall, StoredCursor, decode, successor,
+    Position, ShardKey, StoredCursor, TailEntry, decode, successor,
 };
-use crate::durable::store::{Owner, Rejection, Scan};
+use crate::durable::store::{Owner, Rejection, Scan, TAIL, UNKNOWN_FORMAT};
 use crate::durable::wire::{Refusal, not_owned};
 use crate::host::Retry;
 
@@ -120,6 +120,7 @@ impl HostedType {
             keys: head.clone()..successor(&head),
             limit: 1,
             sequence: None,
+            skip: None,
         };
         let mut scans: Vec<_> = shards.map(scan).collect();
         while !scans.is_empty() {
@@ -143,8 +144,8 @@ impl HostedType {
                     is_unread
                 })
             });
-            for head in &heads {
-                Feed::from_first_record(Some(head))?;
+            for (_, head) in &heads {
+                Feed::load(head, &[])?;
             }
         }
         Ok(())
@@ -234,6 +235,23 @@ impl HostedType {
         }
     }
 
+    /// Remembers the calls whose replies are among the `entries` of `record`, and counts them.
+    fn load_replies(
+        &self,
+        shard: &mut Shard,
+        record: u64,
+        entries: &[u8],
+    ) -> Result<usize, Refusal> {
+        let before = shard.calls.len();
+        for entry in TailEntry::decode_all(entries) {
+            if let TailEntry::Reply { id, remaining, .. } = entry? {
+                let remaining = Duration::from_millis(remaining);
+                shard.remember_reply(ResendableCall { id, remaining }, record, self.uptime());
+            }
+        }
+        Ok(shard.calls.len() - before)
+    }
+
     /// Reads the cursors, calls and undelivered messages of a claimed shard, and opens it.
     async fn load(&self, mut ownership: Ownership, sequence: u64) -> Result<(), Refusal> {
         let partition = self.partitions().of_shard(ownership.shard);
@@ -245,19 +263,22 @@ impl HostedType {
         let mut parked = BTreeSet::new();
         let mut next_due = None;
         let mut cursors = Vec::new();
+        let (mut tail, mut has_head) = (Vec::new(), false);
         'pages: for limit in std::iter::successors(Some(8), |it| Some(PAGE_LEN.min(it * 8))) {
             let page = self.scan(ownership, keys.clone(), limit).await?;
-            if keys == ShardKey::all() && shard.acknowledged > 0 {
-                shard.feed = Feed::from_first_record(page.records.first())?;
-            }
             for (key, value) in &page.records {
+                // The head follows the tail, and has the format of the other records.
+                if key != TAIL && !std::mem::replace(&mut has_head, true) {
+                    let head = Some(&value[..]).filter(|_| *key == ShardKey::Head.encode());
+                    shard.feed = Feed::load(head.unwrap_or_default(), &tail)?;
+                }
                 match ShardKey::decode(key)? {
+                    ShardKey::Tail => tail.clone_from(value),
                     ShardKey::Head => {}
                     ShardKey::Cursor(name) => cursors.push((Arc::from(name), decode(value)?)),
-                    ShardKey::Call(id) => {
-                        let remaining = decode::<StoredCall<'_>>(value)?.remaining;
-                        let remaining = Duration::from_millis(remaining);
-                        shard.remember_reply(ResendableCall { id, remaining }, self.uptime());
+                    ShardKey::Replies(number) => {
+                        let calls = self.load_replies(&mut shard, number, value)?;
+                        shard.tail.load_record(number, calls);
                     }
                     ShardKey::Parked(position) => drop(parked.insert(position)),
                     ShardKey::Queue(position) if position.is_timer() => {
@@ -278,7 +299,12 @@ impl HostedType {
                 _ => break,
             }
         }
-        self.find_feed_end(ownership, &mut shard.feed).await?;
+        if shard.acknowledged > 0 && !has_head {
+            return Err(Refusal::failed(UNKNOWN_FORMAT));
+        }
+        let number = shard.tail.number();
+        self.load_replies(&mut shard, number, &tail)?;
+        shard.tail.append(&tail, self.uptime());
         ownership.generation = shard.feed.begin_generation(self.wall_time());
         shard.ownership = ownership;
         self.install(LoadedShard {

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::feed::Item;
 use super::queue::{Pending, Route, dispatchable};
-use super::state::lower;
 use crate::durable::store::records::{
-    Address, CallId, FeedEntry, Position, Queued, ShardKey, Trim, encode,
+    Address, CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, Trim, encode, encode_into,
 };
 
 /// The bytes that a change takes in a write, besides its key and value.
@@ -15,6 +15,9 @@ const CHANGE_OVERHEAD: usize = 16;
 
 /// The bytes that the entry of a [`Trim`] takes, besides the key of its entity.
 const TRIM_SIZE: usize = 96;
+
+/// The size of a reply above which it gets a record, because it would fill the tail.
+const MAX_APPENDED_REPLY: usize = 512;
 
 /// Where a commit is in its shard.
 #[derive(Debug, Clone, Copy)]
@@ -33,29 +36,30 @@ pub(in crate::durable) struct ResendableCall {
     pub(in crate::durable) remaining: Duration,
 }
 
-/// An entry for the feed.
-pub(in crate::durable) struct EncodedFeedEntry {
-    pub(super) bytes: Vec<u8>,
-    /// The number of its items.
-    pub(in crate::durable) items: u64,
-}
-
 /// Changes that must be in the same write.
 #[derive(Default)]
 pub(crate) struct Commit {
     pub(super) deleted_ranges: Vec<Range<Vec<u8>>>,
     pub(super) changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(super) inserts: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The entries for the tail.
+    pub(super) appended: Vec<u8>,
     pub(in crate::durable) size: usize,
     /// Whether it is refused while the store is nearly full.
     pub(in crate::durable) needs_space: bool,
     /// The messages to dispatch once they are durable.
     pub(in crate::durable) messages: Vec<(Route, Pending)>,
-    /// The first of the added entries of the queue that have a due time.
-    pub(in crate::durable) first_due: Option<Position>,
+    /// The added entries of the queue that have a due time.
+    pub(super) timers: Vec<Position>,
     pub(in crate::durable) removed_timers: Vec<Route>,
     /// The call whose reply is stored.
-    pub(in crate::durable) call: Option<ResendableCall>,
-    pub(in crate::durable) feed_entry: Option<EncodedFeedEntry>,
+    pub(super) call: Option<ResendableCall>,
+    /// The entry with that reply, if it is too large for the tail.
+    pub(super) large_reply: Option<Vec<u8>>,
+    /// The number of items that it adds to the feed.
+    pub(in crate::durable) feed_len: u64,
+    /// Copies of those items, if this node runs a projection.
+    pub(in crate::durable) items: Vec<Item>,
     /// It is enqueued once the commit has its place in the feed.
     pub(in crate::durable) trim: Option<Trim>,
 }
@@ -70,7 +74,7 @@ impl Commit {
     pub(crate) fn enqueue(&mut self, position: Position, value: Vec<u8>) {
         self.put(ShardKey::Queue(position).encode(), value);
         if position.is_timer() {
-            lower(&mut self.first_due, position);
+            self.timers.push(position);
         }
     }
 
@@ -110,13 +114,42 @@ impl Commit {
         self.changes.push((key, None));
     }
 
+    /// Like [`put`](Self::put), for a key that the shard has never had. It cannot be read until it
+    /// is durable, and can be deleted only with a range.
+    pub(in crate::durable) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        self.size += CHANGE_OVERHEAD + key.len() + value.len();
+        self.inserts.push((key, value));
+    }
+
+    pub(in crate::durable) fn add_to_tail(&mut self, entry: &TailEntry<'_>) {
+        let before = self.appended.len();
+        if before == 0 {
+            // Enough for the entries of a typical command.
+            self.appended.reserve(128);
+        }
+        encode_into(entry, &mut self.appended);
+        self.size += self.appended.len() - before;
+    }
+
     pub(in crate::durable) fn add_to_feed(&mut self, entry: &FeedEntry<'_>) {
-        let encoded = encode(entry);
-        self.size += encoded.len();
-        self.feed_entry = Some(EncodedFeedEntry {
-            bytes: encoded,
-            items: entry.len(),
-        });
+        self.add_to_tail(&TailEntry::Feed(*entry));
+        self.feed_len += entry.len();
+    }
+
+    /// Stores `reply` for as long as its call can be resent, which is `remaining` milliseconds.
+    pub(in crate::durable) fn store_reply(&mut self, id: CallId, remaining: u64, reply: &[u8]) {
+        let entry = TailEntry::Reply {
+            id,
+            remaining,
+            reply,
+        };
+        let remaining = Duration::from_millis(remaining);
+        self.call = Some(ResendableCall { id, remaining });
+        if reply.len() <= MAX_APPENDED_REPLY {
+            return self.add_to_tail(&entry);
+        }
+        let record = self.large_reply.insert(encode(&entry));
+        self.size += CHANGE_OVERHEAD + ShardKey::Replies(0).encode().len() + record.len();
     }
 
     pub(in crate::durable) fn schedule_trim(&mut self, trim: Trim) {

@@ -3,30 +3,33 @@
 //! # Design
 //!
 //! A shard has one fenced writer, which numbers its events as it commits them. So an *offset* is
-//! just a count, without gaps, and depends on no transaction ID or clock of the store. Each write
-//! has one row that points to its events, which are stored only once, with their entities.
+//! just a count, without gaps, and depends on no transaction ID or clock of the store. Each commit
+//! has an entry that points to its events, which are stored only once, with their entities. The
+//! latest entries are in the shard's [tail](super::tail), and the others in rows.
 //!
 //! A deletion of events is an entry in the shard's queue, like a timer. If it is due while a
 //! projection still needs the events, it is postponed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
 
 use super::commit::Commit;
-use super::state::Ownership;
+use super::state::{AwaitedWrite, Ownership};
+use super::tail::feed_entries;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::{MAX_MILLIS, millis};
+use crate::durable::store::UNKNOWN_FORMAT;
 use crate::durable::store::records::{
-    EntityKeys, FORMAT, Marks, Position, Queued, ShardKey, StoredEvent, StoredHead, Trim, decode,
+    EntityKeys, FORMAT, FeedEntry, Marks, Position, Queued, StoredEvent, StoredHead, Trim, decode,
     decode_feed_row, encode, feed_from, feed_row, last_number, successor,
 };
 use crate::durable::wire::Refusal;
 
-/// The number of items after which the head is stored again. It bounds the search for the end.
-pub(in crate::durable) const HEAD_INTERVAL: u64 = 64;
+/// About the number of items in a full row.
+const ROW_LEN: u64 = 64;
 
 /// The most events or items that one write deletes, because a deletion blocks the store.
 const TRIM_STEP: u64 = 10_000;
@@ -40,12 +43,6 @@ pub(in crate::durable) const MAX_PAGE_SIZE: usize = 1 << 20;
 /// The most ranges of events that are read at once, each of which can fill a response.
 const MAX_RANGES: usize = 64;
 
-/// The size of the latest rows that a shard with projections keeps in memory.
-const TAIL_SIZE: usize = 4 << 10;
-
-/// The key and the value of a row of the feed.
-type Row = (Vec<u8>, Vec<u8>);
-
 /// The offsets of a shard's feed.
 #[derive(Debug, Default)]
 pub(in crate::durable) struct Feed {
@@ -54,19 +51,20 @@ pub(in crate::durable) struct Feed {
     /// The end of the items that are durable.
     pub(in crate::durable) durable: u64,
     pub(in crate::durable) end: u64,
-    /// The start and the end when the head was last stored.
+    /// The end of the rows, and the start of the entries in the tail.
+    pub(in crate::durable) rows_end: u64,
+    /// The sequence number of the write with the last row.
+    pub(super) rows_sequence: u64,
+    /// `start` and `rows_end` when the head was last stored.
     stored: Option<(u64, u64)>,
     /// The generation of the shard's owner, which is also in the head.
     generation: u64,
     /// See [`StoredHead::forgotten_until`].
     forgotten_until: Option<u64>,
-    /// The latest durable rows, which spare a projection that keeps up a read from the store.
-    tail: VecDeque<Row>,
-    tail_size: usize,
 }
 
 /// An event or a deletion.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in crate::durable) struct Item {
     pub(in crate::durable) entity: Arc<str>,
     pub(in crate::durable) number: u64,
@@ -75,16 +73,16 @@ pub(in crate::durable) struct Item {
     pub(in crate::durable) content: Content,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::durable) enum Content {
-    Event(Vec<u8>),
+    Event(Arc<[u8]>),
     Deletion,
     /// An event that has not been read, or was deleted with its entity.
     Absent,
 }
 
 impl Item {
-    pub(in crate::durable) const fn size(&self) -> usize {
+    pub(in crate::durable) fn size(&self) -> usize {
         match &self.content {
             Content::Event(event) => event.len(),
             Content::Deletion | Content::Absent => 0,
@@ -100,25 +98,18 @@ impl Item {
 }
 
 impl Feed {
-    /// Creates the feed of a shard that has been written, given its first record.
-    pub(in crate::durable) fn from_first_record(
-        record: Option<&(Vec<u8>, Vec<u8>)>,
-    ) -> Result<Self, Refusal> {
-        let head = record.filter(|(key, _)| *key == ShardKey::Head.encode());
-        let Some((_, head)) = head.filter(|(_, head)| decode(head) == Ok(FORMAT)) else {
-            return Err(Refusal::failed(
-                "the entities are stored in a format that this release cannot read; use the \
-                 release that wrote them",
-            ));
-        };
+    /// Creates the feed of a shard that has been written, given the values of two of its records.
+    pub(in crate::durable) fn load(head: &[u8], tail: &[u8]) -> Result<Self, Refusal> {
+        if decode(head) != Ok(FORMAT) {
+            return Err(Refusal::failed(UNKNOWN_FORMAT));
+        }
         let head: StoredHead = decode(head)?;
-        let start = head.feed_start;
-        let end = head.feed_near_end;
+        let end = head.rows_end + feed_entries(tail, 0).map(|(_, it)| it.len()).sum::<u64>();
         Ok(Self {
-            start,
+            start: head.feed_start,
             durable: end,
             end,
-            stored: Some((start, end)),
+            rows_end: head.rows_end,
             generation: head.generation,
             forgotten_until: head.forgotten_until,
             ..Self::default()
@@ -147,97 +138,74 @@ impl Feed {
         }
     }
 
-    /// Adds a durable row to the tail.
-    pub(in crate::durable) fn remember(&mut self, key: Vec<u8>, value: &[u8]) {
-        self.tail_size += key.len() + value.len();
-        self.tail.push_back((key, value.to_vec()));
-        while let Some((key, value)) = self.tail.pop_front_if(|_| self.tail_size > TAIL_SIZE) {
-            self.tail_size -= key.len() + value.len();
-        }
-    }
-
     /// Returns the head, if it must be stored.
     pub(in crate::durable) fn take_head(&mut self) -> Option<StoredHead> {
-        let is_current = |(start, end)| start == self.start && self.end - end < HEAD_INTERVAL;
-        if self.stored.is_some_and(is_current) {
+        let current = (self.start, self.rows_end);
+        if self.stored.replace(current) == Some(current) {
             return None;
         }
-        self.stored = Some((self.start, self.end));
         Some(StoredHead {
             format: FORMAT,
             feed_start: self.start,
-            feed_near_end: self.end,
+            rows_end: self.rows_end,
             generation: self.generation,
             forgotten_until: self.forgotten_until,
         })
     }
 }
 
-/// Returns the items at `offsets` that the consecutive `rows` have, up to the first that they lack.
+/// Returns the items at `offsets` that `entries` have, up to the first that they lack.
 fn items_at<'a>(
     offsets: &Range<u64>,
-    rows: impl Iterator<Item = &'a Row>,
-) -> Result<Vec<Item>, Refusal> {
+    entries: impl Iterator<Item = (u64, FeedEntry<'a>)>,
+) -> Vec<Item> {
     let mut items = Vec::new();
-    for (key, value) in rows {
-        for (offset, entry) in decode_feed_row(key, value)? {
-            let next = offsets.start + items.len() as u64;
-            if offset > next || next == offsets.end {
-                return Ok(items);
-            }
-            let entity = Arc::<str>::from(entry.entity);
-            let item = |index| Item {
-                entity: Arc::clone(&entity),
-                number: entry.first + index,
-                time: entry.time,
-                content: match index < entry.events {
-                    true => Content::Absent,
-                    false => Content::Deletion,
-                },
-            };
-            items.extend((next - offset..entry.len().min(offsets.end - offset)).map(item));
+    for (offset, entry) in entries.skip_while(|(offset, it)| offset + it.len() <= offsets.start) {
+        let next = offsets.start + items.len() as u64;
+        if offset > next || next == offsets.end {
+            break;
         }
+        let entity = Arc::<str>::from(entry.entity);
+        let item = |index| Item {
+            entity: Arc::clone(&entity),
+            number: entry.first + index,
+            time: entry.time,
+            content: match index < entry.events {
+                true => Content::Absent,
+                false => Content::Deletion,
+            },
+        };
+        items.extend((next - offset..entry.len().min(offsets.end - offset)).map(item));
     }
-    Ok(items)
+    items
 }
 
 impl HostedType {
-    /// Advances `feed` over the rows that follow its stored head.
-    pub(in crate::durable) async fn find_feed_end(
-        &self,
-        ownership: Ownership,
-        feed: &mut Feed,
-    ) -> Result<(), Refusal> {
-        let mut has_more = feed.stored.is_some();
-        while has_more {
-            let rows = self.scan(ownership, feed_from(feed.end), HEAD_INTERVAL as usize);
-            let rows = rows.await?;
-            if let Some((key, _)) = rows.records.last() {
-                feed.end = last_number(key)?;
-            }
-            has_more = rows.has_more;
-        }
-        feed.durable = feed.end;
-        Ok(())
-    }
-
     /// Returns the first of the items at `offsets`, without their events. They must be durable.
     pub(in crate::durable) async fn read_feed(
         &self,
         ownership: Ownership,
         offsets: Range<u64>,
     ) -> Result<Vec<Item>, Refusal> {
-        let keys = feed_from(offsets.start);
-        let len = offsets.end - offsets.start;
-        let mut items = {
+        let (mut items, rows_sequence) = {
             let state = self.state.lock();
-            let tail = &state.shards.owned(ownership)?.feed.tail;
-            let first = tail.partition_point(|(key, _)| *key < keys.start);
-            items_at(&offsets, tail.range(first..))?
+            let shard = state.shards.owned(ownership)?;
+            let entries = feed_entries(shard.tail.bytes(), shard.feed.rows_end);
+            (items_at(&offsets, entries), shard.feed.rows_sequence)
         };
         if items.is_empty() {
-            let rows = self.scan(ownership, keys, len as usize).await?;
-            items = items_at(&offsets, rows.records.iter())?;
+            self.flush(ownership, AwaitedWrite::Sequence(rows_sequence))
+                .await?;
+            // The key of a row is its end, so that of the last one is not known.
+            let (keys, len) = (feed_from(offsets.start), offsets.end - offsets.start);
+            let near = keys.start.clone()..feed_row(offsets.end + ROW_LEN);
+            let mut rows = self.scan(ownership, near, len as usize).await?.records;
+            if rows.is_empty() {
+                rows = self.scan(ownership, keys, 1).await?.records;
+            }
+            let rows = rows.iter().map(|(key, value)| decode_feed_row(key, value));
+            let rows = rows.collect::<Result<Vec<_>, _>>()?;
+            items = items_at(&offsets, rows.into_iter().flatten());
         }
         match items.is_empty() {
             true => Err(Refusal::failed(format_args!(
@@ -304,9 +272,7 @@ impl HostedType {
             if last_number(key)? != number {
                 break;
             }
-            contents.push(Content::Event(
-                decode::<StoredEvent<'_>>(value)?.event.to_vec(),
-            ));
+            contents.push(Content::Event(StoredEvent::decode(value)?.event.into()));
         }
         if !contents.is_empty() {
             return Ok(contents);

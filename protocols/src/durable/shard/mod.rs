@@ -11,6 +11,8 @@ pub(super) mod reads;
 mod scans;
 pub(super) mod state;
 pub(super) mod table;
+pub(super) mod tail;
+pub(super) mod writer;
 pub(super) mod writes;
 
 #[cfg(test)]

@@ -28,7 +28,18 @@ impl HostedType {
         keys: Range<Vec<u8>>,
         limit: usize,
     ) -> impl Future<Output = Result<Page, Refusal>> + use<> {
-        let page = self.enqueue_scan(&mut self.state.lock(), ownership, keys, limit);
+        self.scan_with_skip(ownership, keys, limit, None)
+    }
+
+    /// Like [`scan`](Self::scan), with a [`Scan::skip`].
+    pub(in crate::durable) fn scan_with_skip(
+        &self,
+        ownership: Ownership,
+        keys: Range<Vec<u8>>,
+        limit: usize,
+        skip: Option<Vec<u8>>,
+    ) -> impl Future<Output = Result<Page, Refusal>> + use<> {
+        let page = self.enqueue_scan(&mut self.state.lock(), ownership, keys, limit, skip);
         async move { page?.await.unwrap_or_else(|_| Err(not_owned())) }
     }
 
@@ -43,7 +54,7 @@ impl HostedType {
         let unwritten = shard.and_then(|shard| shard.unwritten(&key).cloned());
         let value = unwritten.ok_or_else(|| {
             let end = successor(&key);
-            self.enqueue_scan(&mut state, ownership, key..end, 1)
+            self.enqueue_scan(&mut state, ownership, key..end, 1, None)
         });
         async move {
             match value {
@@ -62,12 +73,14 @@ impl HostedType {
         ownership: Ownership,
         keys: Range<Vec<u8>>,
         limit: usize,
+        skip: Option<Vec<u8>>,
     ) -> Result<oneshot::Receiver<Result<Page, Refusal>>, Refusal> {
         let scan = Scan {
             shard: ownership.shard,
             keys,
             limit,
             sequence: Some(state.shards.owned(ownership)?.acknowledged),
+            skip,
         };
         let (sender, receiver) = oneshot::channel();
         let partition = self.partitions().of_shard(ownership.shard);

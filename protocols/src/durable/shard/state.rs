@@ -4,19 +4,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::commit::{Commit, ResendableCall};
 use super::feed::Feed;
 use super::queue::{Pending, Route};
-use crate::durable::store::records::{CallId, Position, ShardKey, encode, feed_row};
-use crate::durable::store::{Owner, ShardWrite};
+use super::tail::Tail;
+use crate::durable::store::records::{CallId, Position, ShardKey, encode};
+use crate::durable::store::{Owner, ShardWrite, TAIL};
 use crate::durable::wire::{Finished, Refusal};
 
-/// The bytes that each shard takes in a write, besides its commits. They include its head, and
-/// the key of its row of the feed.
+/// The bytes that each shard takes in a write, besides its commits. They include its head.
 pub(in crate::durable) const WRITE_OVERHEAD: usize = 144;
 
 /// A function that is called once a write is durable, or may have failed.
 pub(in crate::durable) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
+
+/// Those who wait for one write, which usually has one command.
+pub(in crate::durable) type Waiters = SmallVec<[Waiter; 1]>;
 
 /// One claim of a shard by this node. What was read under another one may be out of date.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,30 +51,26 @@ pub(super) struct WriteBatch {
     pub(super) created_at: Duration,
     /// The number of commits of commands, messages and timers.
     pub(super) commits: u64,
-    /// Whether the store may have seen the write, so that it must not change.
-    is_sealed: bool,
-    /// The entries for the feed, which become one record when the write is sealed.
-    feed_row: Vec<u8>,
+    pub(super) progress: WriteProgress,
     /// The end of the feed after this write.
     pub(super) feed_end: u64,
-    pub(super) waiters: Vec<Waiter>,
+    pub(super) waiters: Waiters,
     pub(super) messages: Vec<(Route, Pending)>,
-    pub(super) first_due: Option<Position>,
+    pub(super) timers: Vec<Position>,
 }
 
-impl WriteBatch {
-    /// Returns the write, to which nothing is added afterward.
-    pub(super) fn seal(&mut self) -> Arc<ShardWrite> {
-        self.is_sealed = true;
-        if !self.feed_row.is_empty() {
-            let key = feed_row(self.feed_end);
-            let row = std::mem::take(&mut self.feed_row);
-            Arc::make_mut(&mut self.write)
-                .changes
-                .insert(key, Some(row));
-        }
-        Arc::clone(&self.write)
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteProgress {
+    /// The store has not seen the write, so commits can join it.
+    Open,
+    /// It was sent after all earlier writes had been acknowledged.
+    Sent,
+    /// It was sent before that, and may overtake one of them.
+    Pipelined,
+    /// It was pipelined without success, and is sent again once it is the first.
+    Deferred,
+    /// It is acknowledged after the earlier ones.
+    Durable,
 }
 
 /// What a host knows about each session, by its ID.
@@ -88,7 +89,8 @@ pub(super) struct KnownSession {
 pub(super) struct RememberedCall {
     pub(super) expires_at: Duration,
     pub(super) attempt: u32,
-    pub(super) is_stored: bool,
+    /// The number of the record or of the tail that has its reply, if that is stored.
+    pub(super) record: Option<u64>,
 }
 
 pub(in crate::durable) struct Shard {
@@ -102,8 +104,11 @@ pub(in crate::durable) struct Shard {
     /// The sequence number of the last write that is known to be durable.
     pub(super) acknowledged: u64,
     pub(super) batches: VecDeque<WriteBatch>,
+    /// Whether it is in the queue of the shards that have a write to send.
+    pub(super) is_dirty: bool,
     pub(super) calls: BTreeMap<CallId, RememberedCall>,
     pub(super) feed: Feed,
+    pub(super) tail: Tail,
 }
 
 impl Shard {
@@ -119,9 +124,10 @@ impl Shard {
             error: None,
             acknowledged: 0,
             batches: VecDeque::new(),
+            is_dirty: false,
             calls: BTreeMap::new(),
-
             feed: Feed::default(),
+            tail: Tail::default(),
         }
     }
 
@@ -157,12 +163,21 @@ impl Shard {
         messages.any(|(route, _)| *route.sender == *sender)
     }
 
+    /// Returns whether it has a call to forget, or a tail that needs a checkpoint in time.
+    pub(super) fn can_expire(&self) -> bool {
+        !self.calls.is_empty() || self.tail.deadline().is_some()
+    }
+
+    pub(in crate::durable) fn is_tail_full(&self, max_write_size: usize) -> bool {
+        self.tail.is_full(max_write_size)
+    }
+
     /// Remembers a call whose reply is stored.
-    pub(super) fn remember_reply(&mut self, call: ResendableCall, now: Duration) {
+    pub(super) fn remember_reply(&mut self, call: ResendableCall, record: u64, now: Duration) {
         let remembered = RememberedCall {
             expires_at: now.saturating_add(call.remaining),
             attempt: 0,
-            is_stored: true,
+            record: Some(record),
         };
         self.calls.insert(call.id, remembered);
     }
@@ -183,54 +198,90 @@ impl Shard {
         self.batches.get_mut(index as usize)
     }
 
+    /// Returns the index of the batch that can be sent now.
+    pub(super) fn next_batch(&self, can_pipeline: bool) -> Option<usize> {
+        let mut progress = self.batches.iter().map(|it| it.progress).enumerate();
+        match progress
+            .find(|(_, it)| !matches!(it, WriteProgress::Sent | WriteProgress::Pipelined))?
+        {
+            (0, WriteProgress::Open | WriteProgress::Deferred) => Some(0),
+            (index, WriteProgress::Open) if can_pipeline => Some(index),
+            _ => None,
+        }
+    }
+
+    fn add_batch(&mut self, entity_type: &Arc<str>, now: Duration) {
+        self.batches.push_back(WriteBatch {
+            write: Arc::new(ShardWrite {
+                entity_type: Arc::clone(entity_type),
+                shard: self.ownership.shard,
+                owner: self.ownership.owner,
+                sequence: self.last_sequence() + 1,
+                ..ShardWrite::default()
+            }),
+            size: 0,
+            created_at: now,
+            commits: 0,
+            progress: WriteProgress::Open,
+            feed_end: self.feed.end,
+            waiters: Waiters::new(),
+            messages: Vec::new(),
+            timers: Vec::new(),
+        });
+    }
+
     /// Adds `commit` to the last write, or to a new one if that is sealed or would exceed
     /// `max_size`. Returns by how much the writes have grown.
-    pub(super) fn push(&mut self, commit: Commit, max_size: usize, now: Duration) -> usize {
+    pub(super) fn push(
+        &mut self,
+        entity_type: &Arc<str>,
+        mut commit: Commit,
+        max_size: usize,
+        now: Duration,
+    ) -> usize {
+        if let Some(call) = commit.call {
+            let mut record = self.tail.number();
+            if let Some(reply) = commit.large_reply.take() {
+                record = self.tail.add_record();
+                commit
+                    .changes
+                    .push((ShardKey::Replies(record).encode(), Some(reply)));
+            }
+            self.remember_reply(call, record, now);
+        }
         let mut growth = commit.size;
-        let fits = |it: &WriteBatch| !it.is_sealed && it.size + commit.size <= max_size;
+        let fits = |it: &WriteBatch| {
+            it.progress == WriteProgress::Open && it.size + commit.size <= max_size
+        };
         if !self.batches.back().is_some_and(fits) {
             growth += WRITE_OVERHEAD;
-            self.batches.push_back(WriteBatch {
-                write: Arc::new(ShardWrite {
-                    shard: self.ownership.shard,
-                    owner: self.ownership.owner,
-                    sequence: self.last_sequence() + 1,
-                    ..ShardWrite::default()
-                }),
-                size: 0,
-                created_at: now,
-                commits: 0,
-                is_sealed: false,
-                feed_row: Vec::new(),
-                feed_end: self.feed.end,
-                waiters: Vec::new(),
-                messages: Vec::new(),
-                first_due: None,
-            });
+            self.add_batch(entity_type, now);
         }
         let batch = self.batches.back_mut().expect("a batch was just added");
         let write = Arc::make_mut(&mut batch.write);
         for keys in commit.deleted_ranges {
             let earlier = write.changes.extract_if(keys.clone(), |_, _| true);
             earlier.for_each(drop);
+            write.inserts.retain(|(key, _)| !keys.contains(key));
             write.deleted_ranges.push(keys);
         }
-        write.changes.extend(commit.changes);
-        if let Some(entry) = commit.feed_entry {
-            batch.feed_row.extend(entry.bytes);
-            self.feed.end += entry.items;
-            batch.feed_end = self.feed.end;
+        if commit.changes.iter().any(|(key, _)| key == TAIL) {
+            write.appended.clear();
         }
+        self.tail.append(&commit.appended, now);
+        write.changes.extend(commit.changes);
+        concat(&mut write.inserts, commit.inserts);
+        concat(&mut write.appended, commit.appended);
+        self.feed.end += commit.feed_len;
+        batch.feed_end = self.feed.end;
         if let Some(head) = self.feed.take_head() {
             write
                 .changes
                 .insert(ShardKey::Head.encode(), Some(encode(&head)));
         }
         batch.size += growth;
-        batch.messages.extend(commit.messages);
-        if let Some(position) = commit.first_due {
-            lower(&mut batch.first_due, position);
-        }
+        concat(&mut batch.messages, commit.messages);
+        concat(&mut batch.timers, commit.timers);
         growth
     }
 
@@ -240,17 +291,13 @@ impl Shard {
         batches.find_map(|batch| batch.write.changes.get(key))
     }
 
-    /// Forgets the calls that have timed out or are finished. Returns the first and the last of
-    /// each session.
+    /// Forgets the calls that have timed out or are finished. Returns the commits that delete the
+    /// records which only they have needed.
     ///
     /// The calls of a session are ordered by its deadlines, so none is live before one that has
     /// timed out.
-    pub(super) fn expire_calls(
-        &mut self,
-        now: Duration,
-        sessions: &mut Sessions,
-    ) -> Vec<(CallId, CallId)> {
-        let (mut expired, mut next) = (Vec::<(_, CallId)>::new(), Some(CallId::from([0; 3])));
+    pub(super) fn expire_calls(&mut self, now: Duration, sessions: &mut Sessions) -> Vec<Commit> {
+        let (mut deletions, mut next) = (Vec::new(), Some(CallId::from([0; 3])));
         while let Some((&id, call)) = next.and_then(|next| self.calls.range(next..).next()) {
             let session = sessions.entry(id.session).or_default();
             if call.expires_at <= now {
@@ -260,15 +307,29 @@ impl Shard {
                 next = id.session.checked_add(1).map(|it| CallId::from([it, 0, 0]));
                 continue;
             }
+            if let Some(record) = call.record.filter(|it| self.tail.release(*it)) {
+                let mut commit = Commit::default();
+                commit.delete(ShardKey::Replies(record).encode());
+                deletions.push(commit);
+            }
             self.calls.remove(&id);
-            let earlier = expired.pop_if(|(_, last)| last.session == id.session);
-            expired.push((earlier.map_or(id, |(first, _)| first), id));
         }
-        expired
+        deletions
+    }
+
+    /// Returns the commit of a checkpoint, which must be the next one.
+    pub(super) fn checkpoint(&mut self, position: impl FnOnce(u64) -> Position) -> Commit {
+        let number = Some(self.tail.number());
+        let is_needed = |id| self.calls.get(&id).is_some_and(|it| it.record == number);
+        self.feed.rows_end = self.feed.end;
+        self.tail.checkpoint(self.feed.end, is_needed, position)
     }
 }
 
-/// Lowers `slot` to `position`.
-pub(in crate::durable) fn lower(slot: &mut Option<Position>, position: Position) {
-    *slot = Some(slot.map_or(position, |other| other.min(position)));
+/// Adds `more` to `list`. Most writes have one commit, whose allocation is then reused.
+fn concat<T>(list: &mut Vec<T>, mut more: Vec<T>) {
+    match list.is_empty() {
+        true => *list = more,
+        false => list.append(&mut more),
+    }
 }

@@ -8,9 +8,12 @@ use super::commit::Commit;
 use super::feed::Feed;
 use super::queue::{Pending, Route};
 use super::reads::Read;
-use super::state::{KnownSession, Ownership, RememberedCall, Sessions, Shard, Waiter};
+use super::state::{
+    AwaitedWrite, KnownSession, Ownership, RememberedCall, Sessions, Shard, Waiter, Waiters,
+    WriteProgress,
+};
 use crate::durable::partitions::Partitions;
-use crate::durable::store::records::{Position, ShardKey, feed_row};
+use crate::durable::store::records::Position;
 use crate::durable::store::{Owner, ShardWrite};
 use crate::durable::wire::{Command, Refusal, not_owned};
 
@@ -23,18 +26,23 @@ const SESSION_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// The shards of one entity type, with their writes, reads and calls. Each `now` is an uptime.
 pub(in crate::durable) struct ShardTable {
+    entity_type: Arc<str>,
+    /// Whether a shard can have several writes on their way.
+    can_pipeline: bool,
     shards: BTreeMap<u32, Shard>,
     partitions: Vec<PartitionQueue>,
     sessions: Sessions,
-    /// Whether a session or the first call of a shard has been added, which must expire later.
+    /// Whether something has been added that must expire later.
     needs_expiry: bool,
 }
 
 /// The work that waits for one partition of the store.
 #[derive(Default)]
 struct PartitionQueue {
-    /// The shards that have unacknowledged writes, in the order in which they are served.
+    /// The shards whose next write can be sent, in the order in which they are served.
     dirty: VecDeque<u32>,
+    /// Whether this type is in the queue of the partition's writer.
+    is_queued: bool,
     unwritten_size: usize,
     /// Why the last write failed.
     outage: Option<String>,
@@ -43,22 +51,23 @@ struct PartitionQueue {
     reads: VecDeque<Read>,
 }
 
-/// What follows from adding a commit to a write.
-pub(in crate::durable) struct Pushed {
-    /// The sequence number of the write.
-    pub(in crate::durable) sequence: u64,
-    /// Whether the shard had no unacknowledged write before.
-    pub(in crate::durable) was_clean: bool,
+impl PartitionQueue {
+    fn add_if_dirty(&mut self, shard: &mut Shard, can_pipeline: bool) {
+        if !shard.is_dirty && shard.next_batch(can_pipeline).is_some() {
+            shard.is_dirty = true;
+            self.dirty.push_back(shard.ownership.shard);
+        }
+    }
 }
 
 /// What follows from a write that is durable.
 pub(in crate::durable) struct Acknowledged {
     pub(in crate::durable) has_feed_grown: bool,
-    /// The first of its entries of the queue that have a due time.
-    pub(in crate::durable) first_due: Option<Position>,
+    /// Its entries of the queue that have a due time.
+    pub(in crate::durable) timers: Vec<Position>,
     /// The number of commits of commands, messages and timers.
     pub(in crate::durable) commits: u64,
-    pub(in crate::durable) waiters: Vec<Waiter>,
+    pub(in crate::durable) waiters: Waiters,
     pub(in crate::durable) messages: Vec<(Route, Pending)>,
 }
 
@@ -69,10 +78,47 @@ pub(in crate::durable) struct Removed {
     pub(in crate::durable) waiters: Vec<Waiter>,
 }
 
+/// The writes of one call to the store.
+#[derive(Default)]
+pub(super) struct StoreCall {
+    pub(super) writes: Vec<Arc<ShardWrite>>,
+    /// The size of each.
+    pub(super) sizes: Vec<usize>,
+    size: usize,
+}
+
+impl StoreCall {
+    /// Returns whether a write of `size` can be added. The first one always can.
+    pub(super) const fn has_room(&self, size: usize, max_size: usize) -> bool {
+        self.writes.is_empty() || self.size + size <= max_size
+    }
+
+    pub(super) fn push(&mut self, write: Arc<ShardWrite>, size: usize) {
+        self.writes.push(write);
+        self.sizes.push(size);
+        self.size += size;
+    }
+}
+
+fn owned_mut(
+    shards: &mut BTreeMap<u32, Shard>,
+    ownership: Ownership,
+) -> Result<&mut Shard, Refusal> {
+    let shard = shards.get_mut(&ownership.shard);
+    let shard = shard.filter(|shard| shard.ownership.owner == ownership.owner);
+    shard.ok_or_else(not_owned)
+}
+
 // The shards and their claims.
 impl ShardTable {
-    pub(in crate::durable) fn new(partitions: &Partitions) -> Self {
+    pub(in crate::durable) fn new(
+        entity_type: Arc<str>,
+        partitions: &Partitions,
+        can_pipeline: bool,
+    ) -> Self {
         Self {
+            entity_type,
+            can_pipeline,
             shards: BTreeMap::new(),
             partitions: partitions.defaults(),
             sessions: Sessions::new(),
@@ -97,9 +143,7 @@ impl ShardTable {
     }
 
     pub(super) fn owned_mut(&mut self, ownership: Ownership) -> Result<&mut Shard, Refusal> {
-        let shard = self.shards.get_mut(&ownership.shard);
-        let shard = shard.filter(|shard| shard.ownership.owner == ownership.owner);
-        shard.ok_or_else(not_owned)
+        owned_mut(&mut self.shards, ownership)
     }
 
     pub(in crate::durable) fn feed_mut(
@@ -176,31 +220,45 @@ impl ShardTable {
 // Writes and reads.
 impl ShardTable {
     /// Adds `commit` to the next write of its shard, which has at most `max_size` bytes.
+    /// Returns its sequence number.
     pub(in crate::durable) fn push(
         &mut self,
         ownership: Ownership,
         commit: Commit,
         max_size: usize,
         now: Duration,
-    ) -> Result<Pushed, Refusal> {
-        let shard = self.owned_mut(ownership)?;
-        let is_first_call = commit.call.is_some() && shard.calls.is_empty();
-        if let Some(call) = commit.call {
-            shard.remember_reply(call, now);
+    ) -> Result<u64, Refusal> {
+        let shard = owned_mut(&mut self.shards, ownership)?;
+        let partition = &mut self.partitions[shard.partition];
+        let could_expire = shard.can_expire();
+        partition.unwritten_size += shard.push(&self.entity_type, commit, max_size, now);
+        partition.add_if_dirty(shard, self.can_pipeline);
+        self.needs_expiry |= !could_expire && shard.can_expire();
+        Ok(shard.last_sequence())
+    }
+
+    /// Adds a [checkpoint](super::tail) to the writes of a shard. `position` returns a place in the
+    /// queue for a due time.
+    pub(in crate::durable) fn checkpoint(
+        &mut self,
+        ownership: Ownership,
+        max_size: usize,
+        now: Duration,
+        position: impl FnOnce(u64) -> Position,
+    ) -> Result<(), Refusal> {
+        let shard = owned_mut(&mut self.shards, ownership)?;
+        for deletion in shard.expire_calls(now, &mut self.sessions) {
+            self.push(ownership, deletion, max_size, now)?;
         }
-        let was_clean = shard.batches.is_empty();
-        let growth = shard.push(commit, max_size, now);
-        let sequence = shard.last_sequence();
-        let partition = shard.partition;
-        self.needs_expiry |= is_first_call;
-        self.partitions[partition].unwritten_size += growth;
-        if was_clean {
-            self.partitions[partition].dirty.push_back(ownership.shard);
-        }
-        Ok(Pushed {
-            sequence,
-            was_clean,
-        })
+        let commit = self.owned_mut(ownership)?.checkpoint(position);
+        self.feed_mut(ownership)?.rows_sequence = self.push(ownership, commit, max_size, now)?;
+        Ok(())
+    }
+
+    /// Returns whether the caller must add this type to the queue of the writer of `partition`.
+    pub(super) fn take_needs_writer(&mut self, partition: usize) -> bool {
+        let partition = &mut self.partitions[partition];
+        !partition.dirty.is_empty() && !std::mem::replace(&mut partition.is_queued, true)
     }
 
     /// Counts the last commit of a shard as that of a command, a message or a timer.
@@ -211,73 +269,98 @@ impl ShardTable {
         Ok(())
     }
 
-    /// Returns the next write of as many shards of `partition` as fit into `max_size`.
+    /// Adds the next write of as many shards of `partition` to `call` as fit into `max_size`. The
+    /// caller must repeat or defer each until it has a result. Returns whether others are left, for
+    /// which this type must stay in the writer's queue.
     pub(super) fn seal_writes(
         &mut self,
         partition: usize,
+        call: &mut StoreCall,
         max_size: usize,
-    ) -> Vec<Arc<ShardWrite>> {
-        let mut writes = Vec::new();
-        let mut size = 0;
-        for shard in &self.partitions[partition].dirty {
-            let shard = self.shards.get_mut(shard);
-            let Some(batch) = shard.and_then(|shard| shard.batches.front_mut()) else {
-                continue;
-            };
-            size += batch.size;
-            if size > max_size && !writes.is_empty() {
-                break;
+    ) -> bool {
+        let partition = &mut self.partitions[partition];
+        while let Some(shard) = partition.dirty.front() {
+            let shard = self
+                .shards
+                .get_mut(shard)
+                .expect("a lost shard leaves the queue");
+            if let Some(index) = shard.next_batch(self.can_pipeline) {
+                let batch = &mut shard.batches[index];
+                let size = batch.size + self.entity_type.len();
+                if !call.has_room(size, max_size) {
+                    return true;
+                }
+                batch.progress = match index {
+                    0 => WriteProgress::Sent,
+                    _ => WriteProgress::Pipelined,
+                };
+                call.push(Arc::clone(&batch.write), size);
             }
-            writes.push(batch.seal());
+            shard.is_dirty = false;
+            partition.dirty.pop_front();
         }
-        writes
+        partition.is_queued = false;
+        false
     }
 
-    /// Notes that `write` is durable. Returns `None` if its shard has been lost. With `keeps_tail`,
-    /// its row of the feed stays in memory.
-    pub(in crate::durable) fn acknowledge(
-        &mut self,
-        write: &ShardWrite,
-        keeps_tail: bool,
-    ) -> Option<Acknowledged> {
+    /// Returns the shard of `write`, unless it has been lost.
+    pub(super) fn shard_of(&mut self, write: &ShardWrite) -> Option<&mut Shard> {
+        let shard = self.shards.get_mut(&write.shard);
+        shard.filter(|it| it.ownership.owner == write.owner)
+    }
+
+    /// Takes back a `write` that was not applied, if it was pipelined. Returns whether it was.
+    pub(super) fn defer(&mut self, write: &ShardWrite) -> bool {
+        let shard = self.shards.get_mut(&write.shard);
+        if let Some(shard) = shard.filter(|it| it.ownership.owner == write.owner)
+            && let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence))
+            && batch.progress == WriteProgress::Pipelined
+        {
+            batch.progress = WriteProgress::Deferred;
+            self.partitions[shard.partition].add_if_dirty(shard, self.can_pipeline);
+            return true;
+        }
+        false
+    }
+
+    /// Notes that `write` is durable, and acknowledges the first write of its shard if that is.
+    /// Call it until it returns `None`.
+    pub(in crate::durable) fn acknowledge(&mut self, write: &ShardWrite) -> Option<Acknowledged> {
         let shard = self.shards.get_mut(&write.shard);
         let shard = shard.filter(|it| it.ownership.owner == write.owner)?;
-        let batch = shard.batches.pop_front()?;
-        shard.acknowledged = write.sequence;
+        if let Some(batch) = shard.unacknowledged(AwaitedWrite::Sequence(write.sequence)) {
+            batch.progress = WriteProgress::Durable;
+        }
+        let batch = shard
+            .batches
+            .pop_front_if(|it| it.progress == WriteProgress::Durable)?;
+        shard.acknowledged += 1;
         let has_feed_grown = shard.feed.durable < batch.feed_end;
-        if has_feed_grown {
-            shard.feed.durable = batch.feed_end;
-            let key = keeps_tail.then(|| feed_row(batch.feed_end));
-            if let Some(key) = key
-                && let Some(Some(row)) = write.changes.get(&key)
-            {
-                shard.feed.remember(key, row);
-            }
-        }
+        shard.feed.durable = batch.feed_end;
         let partition = &mut self.partitions[shard.partition];
-        // The writes were taken from the front. A shard with more goes to the back.
-        if let Some(index) = partition.dirty.iter().position(|it| *it == write.shard) {
-            partition.dirty.remove(index);
-        }
-        if !shard.batches.is_empty() {
-            partition.dirty.push_back(write.shard);
-        }
+        partition.add_if_dirty(shard, self.can_pipeline);
         partition.unwritten_size -= batch.size;
         Some(Acknowledged {
             has_feed_grown,
-            first_due: batch.first_due,
+            timers: batch.timers,
             commits: batch.commits,
             waiters: batch.waiters,
             messages: batch.messages,
         })
     }
 
-    /// Notes why a write has failed, and returns those who wait for a write to `partition`.
-    pub(super) fn begin_outage(&mut self, partition: usize, error: String) -> Vec<Waiter> {
+    /// Notes why `write` to `partition` has failed, and returns those who wait for its shard.
+    pub(super) fn fail(
+        &mut self,
+        partition: usize,
+        write: &ShardWrite,
+        error: String,
+    ) -> Vec<Waiter> {
         self.partitions[partition].outage = Some(error);
-        let shards = self.shards.values_mut();
-        let shards = shards.filter(|it| it.partition == partition);
-        let batches = shards.flat_map(|it| &mut it.batches);
+        let batches = self
+            .shard_of(write)
+            .into_iter()
+            .flat_map(|it| &mut it.batches);
         batches.flat_map(|it| it.waiters.drain(..)).collect()
     }
 
@@ -301,10 +384,10 @@ impl ShardTable {
 
     /// Returns the age of the oldest write or claim that `partition` has not acknowledged.
     pub(in crate::durable) fn unwritten_age(&self, partition: usize, now: Duration) -> Duration {
+        let shards = self.shards.values().filter(|it| it.partition == partition);
         let Some(partition) = self.partitions.get(partition) else {
             return Duration::ZERO;
         };
-        let shards = partition.dirty.iter().filter_map(|it| self.shards.get(it));
         let writes = shards.filter_map(|it| Some(it.batches.front()?.created_at));
         let oldest = writes.chain(partition.claiming_since).min();
         now.saturating_sub(oldest.unwrap_or(now))
@@ -343,7 +426,7 @@ impl ShardTable {
         }
         let shard = self.owned_mut(ownership)?;
         match shard.calls.get(&id) {
-            Some(call) if call.is_stored => return Ok(true),
+            Some(call) if call.record.is_some() => return Ok(true),
             // The caller may have been told that the later attempt changed nothing.
             Some(call) if call.attempt > attempt => return Err(late()),
             _ => {}
@@ -353,7 +436,7 @@ impl ShardTable {
             let call = RememberedCall {
                 expires_at: now.saturating_add(remaining),
                 attempt,
-                is_stored: false,
+                record: None,
             };
             shard.calls.insert(id, call);
             self.needs_expiry |= is_first_call;
@@ -371,18 +454,11 @@ impl ShardTable {
     pub(super) fn expire_calls(&mut self, now: Duration) -> Vec<(Ownership, Commit)> {
         let mut deletions = Vec::new();
         for shard in self.shards.values_mut() {
-            for (first, last) in shard.expire_calls(now, &mut self.sessions) {
-                let mut commit = Commit::default();
-                commit.delete_range(ShardKey::calls(first, last));
-                deletions.push((shard.ownership, commit));
-            }
+            let commits = shard.expire_calls(now, &mut self.sessions).into_iter();
+            deletions.extend(commits.map(|commit| (shard.ownership, commit)));
         }
         self.sessions
             .retain(|_, it| now - *it.idle_since.get_or_insert(now) < SESSION_RETENTION);
         deletions
-    }
-
-    pub(super) fn has_calls(&self) -> bool {
-        self.shards.values().any(|shard| !shard.calls.is_empty())
     }
 }

@@ -10,12 +10,11 @@ use parking_lot::Mutex;
 
 use super::commit::Commit;
 use super::state::{AwaitedWrite, Ownership, Shard, WRITE_OVERHEAD, Waiter};
-use super::table::ShardTable;
+use super::table::{self, ShardTable};
+use super::tail::feed_entries;
 use crate::durable::partitions::Partitions;
-use crate::durable::store::records::{
-    Address, Destination, FeedEntry, Position, Queued, decode_feed_row, feed_from,
-};
-use crate::durable::store::{Owner, ShardWrite};
+use crate::durable::store::records::{Address, Destination, FeedEntry, Position, Queued};
+use crate::durable::store::{Owner, ShardWrite, TAIL};
 use crate::durable::tests::faulty_store::{FaultyStore, SHARDS, StoredShard, size_of_call};
 
 /// The size of about three commits.
@@ -63,11 +62,10 @@ impl ModelShard {
     /// Returns the end of the stored feed, and checks that it has each item once and in order.
     fn stored_feed_end(&self) -> u64 {
         let mut end = 0;
-        for (key, row) in self.stored.records.range(feed_from(0)) {
-            for (offset, entry) in decode_feed_row(key, row).expect("a valid row") {
-                assert_eq!((offset, entry.first), (end, end + 1), "the next item");
-                end += entry.events;
-            }
+        let tail = self.stored.records.get(TAIL).cloned().unwrap_or_default();
+        for (offset, entry) in feed_entries(&tail, 0) {
+            assert_eq!((offset, entry.first), (end, end + 1), "the next item");
+            end += entry.events;
         }
         end
     }
@@ -135,7 +133,7 @@ struct StoreCall {
 
 #[derive(Default)]
 struct ModelPartition {
-    call: Option<StoreCall>,
+    calls: Vec<StoreCall>,
     is_down: bool,
 }
 
@@ -159,7 +157,7 @@ impl Run {
         };
         let mut run = Self {
             rng: SeededRng::new(seed),
-            table: ShardTable::new(&partitions),
+            table: ShardTable::new("a".into(), &partitions, false),
             shards: (0..SHARDS).map(shard).collect(),
             partitions: partitions.defaults(),
             last_id: 0,
@@ -190,7 +188,7 @@ impl Run {
     }
 
     /// Calls `waiters`, and returns the IDs of their commits.
-    fn answer(&self, waiters: Vec<Waiter>) -> Vec<u64> {
+    fn answer(&self, waiters: impl IntoIterator<Item = Waiter>) -> Vec<u64> {
         waiters.into_iter().for_each(|waiter| waiter(Ok(())));
         std::mem::take(&mut *self.answered.lock())
     }
@@ -214,9 +212,7 @@ impl Run {
         let size = commit.size;
         let ownership = model.ownership;
         let pushed = self.table.push(ownership, commit, MAX_SIZE, Duration::ZERO);
-        let pushed = pushed.expect("it is owned");
-        assert_eq!(pushed.was_clean, model.unwritten.is_empty());
-        let sequence = pushed.sequence;
+        let sequence = pushed.expect("it is owned");
         let is_shared = sequence == model.sequence;
         assert!(is_shared || sequence == model.sequence + 1, "{sequence}");
         self.coverage.add("shared write", u64::from(is_shared));
@@ -238,32 +234,50 @@ impl Run {
         batch.expect("it is not durable").waiters.push(waiter);
     }
 
-    /// Starts or finishes the call of `partition`, which fails with the probability `failure`.
+    /// Starts or finishes a call of `partition`, which fails with the probability `failure`.
     fn advance(&mut self, partition: usize, failure: f64) {
-        match self.partitions[partition].call.take() {
+        let calls = &mut self.partitions[partition].calls;
+        self.coverage
+            .add("concurrent calls", u64::from(calls.len() > 1));
+        let index = self.rng.random_below(calls.len() as u64 + 1) as usize;
+        match (index < calls.len()).then(|| calls.remove(index)) {
             None => self.begin_call(partition, failure),
             Some(call) if call.succeeds => {
                 self.table.end_outage(partition);
                 self.partitions[partition].is_down = false;
                 call.writes.iter().for_each(|it| self.acknowledge(it));
             }
-            Some(_) => {
-                let waiters = self.table.begin_outage(partition, "down".to_owned());
-                self.partitions[partition].is_down = true;
-                let shards = self.shards.iter_mut();
-                let shards = shards.filter(|it| it.partition == partition);
-                let expected = shards.flat_map(|it| take_awaited(&mut it.unwritten));
-                let expected: Vec<_> = expected.collect();
-                assert_eq!(self.answer(waiters), expected, "the waiters of an outage");
+            Some(StoreCall { mut writes, .. }) => {
+                writes.retain(|it| it.owner == self.shards[it.shard as usize].ownership.owner);
+                for write in &writes {
+                    let waiters = self.table.fail(partition, write, "down".to_owned());
+                    self.partitions[partition].is_down = true;
+                    let expected = take_awaited(&mut self.shards[write.shard as usize].unwritten);
+                    assert_eq!(self.answer(waiters), expected, "the waiters of an outage");
+                }
+                self.send(partition, writes, failure);
             }
         }
     }
 
     fn begin_call(&mut self, partition: usize, failure: f64) {
-        let writes = self.table.seal_writes(partition, MAX_SIZE);
+        let mut call = table::StoreCall::default();
+        let is_full = self.table.seal_writes(partition, &mut call, MAX_SIZE);
+        let running = self.partitions[partition]
+            .calls
+            .iter()
+            .flat_map(|it| &it.writes);
+        let is_idle =
+            |shard: &&ModelShard| running.clone().all(|it| it.owner != shard.ownership.owner);
         let is_dirty = |it: &&ModelShard| it.partition == partition && !it.unwritten.is_empty();
-        let dirty = self.shards.iter().filter(is_dirty).count();
-        assert_eq!(writes.is_empty(), dirty == 0);
+        let dirty = self.shards.iter().filter(is_dirty).filter(is_idle).count();
+        assert_eq!(call.writes.is_empty(), dirty == 0);
+        assert_eq!(is_full, call.writes.len() != dirty);
+        self.coverage.add("full call", u64::from(is_full));
+        self.send(partition, call.writes, failure);
+    }
+
+    fn send(&mut self, partition: usize, writes: Vec<Arc<ShardWrite>>, failure: f64) {
         if writes.is_empty() {
             return;
         }
@@ -283,13 +297,13 @@ impl Run {
                 model.stored.apply(write);
             }
         }
-        let is_full = writes.len() < dirty;
-        self.coverage.add("full call", u64::from(is_full));
-        self.partitions[partition].call = Some(StoreCall { writes, succeeds });
+        self.partitions[partition]
+            .calls
+            .push(StoreCall { writes, succeeds });
     }
 
     fn acknowledge(&mut self, write: &ShardWrite) {
-        let acknowledged = self.table.acknowledge(write, true);
+        let acknowledged = self.table.acknowledge(write);
         let model = &mut self.shards[write.shard as usize];
         if write.owner != model.ownership.owner {
             assert!(acknowledged.is_none(), "its owner has lost the shard");
@@ -308,7 +322,7 @@ impl Run {
 
         let positions = commits.iter().map(|it| it.position);
         let (timers, messages): (Vec<_>, Vec<_>) = positions.partition(|it| it.is_timer());
-        assert_eq!(acknowledged.first_due, timers.into_iter().min());
+        assert_eq!(acknowledged.timers, timers);
         let dispatched = acknowledged.messages.iter().map(|(_, it)| it.position);
         assert_eq!(dispatched.collect::<Vec<_>>(), messages);
         let answered = self.answer(acknowledged.waiters);
@@ -364,8 +378,8 @@ fn shard_table_matches_the_model() {
     for_seeds(0..40, |seed| {
         let mut run = Run::new(seed);
         (0..STEPS).for_each(|_| run.step());
-        // A call takes two steps, and stores at least one commit.
-        for _ in 0..2 * STEPS {
+        // A call takes about three steps, and stores at least one commit.
+        for _ in 0..4 * STEPS {
             run.advance(0, 0.0);
             run.advance(1, 0.0);
         }
@@ -373,6 +387,14 @@ fn shard_table_matches_the_model() {
         (0..SHARDS).for_each(|shard| run.check_admission(shard));
         coverage += run.coverage;
     });
-    coverage.require(["shared write", "full call", "full partition"].map(|it| (it, 1)));
+    coverage.require(
+        [
+            "shared write",
+            "full call",
+            "full partition",
+            "concurrent calls",
+        ]
+        .map(|it| (it, 1)),
+    );
     coverage.require(["repeated write", "lost commit", "late acknowledgment"].map(|it| (it, 1)));
 }

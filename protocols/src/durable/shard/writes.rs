@@ -1,26 +1,20 @@
-//! The tasks of a [`HostedType`] that store its writes, and delete the calls that have expired.
-//!
-//! # Design
-//!
-//! An entity adds its commit to the next write of its shard and continues. One task stores the next
-//! writes of all shards in one request (group commit), and then releases their replies. A write
-//! whose outcome is unknown is repeated until it is known, which its sequence number makes safe. So
-//! the state in memory stays valid until the store names another owner.
+//! How a [`HostedType`] waits for its writes, handles their results, and expires its calls.
 
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::commit::Commit;
-use super::state::{AwaitedWrite, Ownership, WRITE_OVERHEAD};
-use crate::durable::runtime::hosted_type::HostedType;
+use super::state::{AwaitedWrite, Ownership, Shard, WRITE_OVERHEAD};
+use crate::durable::runtime::hosted_type::{HostedType, State};
+use crate::durable::store::records::{CallId, ShardKey, TailEntry};
 use crate::durable::store::{Rejection, ShardWrite};
 use crate::durable::wire::{Command, Refusal, not_owned};
-use crate::host::Retry;
 use crate::journal::{JournalError, StorageError};
 
 pub(crate) const RETRY_DELAYS: RangeInclusive<Duration> =
@@ -77,29 +71,23 @@ impl HostedType {
         receiver.await.unwrap_or_else(|_| Err(not_owned()))
     }
 
-    pub(in crate::durable) async fn run_writer(self: Arc<Self>, partition: usize) -> Infallible {
-        let store = self.runtime.store();
-        let mut retry = Retry::new(RETRY_DELAYS, self.runtime.system());
-        loop {
-            let max_size = store.max_write_size();
-            let writes = self.state.lock().shards.seal_writes(partition, max_size);
-            if writes.is_empty() {
-                self.wake.partitions[partition].writer.notified().await;
-                // Lets the entities that are about to run join this write.
-                tokio::task::yield_now().await;
-                continue;
-            }
-            match store.write(&self.name, &writes).await {
-                Ok(results) => {
-                    retry.reset();
-                    self.on_written(partition, &writes, results);
-                }
-                Err(error) => {
-                    self.on_outage(partition, self.describe_error("write", error));
-                    retry.wait().await;
-                }
-            }
+    /// Adds this type to the queue of the writer of `partition`, if it has writes for it.
+    pub(in crate::durable) fn wake_writer(&self, state: &mut State, partition: usize) {
+        if state.shards.take_needs_writer(partition) {
+            self.runtime.shared.writers[partition].push(self.this.clone());
         }
+    }
+
+    /// Adds a [checkpoint](super::tail) to the writes of a shard, unless that has been lost.
+    pub(in crate::durable) fn checkpoint(&self, state: &mut State, ownership: Ownership) {
+        let max_size = self.runtime.store().max_write_size();
+        let position = |due| self.expiry_position(ownership, due);
+        drop(
+            state
+                .shards
+                .checkpoint(ownership, max_size, self.uptime(), position),
+        );
+        self.wake_writer(state, self.partitions().of_shard(ownership.shard));
     }
 
     /// Logs an error of the store, and returns the text for callers. Lost data fails the node.
@@ -130,29 +118,36 @@ impl HostedType {
         self.describe_error(action, error)
     }
 
-    fn on_written(
+    pub(super) fn on_written(
         &self,
         partition: usize,
         writes: &[Arc<ShardWrite>],
-        results: Vec<Result<(), Rejection>>,
+        results: &[Result<(), Rejection>],
     ) {
-        let mut durable = Vec::new();
+        let mut durable = Vec::with_capacity(writes.len());
         let mut lost = Vec::new();
         let mut gap = None;
         let mut state = self.state.lock();
         let was_full = state.shards.is_full(partition);
         state.shards.end_outage(partition);
         for (write, result) in writes.iter().zip(results) {
-            let Err(rejection) = result else {
-                self.acknowledge(&mut state, write, &mut durable);
+            let Err(rejection) = *result else {
+                while let Some(written) = state.shards.acknowledge(write) {
+                    self.acknowledge(&mut state, write.shard, written, &mut durable);
+                }
                 continue;
             };
+            let is_gap = matches!(rejection, Rejection::Gap(_));
+            if state.shards.shard_of(write).is_none() || (is_gap && state.shards.defer(write)) {
+                continue;
+            }
             lost.extend(state.remove_shards(|it| it.ownership.owner == write.owner));
-            if matches!(rejection, Rejection::Gap(_)) {
+            if is_gap {
                 gap = Some((write.shard, rejection));
             }
             self.wake.partitions[partition].opener.notify_one();
         }
+        self.wake_writer(&mut state, partition);
         drop(state);
         if let Some((shard, rejection)) = gap {
             self.on_lost_writes("write", shard, rejection);
@@ -164,13 +159,27 @@ impl HostedType {
         lost.into_iter().for_each(|waiter| waiter(Err(not_owned())));
     }
 
+    /// Returns whether the failed `write` was pipelined, so that its shard sends it again.
+    pub(super) fn defer(&self, partition: usize, write: &ShardWrite) -> bool {
+        let mut state = self.state.lock();
+        let is_deferred = state.shards.defer(write);
+        self.wake_writer(&mut state, partition);
+        is_deferred
+    }
+
     /// Tells the callers why they have no reply. They ask again, while the writes are repeated.
-    fn on_outage(&self, partition: usize, error: String) {
+    pub(super) fn on_write_failed(
+        &self,
+        partition: usize,
+        write: &ShardWrite,
+        error: StorageError,
+    ) {
+        let error = self.describe_error("write", error);
         let waiters = self
             .state
             .lock()
             .shards
-            .begin_outage(partition, error.clone());
+            .fail(partition, write, error.clone());
         self.changed.notify_waiters();
         let refusal = Refusal::Unavailable(error);
         waiters.into_iter().for_each(|it| it(Err(refusal.clone())));
@@ -196,7 +205,41 @@ impl HostedType {
         for (ownership, commit) in deletions {
             drop(self.push(&mut state, ownership, commit));
         }
-        state.shards.has_calls()
+        let is_old = |shard: &&Shard| shard.tail.deadline().is_some_and(|it| it <= now);
+        let old = state.shards.values().filter(is_old).map(Shard::ownership);
+        for ownership in old.collect::<Vec<_>>() {
+            self.checkpoint(&mut state, ownership);
+        }
+        state.shards.values().any(Shard::can_expire)
+    }
+
+    /// Returns the reply that an attempt of `call` has stored.
+    pub(in crate::durable) async fn read_reply(
+        &self,
+        ownership: Ownership,
+        call: CallId,
+    ) -> Result<Bytes, Refusal> {
+        let expired = || Refusal::Unavailable("the call has timed out".to_owned());
+        let find = |entries: &[u8]| {
+            for entry in TailEntry::decode_all(entries) {
+                if let TailEntry::Reply { id, reply, .. } = entry?
+                    && id == call
+                {
+                    return Ok(Bytes::copy_from_slice(reply));
+                }
+            }
+            Err(expired())
+        };
+        let number = {
+            let state = self.state.lock();
+            let shard = state.shards.owned(ownership)?;
+            match shard.calls.get(&call).and_then(|it| it.record) {
+                Some(number) if number == shard.tail.number() => return find(shard.tail.bytes()),
+                number => number.ok_or_else(expired)?,
+            }
+        };
+        let record = self.get(ownership, ShardKey::Replies(number).encode());
+        find(&record.await?.unwrap_or_default())
     }
 
     /// Notes an attempt of a call, and returns whether an earlier one has stored its reply.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 
 use super::Rejection::{Fenced, Gap, ShardCount};
 use super::{EntityStore, Owner, Page, Rejection, Scan, ShardWrite};
@@ -35,6 +35,8 @@ fn run_conformance_suite_boxed(store: &dyn EntityStore) -> BoxFuture<'_, ()> {
         check_long_keys(store).await;
         check_largest_writes(store).await;
         check_against_model(store).await;
+        check_tails(store).await;
+        check_skip(store).await;
     })
 }
 
@@ -59,8 +61,8 @@ fn put(shard: u32, owner: Owner, sequence: u64, key: u8) -> ShardWrite {
         shard,
         owner,
         sequence,
-        deleted_ranges: Vec::new(),
         changes: BTreeMap::from([(vec![key], Some(vec![key]))]),
+        ..ShardWrite::default()
     }
 }
 
@@ -103,6 +105,7 @@ impl Model {
             sequence: self.sequence,
             deleted_ranges,
             changes,
+            ..ShardWrite::default()
         }
     }
 
@@ -144,9 +147,14 @@ impl<'a> Subject<'a> {
         results.expect("the store failed to claim")
     }
 
+    fn typed(&self, mut write: ShardWrite) -> Arc<ShardWrite> {
+        write.entity_type = self.entity_type.into();
+        Arc::new(write)
+    }
+
     async fn write(&self, writes: Vec<ShardWrite>) -> Vec<Result<(), Rejection>> {
-        let writes: Vec<_> = writes.into_iter().map(Arc::new).collect();
-        let results = self.store.write(self.entity_type, &writes).await;
+        let writes: Vec<_> = writes.into_iter().map(|it| self.typed(it)).collect();
+        let results = self.store.write(&writes).await;
         results.expect("the store failed to write")
     }
 
@@ -185,6 +193,7 @@ impl<'a> Subject<'a> {
             keys: all_keys(),
             limit: usize::MAX,
             sequence: None,
+            skip: None,
         };
         let scans = (0..models.len() as u32).map(scan).collect();
         self.check_scans(scans, models, case).await;
@@ -375,6 +384,81 @@ async fn check_against_model(store: &dyn EntityStore) {
     }
 }
 
+/// Makes concurrent calls, each of which inserts and appends in two entity types. Some writes
+/// replace the tail, and some are repeated or followed by a claim.
+async fn check_tails(store: &dyn EntityStore) {
+    let subjects = [
+        Subject::new(store, "conformance tails", 3).await,
+        Subject::new(store, "conformance tails 2", 3).await,
+    ];
+    let mut random = Random(4);
+    let mut models = [vec![Model::default(); 3], vec![Model::default(); 3]];
+    for round in 0..40 {
+        let (case, mut calls) = (format!("round {round} of appends"), vec![Vec::new(); 3]);
+        for (subject, shards) in subjects.iter().zip(&mut models) {
+            for (shard, model) in shards.iter_mut().enumerate() {
+                let ranges = (0..random.below(2)).map(|_| random.keys()).collect();
+                let changes = (0..random.below(2)).map(|_| random.change()).collect();
+                let mut write = model.write(shard as u32, ranges, changes);
+                write.inserts.push((vec![1, round], random.bytes(2)));
+                model.records.extend(write.inserts.clone());
+                if random.below(4) > 0 {
+                    write.appended = random.bytes(3);
+                    model
+                        .records
+                        .entry(Vec::new())
+                        .or_default()
+                        .extend(&write.appended);
+                }
+                calls[shard].push(subject.typed(write));
+            }
+        }
+        for _ in 0..=usize::from(round % 9 == 0) {
+            for results in join_all(Vec::from_iter(calls.iter().map(|it| store.write(it)))).await {
+                assert_eq!(results, Ok(vec![Ok(()); 2]), "{case}");
+            }
+        }
+        if round % 7 == 0 {
+            let claimed = subjects[0].claim(SHARDS, &[(0, OWNER)]).await;
+            assert_eq!(claimed, [Ok(models[0][0].sequence)], "{case}");
+        }
+        for (subject, shards) in subjects.iter().zip(&models) {
+            let scans = (0..6).map(|_| random.scan(shards)).collect();
+            subject.check_scans(scans, shards, &case).await;
+            subject.check(shards, &case).await;
+        }
+    }
+}
+
+/// A scan may leave out only the records between its `skip` and the value of that.
+async fn check_skip(store: &dyn EntityStore) {
+    let subject = Subject::new(store, "conformance skip", 1).await;
+    let mut write = put(0, OWNER, 1, 10);
+    write
+        .inserts
+        .extend((11..16).map(|key| (vec![key], vec![14])));
+    subject.apply(vec![write], "a skip").await;
+    for skip in [9, 11, 14, 15] {
+        let scans = [Scan {
+            shard: 0,
+            keys: all_keys(),
+            limit: 10,
+            sequence: None,
+            skip: Some(vec![skip]),
+        }];
+        let pages = store.read(subject.entity_type, &scans).await;
+        let page = pages.expect("the store failed to read").remove(0);
+        let keys: Vec<_> = page.records.iter().map(|(key, _)| key[0]).collect();
+        let matches = |all: &[u8]| all == keys || (page.has_more && all.starts_with(&keys));
+        let is_valid =
+            matches(&[10, 11, 12, 13, 14, 15]) || (skip == 11 && matches(&[10, 11, 14, 15]));
+        assert!(
+            is_valid,
+            "a scan that skips at {skip} has the keys {keys:?}"
+        );
+    }
+}
+
 /// A seeded generator (SplitMix64), so that a failure can be reproduced.
 struct Random(u64);
 
@@ -423,6 +507,7 @@ impl Random {
             keys: self.keys(),
             limit: 1 + self.below(5),
             sequence: (self.below(2) == 0).then_some(models[shard].sequence),
+            skip: None,
         }
     }
 }

@@ -384,6 +384,7 @@ impl Catalog {
             PostgresStorage::SCHEMA_SQL,
             PostgresLogStore::SCHEMA_SQL,
             placement::SCHEMA_SQL,
+            crate::postgres_client::OWNERS_SCHEMA_SQL,
         ];
         let (pool, tables) = (&self.pool, tables.join(";"));
         pool.create_schema(&self.postgres).await?;

@@ -18,6 +18,7 @@ mod disk_map;
 mod postgres;
 pub(super) mod records;
 mod replicated;
+mod replicated_state;
 #[cfg(feature = "postgres")]
 pub(crate) mod shard_move;
 mod space_alarm;
@@ -36,7 +37,8 @@ pub use conformance::run_conformance_suite;
 pub(crate) use disk_map::encode;
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresEntityStore;
-pub use replicated::{EntityStoreCommand, EntityStoreState, ReplicatedEntityStore};
+pub use replicated::ReplicatedEntityStore;
+pub use replicated_state::{EntityStoreCommand, EntityStoreState};
 
 use crate::journal::StorageError;
 
@@ -51,10 +53,27 @@ pub type StoreFuture<'a, T> = BoxFuture<'a, Result<Vec<T>, StorageError>>;
 /// writes that it has applied. A call names each shard at most once, except for `read`. It must
 /// fail instead of waiting without limit. Test an implementation with `run_conformance_suite`
 /// (feature `testkit`).
+///
+/// One call to `write` has the commits of many shards and entity types. Several calls can run at
+/// once, by default each for other shards. An owner writes through the store with which it has
+/// claimed.
 pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
     /// Returns the most bytes that one call to [`write`](Self::write) can take, counting each key
     /// and value and 16 bytes per change. This limits the size of a commit.
     fn max_write_size(&self) -> usize;
+
+    /// Returns the most calls to [`write`](Self::write) that a node makes to one partition at once,
+    /// besides one that repeats failed writes. Default: 16.
+    fn max_concurrent_writes(&self) -> usize {
+        16
+    }
+
+    /// Returns whether concurrent calls to [`write`](Self::write) usually take effect in the order
+    /// in which they began. A shard then sends its next write before the last one is answered, and
+    /// sends it again after a [`Gap`](Rejection::Gap). Default: `false`.
+    fn can_pipeline(&self) -> bool {
+        false
+    }
 
     /// Returns the *partition* of `shard`: a part of the store that can fail by itself, such as one
     /// of several databases. Partitions are numbered from 0 without gaps, and must not change while
@@ -89,11 +108,8 @@ pub trait EntityStore: fmt::Debug + Send + Sync + 'static {
     /// A write is rejected as [`Fenced`](Rejection::Fenced) unless its owner is the stored one.
     /// Otherwise, it is applied if its sequence number is the next one. If the number is lower, the
     /// write is a repeat, and succeeds without effect. A higher one is a [`Gap`](Rejection::Gap).
-    fn write<'a>(
-        &'a self,
-        entity_type: &'a str,
-        writes: &'a [Arc<ShardWrite>],
-    ) -> StoreFuture<'a, Result<(), Rejection>>;
+    fn write<'a>(&'a self, writes: &'a [Arc<ShardWrite>])
+    -> StoreFuture<'a, Result<(), Rejection>>;
 
     /// Returns a page of records for each of `scans`.
     ///
@@ -111,9 +127,11 @@ pub struct Owner {
     pub token: u64,
 }
 
-/// An atomic change to one shard.
+/// An atomic change to one shard. Its parts apply in the order of the fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShardWrite {
+    /// The name of the entity type.
+    pub entity_type: Arc<str>,
     /// The number of the shard.
     pub shard: u32,
     /// The owner that has claimed the shard.
@@ -124,6 +142,28 @@ pub struct ShardWrite {
     pub deleted_ranges: Vec<Range<Vec<u8>>>,
     /// The new value of each key, or `None` to delete it. A key has up to 2,400 bytes.
     pub changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Records with new keys, which are not empty. A store need not look for earlier values.
+    pub inserts: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Bytes to add to the shard's *tail*, which is the record with the empty key. If there are
+    /// any, a missing tail is created.
+    ///
+    /// Nearly every write has some, and the tail is rarely read. So a store can keep the bytes of
+    /// all writes of a call in one place. The owner deletes the tail once it has a few kilobytes.
+    pub appended: Vec<u8>,
+}
+
+impl ShardWrite {
+    /// Returns whether the bytes that earlier writes have appended are gone after this one.
+    fn replaces_tail(&self) -> bool {
+        self.changes.contains_key(TAIL) || self.deleted_ranges.iter().any(has_tail)
+    }
+}
+
+/// The key of the tail of a shard.
+pub(super) const TAIL: &[u8] = &[];
+
+const fn has_tail(keys: &Range<Vec<u8>>) -> bool {
+    keys.start.is_empty() && !keys.end.is_empty()
 }
 
 /// A request for the first records of a shard in a range of keys.
@@ -138,18 +178,46 @@ pub struct Scan {
     /// A sequence number that is recent enough for the caller, so that a replica which has reached
     /// it can answer. Otherwise, the page must include all acknowledged writes.
     pub sequence: Option<u64>,
+    /// The key of a record whose value is a greater key. After that record, the page may continue
+    /// at the greater key. This saves a second read, but a store can ignore it.
+    pub skip: Option<Vec<u8>>,
 }
 
 /// The result of a [`Scan`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The sequence number of the shard when it was read, or 0 if it was never claimed.
+    /// The sequence number of the shard when it was read, or 0 if it was never claimed. Unless the
+    /// scan includes the [tail](ShardWrite::appended), it need only count the writes that this
+    /// store had acknowledged before the call.
     pub sequence: u64,
     /// The keys and values, in the order of the keys.
     pub records: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether the range may have further records.
     pub has_more: bool,
 }
+
+impl Page {
+    /// Adds the bytes that a store keeps apart from the tail, if `scan` includes it.
+    fn extend_tail(&mut self, scan: &Scan, appended: &[u8]) {
+        if appended.is_empty() || !has_tail(&scan.keys) {
+            return;
+        }
+        match self.records.first_mut() {
+            Some((key, value)) if key == TAIL => value.extend_from_slice(appended),
+            // The page ends before its first record, which may be the tail.
+            None if self.has_more => {}
+            _ => {
+                self.records.insert(0, (TAIL.to_vec(), appended.to_vec()));
+                self.has_more |= self.records.len() > scan.limit;
+                self.records.truncate(scan.limit);
+            }
+        }
+    }
+}
+
+/// The error for the data of another release.
+pub(super) const UNKNOWN_FORMAT: &str = "the entities are stored in a format that this release \
+    cannot read; use the release that wrote them";
 
 /// The reason why a claim or a write had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]

@@ -2,26 +2,29 @@
 //!
 //! | Key | Value |
 //! | --- | --- |
+//! | none: the tail | [`TailEntry`]s |
 //! | `HEAD` | [`StoredHead`] |
 //! | `HEAD`, name of a projection | [`StoredCursor`] |
-//! | `CALLS`, [`CallId`] | [`StoredCall`] |
+//! | `REPLIES`, number | the [`TailEntry`]s of replies that have left the tail |
 //! | `PARKED`, [`Position`] | [`StoredParked`] |
 //! | `QUEUE`, [`Position`] | [`Queued`] |
-//! | `ENTITIES`, entity, `TIMER`, name | the timer's [`Position`] |
+//! | `ENTITIES`, entity, `TIMER`, name, [`Position`] | nothing |
 //! | `ENTITIES`, entity, `MARKS` | [`Marks`] |
 //! | `ENTITIES`, entity, `SNAPSHOT` | [`StoredSnapshot`] |
+//! | `ENTITIES`, entity, `SKIP` | the key of the first event after the snapshot |
 //! | `ENTITIES`, entity, `EVENT`, number from 1 | [`StoredEvent`] |
 //! | `ENTITIES`, entity, `INBOX`, sender's type, sender | [`Inbox::Messages`] |
 //! | `ENTITIES`, entity, `INBOX`, sender's type, sender, saga, step | [`Inbox::Step`] |
 //! | `ENTITIES`, entity, `REQUEST`, request ID | [`StoredRequest`] |
 //! | `ENTITIES`, entity, `PART`, revision, index | a part of a large snapshot |
 //! | `ENTITIES`, partition, `UNFINISHED`, saga | nothing; the saga has not finished |
-//! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one write |
+//! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
 //! | `SAGAS`, ... | the records of [sagas](crate::saga) |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
-//! Values are postcard. The order of the tags lets one scan open a shard, and one load an entity.
+//! Values other than events are postcard. The order of the tags lets one scan open a shard, and one
+//! load an entity. `postgres/views.sql` decodes some of the records.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,14 +35,15 @@ use greenroom::trace::TraceParent;
 use serde::{Deserialize, Serialize};
 use siphasher::sip128::SipHasher13;
 
+use super::TAIL;
 pub(crate) use super::encode;
 use crate::durable::schedule::Repeat;
 
 /// The version of this format.
-pub(in crate::durable) const FORMAT: u32 = 3;
+pub(in crate::durable) const FORMAT: u32 = 4;
 
 const HEAD: u8 = 0;
-const CALLS: u8 = 1;
+const REPLIES: u8 = 1;
 const PARKED: u8 = 2;
 const QUEUE: u8 = 3;
 const ENTITIES: u8 = 4;
@@ -47,17 +51,18 @@ const FEED: u8 = 5;
 const KEYS: u8 = 6;
 pub(crate) const SAGAS: u8 = 7;
 
-/// The keys below this one are those of the head, cursors, calls and undelivered messages.
-pub(in crate::durable) const FIRST_LASTING_KEY: &[u8] = &[QUEUE, 0, 0, 0, 0, 0, 0, 0, 1];
+/// The keys below this one are those that are read when a shard is opened.
+pub(in crate::durable) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];
 
 const TIMER: u8 = 0;
 const MARKS: u8 = 1;
 const SNAPSHOT: u8 = 2;
-const EVENT: u8 = 3;
-const INBOX: u8 = 4;
-const REQUEST: u8 = 5;
-const PART: u8 = 6;
-const UNFINISHED: u8 = 7;
+const SKIP: u8 = 3;
+const EVENT: u8 = 4;
+const INBOX: u8 = 5;
+const REQUEST: u8 = 6;
+const PART: u8 = 7;
+const UNFINISHED: u8 = 8;
 
 pub(crate) const END: u8 = 0xff;
 
@@ -117,10 +122,10 @@ pub(crate) enum Queued {
         since: u64,
         body: Arc<Body>,
     },
-    /// The record with this key is deleted when it is due.
-    Expiry(Bytes),
+    /// The records with these keys are deleted when it is due.
+    Expiry(Vec<Bytes>),
     Trim(Trim),
-    /// Like `Expiry`, for several keys. Each has this prefix, and then a number in four bytes.
+    /// Like `Expiry`. Each key has this prefix, and then a number in four bytes.
     ListExpiry(Bytes, Vec<u32>),
 }
 
@@ -137,14 +142,14 @@ pub(crate) struct Trim {
     pub(in crate::durable) is_deletion: bool,
 }
 
-/// The first record of each shard that has been written.
+/// The record after the tail, in each shard that has been written.
 #[derive(Serialize, Deserialize)]
 pub(in crate::durable) struct StoredHead {
     pub(in crate::durable) format: u32,
     /// The offset of the oldest item that the feed still has.
     pub(in crate::durable) feed_start: u64,
-    /// An offset near the end of the feed, from which the end is searched.
-    pub(in crate::durable) feed_near_end: u64,
+    /// The end of the rows of the feed. Its later entries are in the tail.
+    pub(in crate::durable) rows_end: u64,
     /// The generation of the last owner that has written. See [`MessageId`].
     pub(in crate::durable) generation: u64,
     /// The latest [`Inbox::since`] of the records that have been removed.
@@ -227,12 +232,44 @@ pub(in crate::durable) struct Timer {
     pub(in crate::durable) repeat: Option<Repeat>,
 }
 
+/// A small part of a commit that gets no record of its own. See
+/// [`Tail`](crate::durable::shard::tail::Tail).
 #[derive(Serialize, Deserialize)]
-pub(in crate::durable) struct StoredCall<'a> {
-    /// For how long the call could still be resent when it arrived, in milliseconds.
-    pub(in crate::durable) remaining: u64,
-    #[serde(with = "serde_bytes")]
-    pub(in crate::durable) reply: &'a [u8],
+pub(in crate::durable) enum TailEntry<'a> {
+    Feed(#[serde(borrow)] FeedEntry<'a>),
+    Reply {
+        id: CallId,
+        /// For how long the call could still be resent when it arrived, in milliseconds.
+        remaining: u64,
+        #[serde(with = "serde_bytes")]
+        reply: &'a [u8],
+    },
+    /// The record `key` is deleted at the wall time `due`, or somewhat later.
+    Expiry {
+        due: u64,
+        #[serde(with = "serde_bytes")]
+        key: &'a [u8],
+    },
+}
+
+impl<'a> TailEntry<'a> {
+    /// Decodes consecutive entries. It ends after an error.
+    pub(in crate::durable) fn decode_all(
+        mut bytes: &'a [u8],
+    ) -> impl Iterator<Item = Result<Self, CodecError>> {
+        std::iter::from_fn(move || {
+            let next = Some(std::mem::take(&mut bytes)).filter(|it| !it.is_empty())?;
+            Some(match postcard::take_from_bytes(next) {
+                Ok((entry, rest)) => {
+                    bytes = rest;
+                    Ok(entry)
+                }
+                Err(error) => Err(CodecError::new(format!(
+                    "the tail of a shard is corrupt: {error}"
+                ))),
+            })
+        })
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -319,12 +356,26 @@ pub(in crate::durable) struct StoredSnapshot<'a> {
     pub(in crate::durable) state: &'a [u8],
 }
 
-#[derive(Serialize, Deserialize)]
+/// An encoded event, and then its time in eight bytes. In this order, the event is not copied.
 pub(in crate::durable) struct StoredEvent<'a> {
+    pub(in crate::durable) event: &'a [u8],
     /// In milliseconds since the Unix epoch.
     pub(in crate::durable) time: u64,
-    #[serde(with = "serde_bytes")]
-    pub(in crate::durable) event: &'a [u8],
+}
+
+impl<'a> StoredEvent<'a> {
+    pub(in crate::durable) fn encode(mut event: Vec<u8>, time: u64) -> Vec<u8> {
+        event.reserve_exact(size_of::<u64>());
+        event.extend_from_slice(&time.to_be_bytes());
+        event
+    }
+
+    pub(in crate::durable) fn decode(value: &'a [u8]) -> Result<Self, CodecError> {
+        let parts = value.split_last_chunk();
+        let (event, time) = parts.ok_or_else(|| CodecError::new("a stored event is corrupt"))?;
+        let time = u64::from_be_bytes(*time);
+        Ok(Self { event, time })
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -335,6 +386,12 @@ pub(in crate::durable) struct StoredParked {
     pub(in crate::durable) parked_at: u64,
     pub(in crate::durable) attempts: u32,
     pub(in crate::durable) error: String,
+}
+
+/// Like [`encode`], at the end of `bytes`.
+pub(in crate::durable) fn encode_into(value: &impl Serialize, bytes: &mut Vec<u8>) {
+    let encoded = postcard::to_extend(value, std::mem::take(bytes));
+    *bytes = encoded.expect("the built-in types are serializable");
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T, CodecError> {
@@ -353,10 +410,6 @@ pub(in crate::durable) fn digest(bytes: &[u8]) -> [u64; 2] {
 /// Returns the lowest key that is greater than `key`.
 pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
-}
-
-fn numbers_key(tag: u8, numbers: [u64; 3]) -> Vec<u8> {
-    [&[tag], numbers.map(u64::to_be_bytes).as_flattened()].concat()
 }
 
 fn corrupt(key: &[u8]) -> CodecError {
@@ -417,9 +470,10 @@ pub(in crate::durable) fn decode_listing(key: &[u8]) -> Result<&str, CodecError>
 
 /// A key that is read when a shard is opened.
 pub(crate) enum ShardKey<'a> {
+    Tail,
     Head,
     Cursor(&'a str),
-    Call(CallId),
+    Replies(u64),
     Parked(Position),
     Queue(Position),
 }
@@ -427,41 +481,34 @@ pub(crate) enum ShardKey<'a> {
 impl<'a> ShardKey<'a> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         match *self {
+            Self::Tail => TAIL.to_vec(),
             Self::Head => vec![HEAD],
             Self::Cursor(name) => [&[HEAD], name.as_bytes()].concat(),
-            Self::Call(id) => numbers_key(CALLS, id.into()),
-            Self::Parked(position) => numbers_key(PARKED, position.into()),
-            Self::Queue(position) => numbers_key(QUEUE, position.into()),
+            Self::Replies(number) => [&[REPLIES][..], &number.to_be_bytes()].concat(),
+            Self::Parked(position) => position.after(&[PARKED]),
+            Self::Queue(position) => position.after(&[QUEUE]),
         }
     }
 
     pub(in crate::durable) fn decode(key: &'a [u8]) -> Result<Self, CodecError> {
-        match key {
-            [HEAD] => return Ok(Self::Head),
-            [HEAD, name @ ..] => return decode_text(key, name).map(Self::Cursor),
-            _ => {}
+        match (key, Position::split_off(key)) {
+            (TAIL, _) => Ok(Self::Tail),
+            ([HEAD], _) => Ok(Self::Head),
+            ([HEAD, name @ ..], _) => decode_text(key, name).map(Self::Cursor),
+            ([REPLIES, number @ ..], _) => last_number(number).map(Self::Replies),
+            (_, Some(([PARKED], position))) => Ok(Self::Parked(position)),
+            (_, Some(([QUEUE], position))) => Ok(Self::Queue(position)),
+            _ => Err(corrupt(key)),
         }
-        let parts = key
-            .split_first()
-            .map(|(tag, rest)| (*tag, rest.as_chunks()));
-        let Some((tag @ CALLS..=QUEUE, (&[a, b, c], []))) = parts else {
-            return Err(corrupt(key));
-        };
-        let numbers = [a, b, c].map(u64::from_be_bytes);
-        Ok(match tag {
-            CALLS => Self::Call(numbers.into()),
-            PARKED => Self::Parked(numbers.into()),
-            _ => Self::Queue(numbers.into()),
-        })
     }
 
     pub(in crate::durable) fn all() -> Range<Vec<u8>> {
-        vec![HEAD]..vec![ENTITIES]
+        TAIL.to_vec()..vec![ENTITIES]
     }
 
-    /// Returns the keys of the head and the cursors.
-    pub(in crate::durable) fn head_and_cursors() -> Range<Vec<u8>> {
-        vec![HEAD]..vec![CALLS]
+    /// Returns the keys of the tail, the head and the cursors.
+    pub(in crate::durable) fn progress() -> Range<Vec<u8>> {
+        TAIL.to_vec()..vec![REPLIES]
     }
 
     pub(in crate::durable) fn parked() -> Range<Vec<u8>> {
@@ -470,11 +517,6 @@ impl<'a> ShardKey<'a> {
 
     pub(in crate::durable) fn queue_from(position: Position) -> Range<Vec<u8>> {
         Self::Queue(position).encode()..vec![ENTITIES]
-    }
-
-    /// Returns the keys of the calls from `first` up to and including `last`.
-    pub(in crate::durable) fn calls(first: CallId, last: CallId) -> Range<Vec<u8>> {
-        Self::Call(first).encode()..successor(&Self::Call(last).encode())
     }
 }
 
@@ -485,9 +527,10 @@ pub(crate) struct EntityKeys<'a>(pub(crate) &'a str);
 /// A record that is read when an entity is loaded.
 #[derive(Clone, Copy)]
 pub(in crate::durable) enum StateKey<'a> {
-    Timer(&'a str),
+    Timer(&'a str, Position),
     Marks,
     Snapshot,
+    Skip,
     Event(u64),
 }
 
@@ -496,8 +539,13 @@ impl EntityKeys<'_> {
         [&[ENTITIES], self.0.as_bytes(), &[END, tag], suffix].concat()
     }
 
-    pub(in crate::durable) fn timer(self, name: &str) -> Vec<u8> {
-        self.key(TIMER, name.as_bytes())
+    /// With the position in the key, no tick has to pass the dead rows of the earlier ones.
+    pub(in crate::durable) fn timer(self, name: &str, position: Position) -> Vec<u8> {
+        self.key(TIMER, &position.after(name.as_bytes()))
+    }
+
+    pub(in crate::durable) fn skip(self) -> Vec<u8> {
+        self.key(SKIP, &[])
     }
 
     pub(in crate::durable) fn listing(self) -> Vec<u8> {
@@ -559,6 +607,10 @@ impl EntityKeys<'_> {
         self.key(REQUEST, id)
     }
 
+    pub(in crate::durable) fn requests(self) -> Range<Vec<u8>> {
+        self.key(REQUEST, &[])..self.key(PART, &[])
+    }
+
     /// Returns the keys of the timers, the marks, the snapshot and the events.
     pub(in crate::durable) fn state(self) -> Range<Vec<u8>> {
         self.key(TIMER, &[])..self.key(INBOX, &[])
@@ -567,7 +619,10 @@ impl EntityKeys<'_> {
     /// Decodes a key in the range of [`state`](Self::state).
     pub(in crate::durable) fn decode(self, key: &[u8]) -> Result<StateKey<'_>, CodecError> {
         let decoded = match key.get(self.0.len() + 2..) {
-            Some([TIMER, name @ ..]) => str::from_utf8(name).ok().map(StateKey::Timer),
+            Some([TIMER, rest @ ..]) => Position::split_off(rest).and_then(|(name, position)| {
+                Some(StateKey::Timer(str::from_utf8(name).ok()?, position))
+            }),
+            Some([SKIP]) => Some(StateKey::Skip),
             Some([MARKS]) => Some(StateKey::Marks),
             Some([SNAPSHOT]) => Some(StateKey::Snapshot),
             Some([EVENT, number @ ..]) => {
@@ -580,6 +635,19 @@ impl EntityKeys<'_> {
 }
 
 impl Position {
+    /// Returns the key that has this position after `prefix`.
+    fn after(self, prefix: &[u8]) -> Vec<u8> {
+        let numbers = <[u64; 3]>::from(self).map(u64::to_be_bytes);
+        [prefix, numbers.as_flattened()].concat()
+    }
+
+    /// Returns the prefix and the position of such a key.
+    fn split_off(key: &[u8]) -> Option<(&[u8], Self)> {
+        let (prefix, numbers) = key.split_last_chunk::<24>()?;
+        let numbers: [[u8; 8]; 3] = numbers.as_chunks().0.try_into().ok()?;
+        Some((prefix, numbers.map(u64::from_be_bytes).into()))
+    }
+
     pub(in crate::durable) const fn first_at(due: u64) -> Self {
         let id = MessageId {
             generation: 0,

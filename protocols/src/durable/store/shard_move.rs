@@ -230,12 +230,11 @@ async fn fence(source: &Side, shards: ShardRange, to: &Record) -> Result<(), Pos
     let from = Record::read(&transaction).await?;
     check_source(&from, shards)?;
     if from.moving_to.is_none() {
-        // Rows are locked in the order in which writers lock them. A journal takes an advance by 1
-        // for its own write whose response was lost.
+        // A journal takes an advance by 1 for its own write whose response was lost.
         let invalidate = format!(
-            "SELECT FROM greenroom_shards WHERE shard >= {first}
-                ORDER BY entity_type, shard FOR UPDATE;
-            UPDATE greenroom_shards SET token = ~token WHERE shard >= {first};
+            "SELECT greenroom_fence_v1(array_agg(writer)) FROM greenroom_shards
+                WHERE shard >= {first};
+            UPDATE greenroom_shards SET writer = NULL WHERE shard >= {first};
             INSERT INTO greenroom_owners AS it
                 SELECT 'journal ' || to_hex(journal # (1::bigint << 63)), 0, 2
                 FROM greenroom_journal_shards WHERE shard >= {first} ORDER BY journal

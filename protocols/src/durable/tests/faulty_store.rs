@@ -37,14 +37,14 @@ pub(super) enum Faults {
 pub(in crate::durable) struct StoredShard {
     pub(in crate::durable) sequence: u64,
     pub(in crate::durable) records: BTreeMap<Vec<u8>, Vec<u8>>,
-    last_write: ShardWrite,
+    writes: Vec<ShardWrite>,
 }
 
 impl StoredShard {
-    /// Applies `write`, which must be the next one or an exact repeat of the last one.
+    /// Applies `write`, which must be the next one or an exact repeat of an earlier one.
     pub(in crate::durable) fn apply(&mut self, write: &ShardWrite) {
-        if write.sequence == self.sequence {
-            assert_eq!(*write, self.last_write, "a repeated write must not change");
+        if let Some(earlier) = self.writes.get(write.sequence as usize - 1) {
+            assert_eq!(write, earlier, "a repeated write must not change");
             return;
         }
         assert_eq!(write.sequence, self.sequence + 1, "writes must have no gap");
@@ -57,8 +57,21 @@ impl StoredShard {
                 None => self.records.remove(&key),
             };
         }
+        for (key, value) in write.inserts.clone() {
+            assert_eq!(
+                self.records.insert(key, value),
+                None,
+                "an inserted key must be new"
+            );
+        }
+        if !write.appended.is_empty() {
+            self.records
+                .entry(Vec::new())
+                .or_default()
+                .extend(&write.appended);
+        }
         self.sequence = write.sequence;
-        self.last_write = write.clone();
+        self.writes.push(write.clone());
     }
 
     fn undelivered(&self) -> usize {
@@ -82,6 +95,10 @@ pub(in crate::durable) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
         for (key, value) in &write.changes {
             size += 16 + key.len() + value.as_ref().map_or(0, Vec::len);
         }
+        for (key, value) in &write.inserts {
+            size += 16 + key.len() + value.len();
+        }
+        size += 16 + write.appended.len();
         for keys in &write.deleted_ranges {
             size += 16 + keys.start.len() + keys.end.len();
         }
@@ -93,6 +110,7 @@ pub(in crate::durable) fn size_of_call(writes: &[Arc<ShardWrite>]) -> usize {
 #[derive(Debug)]
 pub(in crate::durable) struct FaultyStore {
     contents: Mutex<Contents>,
+    can_pipeline: bool,
 }
 
 #[derive(Debug)]
@@ -101,7 +119,7 @@ struct Contents {
     faults: Faults,
     owners: BTreeMap<u32, Owner>,
     shards: BTreeMap<u32, StoredShard>,
-    /// The keys that any applied write has had.
+    /// The keys that any applied write has inserted.
     written_keys: BTreeSet<Vec<u8>>,
     coverage: Coverage,
 }
@@ -128,7 +146,8 @@ impl Contents {
 
     fn write(&mut self, write: &ShardWrite) -> Result<(), Rejection> {
         // To fence a repeat leaves the owner without the answer to a write that has taken effect.
-        let is_repeat = self.shards[&write.shard].sequence == write.sequence;
+        let stored = self.shards[&write.shard].sequence;
+        let is_repeat = stored >= write.sequence;
         let probability = if is_repeat { 0.3 } else { 0.02 };
         if self.faults == Faults::ErrorsAndFencing && self.happens("fenced write", probability) {
             self.owners.remove(&write.shard);
@@ -136,8 +155,14 @@ impl Contents {
         if self.owners.get(&write.shard) != Some(&write.owner) {
             return Err(Rejection::Fenced(write.owner.epoch));
         }
+        let is_early = write.sequence > stored + 1;
+        self.coverage.add("overtaking write", u64::from(is_early));
+        if is_early {
+            return Err(Rejection::Gap(stored));
+        }
         self.coverage.add("repeated write", u64::from(is_repeat));
-        self.written_keys.extend(write.changes.keys().cloned());
+        self.written_keys
+            .extend(write.inserts.iter().map(|(key, _)| key.clone()));
         self.shards.entry(write.shard).or_default().apply(write);
         Ok(())
     }
@@ -170,7 +195,10 @@ impl FaultyStore {
             written_keys: BTreeSet::new(),
             coverage: Coverage::default(),
         });
-        Self { contents }
+        Self {
+            contents,
+            can_pipeline: seed % 2 == 1,
+        }
     }
 
     pub(super) fn set_faults(&self, faults: Faults) {
@@ -182,7 +210,7 @@ impl FaultyStore {
         self.contents.lock().owners.clear();
     }
 
-    /// Returns whether `key` has been written, even if it was deleted since.
+    /// Returns whether `key` has been inserted, even if it was deleted since.
     pub(super) fn has_written(&self, key: &[u8]) -> bool {
         self.contents.lock().written_keys.contains(key)
     }
@@ -226,6 +254,10 @@ impl EntityStore for FaultyStore {
         MAX_WRITE_SIZE
     }
 
+    fn can_pipeline(&self) -> bool {
+        self.can_pipeline
+    }
+
     fn partition_of(&self, shard: u32) -> usize {
         usize::from(shard >= SHARDS / 2)
     }
@@ -245,7 +277,6 @@ impl EntityStore for FaultyStore {
 
     fn write<'a>(
         &'a self,
-        _: &'a str,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         let size = size_of_call(writes);

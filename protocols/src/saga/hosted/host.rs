@@ -85,11 +85,7 @@ impl SagaHost {
                 max_backlog: config.max_due_timers,
                 ..DurableConfig::default()
             };
-            let host = Arc::new(HostedType::without_entities(
-                runtime,
-                client.entity_type(),
-                config,
-            ));
+            let host = HostedType::without_entities(runtime, client.entity_type(), config);
             let channels = (0..PARTITIONS).map(|_| mpsc::channel(QUEUE_LEN));
             let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
             let sagas = Arc::new(Self {

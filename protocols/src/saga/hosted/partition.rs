@@ -637,7 +637,7 @@ impl SagaPartition {
         for (at, expiry) in [
             (history_until, Queued::ListExpiry(log.clone(), history)),
             (until, Queued::ListExpiry(log, requests)),
-            (until, Queued::Expiry(key.clone().into())),
+            (until, Queued::Expiry(vec![key.clone().into()])),
         ] {
             commit.enqueue(host.expiry_position(self.ownership, at), encode(&expiry));
         }

@@ -81,7 +81,7 @@ impl Replica {
         let claimed = self.store.claim("a", 1, &[(0, OWNER)]).await;
         assert_eq!(claimed.expect("it is available"), [Ok(numbers.start() - 1)]);
         for number in numbers {
-            let written = self.store.write("a", &[Arc::new(put(number))]).await;
+            let written = self.store.write(&[Arc::new(put(number))]).await;
             assert_eq!(written.expect("it is available"), [Ok(())]);
         }
     }

@@ -48,6 +48,7 @@ fn key(number: u64) -> Vec<u8> {
 /// Returns the write with the sequence number `number`, which adds a record.
 fn put(number: u64) -> ShardWrite {
     ShardWrite {
+        entity_type: "a".into(),
         owner: OWNER,
         sequence: number,
         changes: BTreeMap::from([(key(number), Some(value(number)))]),
@@ -74,6 +75,7 @@ async fn try_read_all(
             keys: next.unwrap_or_default()..vec![u8::MAX],
             limit: 50,
             sequence: None,
+            skip: None,
         }];
         let page = store.read(entity_type, &scans).await?.remove(0);
         records.extend(page.records);
@@ -121,7 +123,7 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
                 write.changes.insert(single, None);
             }
             model.insert(key(number), value(number));
-            let written = store.write("a", &[Arc::new(write)]).await;
+            let written = store.write(&[Arc::new(write)]).await;
             assert_eq!(written.unwrap(), [Ok(())]);
         }
         cluster.restart("bea").await;
@@ -136,7 +138,7 @@ fn records_and_owners_survive_restart_and_reach_an_empty_follower() {
             assert!(read_all(&store, "").await.is_empty());
             let stale = store.claim("a", 1, &[(0, Owner::default())]).await;
             assert_eq!(stale.unwrap(), [Err(Rejection::Fenced(2))]);
-            let gap = store.write("a", &[Arc::new(put(202))]).await;
+            let gap = store.write(&[Arc::new(put(202))]).await;
             assert_eq!(gap.unwrap(), [Err(Rejection::Gap(200))]);
         }
     });
@@ -158,7 +160,7 @@ fn file_error_halts_the_replica_and_loses_no_write() {
         let (system, store) = latest.take().unwrap();
         assert_eq!(store.claim("a", 1, &[(0, OWNER)]).await.unwrap(), [Ok(0)]);
         let mut count = 1;
-        while store.write("a", &[Arc::new(put(count))]).await.is_ok() {
+        while store.write(&[Arc::new(put(count))]).await.is_ok() {
             count += 1;
             assert!(count < 100, "the replica should have halted");
         }

@@ -57,17 +57,17 @@ impl CustomStore {
         }
     }
 
-    fn answer<Q, T: Send + 'static>(
+    fn answer<'a, Q, T: Send + 'static>(
         &self,
-        entity_type: &str,
-        requests: &[Q],
+        entity_type: impl Fn(&'a Q) -> &'a str,
+        requests: &'a [Q],
         answer: impl Fn(&mut EntityType, &Q) -> T,
     ) -> StoreFuture<'static, T> {
         let mut types = self.types.lock();
-        let stored = types.entry(entity_type.to_owned()).or_default();
+        let answer = |it| answer(types.entry(entity_type(it).to_owned()).or_default(), it);
         Box::pin(ready(match self.is_down {
             true => Err(StorageError::new("the store is down")),
-            false => Ok(requests.iter().map(|it| answer(stored, it)).collect()),
+            false => Ok(requests.iter().map(answer).collect()),
         }))
     }
 }
@@ -83,59 +83,78 @@ impl EntityStore for CustomStore {
         shard_count: u32,
         claims: &'a [(u32, Owner)],
     ) -> StoreFuture<'a, Result<u64, Rejection>> {
-        self.answer(entity_type, claims, |stored, &(shard, owner)| {
-            let count = *stored.shard_count.get_or_insert(shard_count);
-            if count != shard_count {
-                return Err(Rejection::ShardCount(count));
-            }
-            let shard = stored.shards.entry(shard).or_default();
-            if let Some(other) = shard.owner.filter(|it| it.epoch > owner.epoch) {
-                return Err(Rejection::Fenced(other.epoch));
-            }
-            shard.owner = Some(owner);
-            Ok(shard.sequence)
-        })
+        self.answer(
+            |_| entity_type,
+            claims,
+            |stored, &(shard, owner)| {
+                let count = *stored.shard_count.get_or_insert(shard_count);
+                if count != shard_count {
+                    return Err(Rejection::ShardCount(count));
+                }
+                let shard = stored.shards.entry(shard).or_default();
+                if let Some(other) = shard.owner.filter(|it| it.epoch > owner.epoch) {
+                    return Err(Rejection::Fenced(other.epoch));
+                }
+                shard.owner = Some(owner);
+                Ok(shard.sequence)
+            },
+        )
     }
 
     fn write<'a>(
         &'a self,
-        entity_type: &'a str,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
-        self.answer(entity_type, writes, |stored, write| {
-            let shard = stored.shards.entry(write.shard).or_default();
-            if shard.owner != Some(write.owner) {
-                return Err(Rejection::Fenced(shard.owner.unwrap_or_default().epoch));
-            }
-            match write.sequence.saturating_sub(shard.sequence) {
-                0 => return Ok(()),
-                1 => shard.sequence += 1,
-                _ => return Err(Rejection::Gap(shard.sequence)),
-            }
-            for keys in &write.deleted_ranges {
-                shard.records.retain(|key, _| !keys.contains(key));
-            }
-            for (key, value) in write.changes.clone() {
-                match value {
-                    Some(value) => shard.records.insert(key, value),
-                    None => shard.records.remove(&key),
-                };
-            }
-            Ok(())
-        })
+        self.answer(
+            |it: &Arc<ShardWrite>| &it.entity_type,
+            writes,
+            |stored, write| {
+                let shard = stored.shards.entry(write.shard).or_default();
+                if shard.owner != Some(write.owner) {
+                    return Err(Rejection::Fenced(shard.owner.unwrap_or_default().epoch));
+                }
+                match write.sequence.saturating_sub(shard.sequence) {
+                    0 => return Ok(()),
+                    1 => shard.sequence += 1,
+                    _ => return Err(Rejection::Gap(shard.sequence)),
+                }
+                for keys in &write.deleted_ranges {
+                    shard.records.retain(|key, _| !keys.contains(key));
+                }
+                for (key, value) in write.changes.clone() {
+                    match value {
+                        Some(value) => shard.records.insert(key, value),
+                        None => shard.records.remove(&key),
+                    };
+                }
+                shard.records.extend(write.inserts.clone());
+                if !write.appended.is_empty() {
+                    shard
+                        .records
+                        .entry(Vec::new())
+                        .or_default()
+                        .extend(&write.appended);
+                }
+                Ok(())
+            },
+        )
     }
 
     fn read<'a>(&'a self, entity_type: &'a str, scans: &'a [Scan]) -> StoreFuture<'a, Page> {
-        self.answer(entity_type, scans, |stored, scan| {
-            let shard = stored.shards.entry(scan.shard).or_default();
-            let records = shard.records.iter().filter(|it| scan.keys.contains(it.0));
-            let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
-            Page {
-                sequence: shard.sequence,
-                records: records.by_ref().take(scan.limit).collect(),
-                has_more: records.next().is_some(),
-            }
-        })
+        self.answer(
+            |_| entity_type,
+            scans,
+            |stored, scan| {
+                let shard = stored.shards.entry(scan.shard).or_default();
+                let records = shard.records.iter().filter(|it| scan.keys.contains(it.0));
+                let mut records = records.map(|(key, value)| (key.clone(), value.clone()));
+                Page {
+                    sequence: shard.sequence,
+                    records: records.by_ref().take(scan.limit).collect(),
+                    has_more: records.next().is_some(),
+                }
+            },
+        )
     }
 }
 
@@ -157,8 +176,9 @@ async fn five_events(system: &System, store: Arc<CustomStore>) -> EntityRuntime 
     let sum = sums.expect("the name is free").get("ann");
     for _ in 0..5 {
         sum.add(1).await.expect("the event is stored");
+        // Each gets its own row of the feed.
+        sleep(Duration::from_secs(40)).await;
     }
-    sleep(Duration::from_secs(10)).await;
     runtime
 }
 
@@ -213,12 +233,13 @@ fn empty_shards_stay_empty_if_another_one_has_an_earlier_format() {
             .await
             .unwrap();
         let write = ShardWrite {
+            entity_type: "sums".into(),
             shard: 5,
             sequence: 1,
             changes: BTreeMap::from([(vec![0], Some(vec![2, 0, 0, 1]))]),
             ..ShardWrite::default()
         };
-        store.write("sums", &[Arc::new(write)]).await.unwrap();
+        store.write(&[Arc::new(write)]).await.unwrap();
         let before = store.records();
 
         let runtime = start_sharded_runtime(&system, store.clone(), 8).await;
@@ -249,11 +270,12 @@ fn shard_in_another_format_is_refused_and_keeps_its_records() {
             let claims = [(0, Owner::default())];
             assert_eq!(store.claim("sums", 1, &claims).await.unwrap(), [Ok(0)]);
             let writes = [Arc::new(ShardWrite {
+                entity_type: "sums".into(),
                 sequence: 1,
                 changes: BTreeMap::from([(key.clone(), Some(value.clone()))]),
                 ..ShardWrite::default()
             })];
-            assert_eq!(store.write("sums", &writes).await.unwrap(), [Ok(())]);
+            assert_eq!(store.write(&writes).await.unwrap(), [Ok(())]);
 
             let runtime = start_runtime(&system, store.clone()).await;
             let sums = runtime.start(DurableConfig::default(), |_| Sum).await;
@@ -324,14 +346,22 @@ fn replies_are_deleted_once_a_later_call_says_that_they_have_arrived() {
         // The first call may be resent while the shard opens.
         sum.add(1).await.unwrap();
         sleep(Duration::from_secs(10)).await;
-        for _ in 0..100 {
-            sum.add(1).await.unwrap();
+        // The totals that no snapshot has are found only in their replies.
+        let mut replies = Vec::new();
+        for _ in 0..300 {
+            let total = sum.add(1_000).await.unwrap();
+            replies.extend(
+                (total % 100_000 != 99_001).then(|| greenroom::codec::encode(1, &total).unwrap()),
+            );
         }
-        for (seconds, expected) in [(0, 100), (2, 1), (5, 0)] {
-            sleep(Duration::from_secs(seconds)).await;
-            let records = store.types.lock()["sums"].shards[&0].records.clone();
-            let calls = records.keys().filter(|key| key[0] == 1).count();
-            assert_eq!(calls, expected, "after {seconds} s");
-        }
+        let stored = || {
+            let values = Vec::from_iter(store.records().into_values()).concat();
+            let is_stored = |reply: &&Vec<u8>| values.windows(reply.len()).any(|it| it == *reply);
+            replies.iter().filter(is_stored).count()
+        };
+        // Only those since the last checkpoint are left, although none has timed out.
+        assert!((1..100).contains(&stored()), "{}", stored());
+        sleep(Duration::from_secs(32)).await;
+        assert_eq!(stored(), 0);
     });
 }

@@ -4,6 +4,7 @@ pub(crate) mod custom_store;
 mod growth;
 mod partitions;
 mod space_alarm;
+mod store_calls;
 
 use std::sync::Arc;
 

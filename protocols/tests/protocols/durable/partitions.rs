@@ -68,11 +68,10 @@ impl EntityStore for Halves {
 
     fn write<'a>(
         &'a self,
-        name: &'a str,
         writes: &'a [Arc<ShardWrite>],
     ) -> StoreFuture<'a, Result<(), Rejection>> {
         self.call(writes.iter().map(|it| it.shard), || {
-            self.store.write(name, writes)
+            self.store.write(writes)
         })
     }
 

@@ -28,7 +28,7 @@ async fn items_take_effect_once_across_a_stop_and_crashes_of_the_node() {
     // The transaction commits, but the lock keeps the shard from storing its cursor.
     shop.write_and_hold().await;
     let blocker = connect(&shop.server.connection_string()).await;
-    let lock = format!("BEGIN; LOCK {ENTITY_SCHEMA}.greenroom_shards IN EXCLUSIVE MODE");
+    let lock = format!("BEGIN; LOCK {ENTITY_SCHEMA}.greenroom_writes IN EXCLUSIVE MODE");
     blocker.batch_execute(&lock).await.unwrap();
     let before = shop.log().await.len();
     shop.handler.set_mode(Mode::Normal);

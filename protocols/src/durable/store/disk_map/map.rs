@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::mem::take;
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{io, iter, thread};
 
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::scratch::ScratchDirectory;
 use super::tree::{Changes, SharedCheckpoint, Tree, without_panic};
@@ -37,7 +37,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 ///
 /// The methods for commands do not return errors, because a state machine could not handle them.
 /// After an error the results are arbitrary, so call [`check`](Self::check) before using any. An
-/// error of [`query`](Self::query) or [`scan`](Self::scan) leaves the map as it is.
+/// error of [`scan`](Self::scan) leaves the map as it is.
 #[derive(Default)]
 pub(crate) struct DiskMap {
     /// The newest changes, which override `flushing`.
@@ -64,6 +64,44 @@ struct Disk {
     tree: OnceLock<Tree>,
     error: OnceLock<String>,
     reserve: Arc<Reserve>,
+    /// The number of buffers that the map has begun to write.
+    flushes: AtomicU64,
+}
+
+/// A range of a map at one moment, which another thread can read while the map changes.
+pub(crate) struct Excerpt {
+    /// Its buffer has only the changes in `keys`.
+    map: DiskMap,
+    keys: Range<Vec<u8>>,
+    is_truncated: bool,
+    flushes: u64,
+}
+
+impl Excerpt {
+    pub(crate) const fn reads_files(&self) -> bool {
+        self.map.checkpoint.is_some()
+    }
+
+    /// Returns whether it ends before the requested range does.
+    pub(crate) const fn is_truncated(&self) -> bool {
+        self.is_truncated
+    }
+
+    /// Returns whether the scans so far cannot have seen later changes, which the tree gets only
+    /// with the next buffer.
+    pub(crate) fn is_current(&self) -> bool {
+        !self.reads_files() || self.map.disk.flushes.load(Ordering::SeqCst) == self.flushes
+    }
+
+    /// Like [`DiskMap::scan`], for the entries from `first` on.
+    pub(crate) fn scan(
+        &self,
+        first: &[u8],
+        visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        let first = first.max(&self.keys.start);
+        self.map.scan(first, Bound::Excluded(&self.keys.end), visit)
+    }
 }
 
 impl Disk {
@@ -211,15 +249,52 @@ impl DiskMap {
         Ok(value.flatten().as_deref().map(read))
     }
 
-    /// Returns the value of `key`, which is from [`encode`].
-    pub(crate) fn query<T: DeserializeOwned>(&self, key: &[u8]) -> io::Result<Option<T>> {
-        let value = self.read(key, |value| postcard::from_bytes(value))?;
-        value.transpose().map_err(io::Error::other)
-    }
-
-    /// Like [`query`](Self::query), for a command.
-    pub(crate) fn get<T: DeserializeOwned>(&self, key: &[u8]) -> Option<T> {
-        self.query(key).map_err(|error| self.fail(error)).ok()?
+    /// Returns what a scan of `keys` for up to `limit` entries needs, without reading a file.
+    ///
+    /// It ends early once it has taken `budget` bytes of the buffer. For an entry, `jump` can
+    /// return a greater key at which the scan will continue.
+    pub(crate) fn excerpt(
+        &self,
+        mut keys: Range<Vec<u8>>,
+        limit: usize,
+        budget: &mut usize,
+        jump: impl Fn(&[u8], &[u8]) -> Option<Vec<u8>>,
+    ) -> io::Result<Excerpt> {
+        self.tree()?;
+        let from = |key: &[u8]| {
+            self.buffer
+                .range::<[u8], _>((Bound::Included(key), Bound::Unbounded))
+        };
+        let (mut changes, mut buffer) = (from(&keys.start), Changes::new());
+        let (mut count, mut is_truncated) = (0, false);
+        while let Some((key, value)) = changes.next().filter(|(key, _)| key[..] < keys.end[..]) {
+            if *budget == 0 || (count == limit && value.is_some()) {
+                (keys.end, is_truncated) = (key.to_vec(), true);
+                break;
+            }
+            buffer.insert(key.clone(), value.clone());
+            if let Some(value) = value {
+                count += 1;
+                *budget = budget.saturating_sub(key.len() + value.len());
+                if let Some(next) = jump(key, value).filter(|next| next[..] > key[..]) {
+                    changes = from(&next);
+                }
+            }
+        }
+        let map = Self {
+            buffer,
+            flushing: Arc::clone(&self.flushing),
+            checkpoint: self.checkpoint.clone(),
+            disk: Arc::clone(&self.disk),
+            ..*self
+        };
+        let flushes = self.disk.flushes.load(Ordering::SeqCst);
+        Ok(Excerpt {
+            map,
+            keys,
+            is_truncated,
+            flushes,
+        })
     }
 
     /// Calls `visit` with the entries from `first` to `last`, in key order, until it breaks.
@@ -321,7 +396,7 @@ impl DiskMap {
             return;
         }
         self.buffer_size += change_size(key, value);
-        if let Some(previous) = self.buffer.insert(key.into(), value.map(Arc::from)) {
+        if let Some(previous) = self.buffer.insert(key.into(), value.map(Into::into)) {
             self.buffer_size -= change_size(key, previous.as_deref());
         }
         // A few tombstones can stand for much space, which only their compaction frees.
@@ -339,6 +414,7 @@ impl DiskMap {
         if (self.checkpoint.as_ref()).is_some_and(|previous| previous.wait().is_none()) {
             return;
         }
+        self.disk.flushes.fetch_add(1, Ordering::SeqCst);
         (self.flushing, self.buffer_size) = (Arc::new(take(&mut self.buffer)), 0);
         let removed_size = take(&mut self.removed_size);
         let (disk, changes) = (Arc::clone(&self.disk), Arc::clone(&self.flushing));
@@ -411,11 +487,24 @@ mod tests {
         copy
     }
 
+    /// Checks that `excerpt` still has the entries of its time, unless it says otherwise.
+    fn check_excerpt(excerpt: &Excerpt, expected: &[(Vec<u8>, Vec<u8>)]) {
+        let mut found = Vec::new();
+        let scanned = excerpt.scan(&[], |key, value| {
+            found.push((key.to_vec(), value.to_vec()));
+            ControlFlow::Continue(())
+        });
+        scanned.unwrap();
+        let is_start = excerpt.is_truncated() && !found.is_empty() && expected.starts_with(&found);
+        assert!(found == expected || is_start || !excerpt.is_current());
+    }
+
     #[test]
     fn map_and_the_snapshots_of_its_forks_match_a_btree_map() {
         let directory = tempfile::tempdir().unwrap();
         let (mut map, mut model) = (DiskMap::new(directory.path(), BUFFER_SIZE), Model::new());
         let (mut rng, mut forks) = (ChaCha8Rng::seed_from_u64(1), Vec::new());
+        let mut excerpts = std::collections::VecDeque::new();
         for step in 0..6_000_u32 {
             let number = rng.next_u32() % 600;
             let (key, last) = (number.to_be_bytes(), (number + 5).to_be_bytes());
@@ -444,6 +533,15 @@ mod tests {
                     .iter()
                     .eq(expected)
             );
+            let excerpt = map.excerpt(key.to_vec()..last.to_vec(), 2, &mut 6_000, |_, _| None);
+            let expected = model.range(key.to_vec()..last.to_vec());
+            let expected: Vec<_> = expected
+                .map(|(key, it)| (key.clone(), it.clone()))
+                .collect();
+            excerpts.push_back((excerpt.unwrap(), expected));
+            if let Some((excerpt, expected)) = excerpts.pop_front_if(|_| step >= 50) {
+                check_excerpt(&excerpt, &expected);
+            }
             if step % 1_000 == 0 {
                 forks.push((map.fork(), model.clone()));
             } else if step % 1_900 == 0 {

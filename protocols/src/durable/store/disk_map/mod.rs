@@ -11,10 +11,9 @@
 //! recover from a crash. A map that has never outgrown its buffer has no files and no threads.
 //!
 //! The replica waits for a write only if the disk is a whole buffer behind, or compaction is many
-//! buffers behind. Reads that miss the buffers and the cache do block it. Both waits are on the
-//! replica's actor, so they delay heartbeats, and a stalled disk can cause an election. A buffer
-//! that grew during a slow write would not prevent that: the next write would take longer, and
-//! reads would still wait for the same disk.
+//! buffers behind, and for a read only to find the records that a command removes. Both waits are
+//! on the replica's actor, so they delay heartbeats, and a stalled disk can cause an election. A
+//! query only takes an [`Excerpt`] there, and reads the files on another thread.
 //!
 //! `benches/services.md` has the measurements behind the choice of `lsm-tree`.
 
@@ -24,4 +23,4 @@ mod scratch;
 mod snapshot;
 mod tree;
 
-pub(crate) use map::{DiskMap, encode};
+pub(crate) use map::{DiskMap, Excerpt, encode};

@@ -48,6 +48,9 @@ const REPLAYED_BUFFERS: usize = 8;
 /// would take so long that writes had to wait.
 const MAX_FULL_COMPACTION_SIZE: u64 = 1 << 30;
 
+/// About the space of a tombstone and of the key that it removes.
+const TOMBSTONE_SIZE: u64 = 64;
+
 /// On a full disk, the tree is rewritten once one of this many of its bytes has been removed.
 const RECLAMATION_RATIO: u64 = 100;
 
@@ -59,8 +62,8 @@ const CURRENT: &str = "current";
 
 const TABLES: &str = "tables";
 
-/// Changes by key. `None` is a removal.
-pub(super) type Changes = BTreeMap<Arc<[u8]>, Option<Arc<[u8]>>>;
+/// Changes by key. `None` is a removal. The tree takes these slices without copying them.
+pub(super) type Changes = BTreeMap<Slice, Option<Slice>>;
 
 /// An LSM tree in a scratch directory.
 pub(super) struct Tree {
@@ -81,6 +84,8 @@ struct Files {
     damage: OnceLock<String>,
     /// The size of the values that have been removed since the last reclamation began.
     removed_size: AtomicU64,
+    /// The same since the last full compaction, or since the tree was opened.
+    garbage_size: AtomicU64,
     /// Whether the disk was reported as full since the last step of a reclamation.
     is_space_low: AtomicBool,
     directory: ScratchDirectory,
@@ -169,6 +174,7 @@ impl Tree {
             damage: OnceLock::new(),
             // What the tombstones from before the start have removed is not known.
             removed_size: (tree.disk_space() * u64::from(tree.tombstone_count() > 0)).into(),
+            garbage_size: 0.into(),
             is_space_low: false.into(),
             tree,
             tables: Mutex::new(tables),
@@ -214,8 +220,8 @@ impl Tree {
             let mut table = tree.ingestion().map_err(io_error)?;
             for (key, value) in changes {
                 let written = match value {
-                    Some(value) => table.write(&key[..], &value[..]),
-                    None => table.write_tombstone(&key[..]),
+                    Some(value) => table.write(key.clone(), value.clone()),
+                    None => table.write_tombstone(key.clone()),
                 };
                 written.map_err(io_error)?;
             }
@@ -224,6 +230,7 @@ impl Tree {
         let checkpoint = Arc::new(Mutex::new(self.files.checkpoint()?));
         *latest = Arc::downgrade(&checkpoint);
         (self.files.removed_size).fetch_add(removed_size as u64, Relaxed);
+        (self.files.garbage_size).fetch_add(removed_size as u64, Relaxed);
         let count_down = |count: usize| count.checked_sub(1);
         let is_quiet = self.quiet_writes.try_update(Relaxed, Relaxed, count_down);
         if is_quiet.is_err() || self.files.is_sparse() {
@@ -346,7 +353,11 @@ impl Files {
 
     /// Returns whether a full compaction would free much, and is possible.
     fn is_sparse(&self) -> bool {
-        self.tree.tombstone_count() * 4 > self.tree.approximate_len() as u64
+        let tombstones = self.tree.tombstone_count();
+        // By their number alone, small records would cause the rewriting of large ones.
+        let freed = self.garbage_size.load(Relaxed) + tombstones * TOMBSTONE_SIZE;
+        tombstones * 4 > self.tree.approximate_len() as u64
+            && freed * 4 > self.tree.disk_space()
             && self.can_compact_at_once()
     }
 
@@ -427,7 +438,10 @@ impl Files {
             }
             let before = tree.current_version().id();
             let compact = || match self.is_sparse() {
-                true => tree.major_compact(TABLE_SIZE, LATEST),
+                true => {
+                    self.garbage_size.store(0, Relaxed);
+                    tree.major_compact(TABLE_SIZE, LATEST)
+                }
                 false => tree.compact(strategy.clone(), LATEST),
             };
             self.reserve.run(|| compact().map_err(io_error))?;
@@ -440,5 +454,29 @@ impl Files {
                 *shared.lock() = checkpoint;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tombstones_of_small_records_do_not_cause_the_rewriting_of_large_ones() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = ScratchDirectory::create(parent.path()).unwrap();
+        let mut tree = Tree::open(directory, BTreeMap::new(), Arc::default(), drop).unwrap();
+        // Ends the compaction, which would race with the checks.
+        tree.compactor = mpsc::sync_channel(1).0;
+        let write = |keys: std::ops::Range<u32>, len: Option<usize>, removed_size| {
+            let change = |key: u32| (key.to_be_bytes().into(), len.map(|it| vec![1; it].into()));
+            tree.write(&keys.map(change).collect(), removed_size)
+                .unwrap();
+            tree.files.is_sparse()
+        };
+        assert!(!write(0..50, Some(100_000), 0));
+        assert!(!write(50..3_050, Some(20), 0));
+        assert!(!write(50..3_050, None, 3_000 * 20));
+        assert!(write(0..25, None, 25 * 100_000));
     }
 }

@@ -1,0 +1,128 @@
+//! [`RequestFilter`]: tells an active entity that a request ID is new, without a read.
+//!
+//! # Design
+//!
+//! The filter has a hash of each stored ID, so it can be wrong only by causing a needless lookup.
+//! An entity can have too many IDs to read when it is loaded. So each lookup also reads the next
+//! page of them, in the same round trip, until the filter is complete.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::durable::store::Page;
+use crate::durable::store::records::{EntityKeys, digest, successor};
+
+/// The fewest and the most records in a page.
+const PAGE_LENS: [usize; 2] = [32, 512];
+
+/// The shortest time after which a filter is built again.
+const MIN_LIFETIME: Duration = Duration::from_secs(60);
+
+/// What the filters of one entity type share.
+#[derive(Default)]
+pub(in crate::durable) struct FilterUsage {
+    /// Whether any entity has had a filter, so that the others read theirs when they are loaded.
+    is_used: AtomicBool,
+    hashes: AtomicUsize,
+}
+
+impl FilterUsage {
+    pub(super) fn is_used(&self) -> bool {
+        self.is_used.load(Relaxed)
+    }
+}
+
+pub(super) struct RequestFilter {
+    hashes: BTreeSet<u32>,
+    coverage: Coverage,
+    /// When it was created, or has overflowed.
+    since: Instant,
+    usage: Arc<FilterUsage>,
+    /// The most hashes of all filters of the type.
+    limit: usize,
+}
+
+enum Coverage {
+    /// It lacks the records with these keys.
+    Partial(Range<Vec<u8>>),
+    Complete,
+    /// It has found no room for a hash, and given up.
+    Overflowed,
+}
+
+fn hash(key: &[u8]) -> u32 {
+    digest(key)[0] as u32
+}
+
+impl RequestFilter {
+    /// Creates an empty filter. The earlier commits of `entity` must be acknowledged.
+    pub(super) fn new(entity: &str, usage: &Arc<FilterUsage>, limit: usize) -> Self {
+        usage.is_used.store(true, Relaxed);
+        Self {
+            hashes: BTreeSet::new(),
+            coverage: Coverage::Partial(EntityKeys(entity).requests()),
+            since: Instant::now(),
+            usage: Arc::clone(usage),
+            limit,
+        }
+    }
+
+    /// Returns whether the entity certainly has no record `key`.
+    pub(super) fn excludes(&self, key: &[u8]) -> bool {
+        matches!(self.coverage, Coverage::Complete) && !self.hashes.contains(&hash(key))
+    }
+
+    /// Returns whether to build it again, without the IDs that have outlasted their `retention`.
+    pub(super) fn is_stale(&self, retention: Duration) -> bool {
+        let age = self.since.elapsed();
+        age >= MIN_LIFETIME && (age >= retention || matches!(self.coverage, Coverage::Overflowed))
+    }
+
+    /// Returns the keys and the length of the page to read next.
+    pub(super) fn next_page(&self) -> Option<(Range<Vec<u8>>, usize)> {
+        let Coverage::Partial(keys) = &self.coverage else {
+            return None;
+        };
+        Some((
+            keys.clone(),
+            (4 * self.hashes.len()).clamp(PAGE_LENS[0], PAGE_LENS[1]),
+        ))
+    }
+
+    pub(super) fn add_page(&mut self, page: &Page) {
+        page.records.iter().for_each(|(key, _)| self.insert(key));
+        match (&mut self.coverage, page.records.last()) {
+            (Coverage::Partial(_), _) if !page.has_more => self.coverage = Coverage::Complete,
+            (Coverage::Partial(keys), Some((last, _))) => keys.start = successor(last),
+            _ => {}
+        }
+    }
+
+    /// Adds the key of a record. It must precede each commit of one.
+    pub(super) fn insert(&mut self, key: &[u8]) {
+        if !matches!(self.coverage, Coverage::Overflowed)
+            && self.hashes.insert(hash(key))
+            && self.usage.hashes.fetch_add(1, Relaxed) >= self.limit
+        {
+            self.clear();
+            (self.coverage, self.since) = (Coverage::Overflowed, Instant::now());
+        }
+    }
+
+    fn clear(&mut self) {
+        self.usage.hashes.fetch_sub(self.hashes.len(), Relaxed);
+        self.hashes.clear();
+    }
+}
+
+impl Drop for RequestFilter {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}

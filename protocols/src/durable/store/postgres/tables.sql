@@ -1,0 +1,287 @@
+-- The tables and functions of the entity store. Nodes of several releases share the functions, so a
+-- change needs a new name. Names are `bytea`, because `text` cannot hold every string.
+
+CREATE TABLE IF NOT EXISTS greenroom_entity_types (
+    entity_type bytea PRIMARY KEY, shard_count bigint NOT NULL
+);
+
+-- `sequence` lacks the writes that are in `greenroom_writes`.
+CREATE TABLE IF NOT EXISTS greenroom_shards (
+    entity_type bytea, shard bigint, epoch bigint NOT NULL, token bigint NOT NULL,
+    sequence bigint NOT NULL, writer bigint, PRIMARY KEY (entity_type, shard)
+);
+
+CREATE TABLE IF NOT EXISTS greenroom_records (
+    entity_type bytea, shard bigint, key bytea, value bytea NOT NULL,
+    PRIMARY KEY (entity_type, shard, key)
+);
+
+-- One row for each process that has claimed shards. `merged` counts its rows that have left
+-- `greenroom_writes`, and `first_number` lets a scan start after them.
+CREATE TABLE IF NOT EXISTS greenroom_writers (
+    writer bigint PRIMARY KEY, merged bigint NOT NULL, first_number bigint NOT NULL
+);
+
+-- One row for each recent transaction, with one element in each array for each of its shards. The
+-- rows are short-lived, so they are not worth compressing.
+CREATE TABLE IF NOT EXISTS greenroom_writes (
+    writer bigint, number bigint, entity_types bytea[], shards integer[], sequences bigint[],
+    replaces_tails boolean[], appends bytea[], PRIMARY KEY (writer, number)
+) WITH (toast_tuple_target = 8160);
+ALTER TABLE greenroom_writes ALTER appends SET STORAGE EXTERNAL;
+
+-- What `greenroom_writes` adds to the sequence number and to the tail of each shard.
+CREATE OR REPLACE VIEW greenroom_unmerged AS
+    SELECT writer, entity_type, shard, max(sequence) AS sequence,
+        string_agg(appended, '' ORDER BY sequence) FILTER (WHERE sequence >= first_kept) AS appended
+    FROM (
+        SELECT writer, it.*, coalesce(max(sequence) FILTER (WHERE replaces_tail)
+            OVER (PARTITION BY shard, entity_type, writer), 0) AS first_kept
+        FROM greenroom_writers process, LATERAL (
+            SELECT entity_types, shards, sequences, replaces_tails, appends FROM greenroom_writes
+            WHERE writer = process.writer AND number >= first_number OFFSET 0
+        ) writes, unnest(entity_types, shards, sequences, replaces_tails, appends)
+            AS it(entity_type, shard, sequence, replaces_tail, appended)
+    ) entries
+    GROUP BY shard, entity_type, writer;
+
+-- Waits for the running writes of `writers`, and merges their rows of `greenroom_writes` into the
+-- other tables. Each write needs such a row, so they must read their shards again to continue.
+-- Returns the numbers of the rows of `own_writer`.
+CREATE OR REPLACE FUNCTION greenroom_fence_v1(writers bigint[], own_writer bigint DEFAULT NULL)
+RETURNS bigint[] LANGUAGE plpgsql SET work_mem = '16MB' AS $$
+DECLARE
+    process record;
+    numbers bigint[];
+    own_numbers bigint[];
+BEGIN
+    FOR process IN SELECT DISTINCT id FROM unnest(writers) id WHERE id IS NOT NULL ORDER BY id LOOP
+        PERFORM pg_advisory_xact_lock(process.id);
+    END LOOP;
+    FOR process IN SELECT * FROM greenroom_writers WHERE writer = ANY (writers) LOOP
+        WITH unmerged AS (
+            SELECT * FROM greenroom_unmerged WHERE writer = process.writer
+        ), heads AS (
+            -- The rows exist. Unlike a join, this always takes one index lookup for each.
+            INSERT INTO greenroom_shards SELECT entity_type, shard, 0, 0, sequence FROM unmerged
+            ON CONFLICT (entity_type, shard) DO UPDATE SET sequence = excluded.sequence
+        )
+        INSERT INTO greenroom_records AS it
+            SELECT entity_type, shard, '', appended FROM unmerged WHERE appended <> ''
+            ON CONFLICT (entity_type, shard, key) DO UPDATE SET value = it.value || excluded.value;
+        WITH deleted AS (
+            DELETE FROM greenroom_writes
+            WHERE writer = process.writer AND number >= process.first_number RETURNING number
+        ) SELECT coalesce(array_agg(number), '{}') INTO numbers FROM deleted;
+        UPDATE greenroom_writers SET merged = merged + cardinality(numbers)
+            WHERE writer = process.writer;
+        IF process.writer = own_writer THEN
+            own_numbers := numbers;
+        END IF;
+    END LOOP;
+    RETURN coalesce(own_numbers, '{}');
+END $$;
+
+-- Fences `own_writer` and the writers that lose a shard, records each owner unless the stored epoch
+-- is higher, and adds the row `own_number` for the next write. Without a type, it claims nothing.
+-- Epochs are compared as unsigned numbers.
+CREATE OR REPLACE FUNCTION greenroom_claim_v1(
+    own_writer bigint, own_number bigint, predecessors bigint[], acknowledged bigint,
+    type_name bytea, own_count bigint, claimed integer[], epochs bigint[], tokens bigint[],
+    OUT stored_count bigint, OUT was_fenced boolean, OUT write_count bigint
+) LANGUAGE plpgsql AS $$
+BEGIN
+    IF type_name IS NOT NULL THEN
+        INSERT INTO greenroom_entity_types VALUES (type_name, own_count) ON CONFLICT DO NOTHING;
+        -- With this lock, no other claim changes the writers of the type.
+        SELECT shard_count INTO stored_count FROM greenroom_entity_types
+            WHERE entity_type = type_name FOR UPDATE;
+    END IF;
+    was_fenced := NOT predecessors <@ greenroom_fence_v1(own_writer || ARRAY(
+        SELECT writer FROM unnest(claimed, epochs) AS claim(shard, epoch), LATERAL (
+            SELECT * FROM greenroom_shards
+            WHERE entity_type = type_name AND shard = claim.shard OFFSET 0
+        ) it
+        WHERE stored_count = own_count
+            AND (it.epoch < 0, it.epoch) <= (claim.epoch < 0, claim.epoch)
+    ), own_writer);
+    INSERT INTO greenroom_writers VALUES (own_writer, 0, own_number)
+        ON CONFLICT (writer) DO UPDATE SET first_number = own_number
+        RETURNING merged + 1 INTO write_count;
+    IF write_count <= acknowledged THEN
+        RAISE 'acknowledged writes are missing' USING ERRCODE = 'GR001', DETAIL = write_count - 1;
+    END IF;
+    INSERT INTO greenroom_writes VALUES (own_writer, own_number);
+    INSERT INTO greenroom_shards AS it
+        SELECT type_name, shard, epoch, token, 0, own_writer
+        FROM unnest(claimed, epochs, tokens) AS claim(shard, epoch, token)
+        WHERE stored_count = own_count
+        ON CONFLICT (entity_type, shard) DO UPDATE
+            SET epoch = excluded.epoch, token = excluded.token, writer = own_writer
+            WHERE (it.epoch < 0, it.epoch) <= (excluded.epoch < 0, excluded.epoch);
+END $$;
+
+-- Applies the writes of one call. Returns false, without any effect, unless the writer still has
+-- the rows `predecessors`, and null if the caller must first correct the settings.
+--
+-- The settings in the header make plans independent of statistics, which are missing or stale while
+-- a table grows. `LATERAL` and `OFFSET 0` force one index lookup per range. `tableoid` is needed if
+-- the table has been partitioned. `predecessors` is sorted, and gives the start of an index scan.
+-- With `= ANY` alone, the plan for a table that is empty at first reads all rows of the writer.
+CREATE OR REPLACE FUNCTION greenroom_write_v2(
+    schema_name text, own_writer bigint, own_number bigint, predecessors bigint[],
+    write_types bytea[], write_shards integer[], write_sequences bigint[],
+    write_replaces_tails boolean[], write_appends bytea[],
+    range_types bytea[], range_shards integer[], lows bytea[], highs bytea[],
+    put_types bytea[], put_shards integer[], put_keys bytea[], put_values bytea[],
+    new_types bytea[], new_shards integer[], new_keys bytea[], new_values bytea[]
+) RETURNS boolean LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    -- An assignment is cheaper than `PERFORM`.
+    ignored text;
+BEGIN
+    -- The fence must be read after the lock is granted, and the commit must be durable or warn.
+    IF current_setting('transaction_isolation') <> 'read committed'
+        OR current_setting('synchronous_commit') = 'off'
+        OR current_setting('client_min_messages') = 'error'
+    THEN
+        RETURN NULL;
+    END IF;
+    IF current_setting('lock_timeout') = '0' THEN
+        ignored := set_config('lock_timeout', '10s', true);
+    END IF;
+    IF schema_name IS NOT NULL THEN
+        ignored := set_config('search_path', schema_name, true);
+    END IF;
+    ignored := pg_advisory_xact_lock_shared(own_writer);
+    INSERT INTO greenroom_writes
+        SELECT own_writer, own_number, write_types, write_shards, write_sequences,
+            write_replaces_tails, write_appends
+        FROM greenroom_writes WHERE writer = own_writer AND number >= predecessors[1]
+            AND number = ANY (predecessors)
+        OFFSET cardinality(predecessors) - 1;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    IF lows IS NOT NULL THEN
+        DELETE FROM greenroom_records it
+        USING unnest(range_types, range_shards, lows, highs) AS span(entity_type, shard, low, high),
+        LATERAL (
+            SELECT tableoid, ctid FROM greenroom_records
+            WHERE entity_type = span.entity_type AND shard = span.shard
+                AND key >= low AND key < high OFFSET 0
+        ) inside
+        WHERE it.ctid = inside.ctid AND it.tableoid = inside.tableoid;
+    END IF;
+    IF put_keys IS NOT NULL THEN
+        INSERT INTO greenroom_records
+            SELECT unnest(put_types), unnest(put_shards), unnest(put_keys), unnest(put_values)
+            ON CONFLICT (entity_type, shard, key) DO UPDATE SET value = excluded.value;
+    END IF;
+    IF new_keys IS NOT NULL THEN
+        INSERT INTO greenroom_records
+            SELECT unnest(new_types), unnest(new_shards), unnest(new_keys), unnest(new_values);
+    END IF;
+    RETURN true;
+END $$;
+
+-- Answers the scans of one call from one snapshot. The arrays of the result have one element for
+-- each scan, except for the keys and values. A record is added if those before it have fewer than
+-- `max_size` bytes, so the first one always is.
+CREATE OR REPLACE FUNCTION greenroom_read_v1(
+    schema_name text, own_writer bigint, predecessors bigint[], acknowledged bigint,
+    is_placed boolean, max_size bigint, type_name bytea, tail_shards integer[],
+    scan_shards integer[], lows bytea[], highs bytea[], limits bigint[], skips bytea[],
+    OUT write_count bigint, OUT is_standby boolean, OUT found_store text, OUT unfenced bigint[],
+    OUT page_sequences bigint[], OUT page_appends bytea[], OUT page_lengths bigint[],
+    OUT page_has_more boolean[], OUT found_keys bytea[], OUT found_values bytea[]
+) LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    ignored text;
+    unmerged_shards integer[];
+    unmerged_sequences bigint[];
+    unmerged_appends bytea[];
+    place integer;
+    scan record;
+    stored record;
+    next_key bytea;
+    page_length bigint;
+    has_more boolean;
+    size bigint := 0;
+BEGIN
+    IF current_setting('lock_timeout') = '0' THEN
+        ignored := set_config('lock_timeout', '10s', true);
+    END IF;
+    IF schema_name IS NOT NULL THEN
+        ignored := set_config('search_path', schema_name, true);
+    END IF;
+    SELECT acknowledged INTO write_count FROM greenroom_writes
+        WHERE writer = own_writer AND number >= predecessors[1] AND number = ANY (predecessors)
+        HAVING count(*) = cardinality(predecessors);
+    IF NOT FOUND THEN
+        write_count := coalesce((
+            SELECT merged + (
+                SELECT count(*) FROM greenroom_writes
+                WHERE writer = own_writer AND number >= first_number
+            ) FROM greenroom_writers WHERE writer = own_writer
+        ), 0);
+    END IF;
+    -- A standby may have been promoted since the snapshot was taken.
+    is_standby := pg_is_in_recovery() OR (
+        current_setting('transaction_read_only') = 'on'
+        AND current_setting('default_transaction_read_only') = 'off'
+    );
+    IF is_placed THEN
+        SELECT store_id, ARRAY[first_shard, unfenced_end] INTO found_store, unfenced
+            FROM greenroom_database;
+    END IF;
+    IF cardinality(tail_shards) > 0 THEN
+        SELECT array_agg(shard), array_agg(sequence), array_agg(appended)
+            INTO unmerged_shards, unmerged_sequences, unmerged_appends
+            FROM (
+                SELECT DISTINCT writer AS id FROM greenroom_shards
+                WHERE entity_type = type_name AND shard = ANY (tail_shards)
+            ) process, LATERAL (
+                SELECT * FROM greenroom_unmerged
+                WHERE writer = process.id AND entity_type = type_name OFFSET 0
+            ) unmerged;
+    END IF;
+    FOR scan IN
+        SELECT *, (
+            SELECT sequence FROM greenroom_shards WHERE entity_type = type_name AND shard = it.shard
+        ) FROM unnest(scan_shards, lows, highs, limits, skips) AS it(shard, low, high, most, skip)
+    LOOP
+        page_length := 0;
+        has_more := size >= max_size;
+        next_key := scan.low;
+        <<ranges>>
+        WHILE NOT has_more LOOP
+            FOR stored IN
+                SELECT key, value FROM greenroom_records
+                WHERE entity_type = type_name AND shard = scan.shard
+                    AND key >= next_key AND key < scan.high
+                ORDER BY key LIMIT scan.most - page_length + 1
+            LOOP
+                has_more := page_length = scan.most OR size >= max_size;
+                EXIT ranges WHEN has_more;
+                found_keys := array_append(found_keys, stored.key);
+                found_values := array_append(found_values, stored.value);
+                page_length := page_length + 1;
+                size := size + length(stored.key) + length(stored.value);
+                IF stored.key = scan.skip AND stored.value > stored.key THEN
+                    next_key := stored.value;
+                    CONTINUE ranges;
+                END IF;
+            END LOOP;
+            EXIT;
+        END LOOP;
+        place := array_position(unmerged_shards, scan.shard);
+        page_sequences :=
+            array_append(page_sequences, coalesce(unmerged_sequences[place], scan.sequence, 0));
+        page_appends := array_append(page_appends, coalesce(unmerged_appends[place], ''));
+        page_lengths := array_append(page_lengths, page_length);
+        page_has_more := array_append(page_has_more, has_more);
+    END LOOP;
+END $$;

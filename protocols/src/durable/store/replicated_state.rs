@@ -1,0 +1,436 @@
+//! [`EntityStoreState`]: the state machine of the embedded store.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::{Bound, ControlFlow};
+use std::path::Path;
+use std::sync::Arc;
+
+use greenroom::codec::{CodecError, Stored};
+use serde::{Deserialize, Serialize};
+use serde_bytes::Bytes;
+
+use super::disk_map::{DiskMap, Excerpt, encode};
+use super::records::{FIRST_LASTING_KEY, encode_into};
+use super::space_alarm::{AlarmChange, SpaceAlarm};
+use super::{Owner, Page, Rejection, Scan, ShardWrite, UNKNOWN_FORMAT, has_tail};
+use crate::replicated_log::{SnapshotFile, SnapshotReader, SnapshotWriter, StateMachine};
+
+/// The size at which a read stops.
+const MAX_READ_SIZE: usize = 2 << 20;
+
+/// The memory for the changes to each map. A larger buffer makes compaction rewrite less, but each
+/// snapshot contains it.
+const BUFFER_SIZE: usize = 8 << 20;
+
+/// The replicated state machine behind [`ReplicatedEntityStore`](super::ReplicatedEntityStore). A
+/// replica keeps the records [on disk](crate::replicated_log#states-on-disk).
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct EntityStoreState {
+    types: BTreeMap<String, StoredType>,
+    alarm: SpaceAlarm,
+    /// The records below [`FIRST_LASTING_KEY`], such as timers. A shard is opened from these alone,
+    /// and their tombstones cause no compaction of the others.
+    transient: DiskMap,
+    lasting: DiskMap,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct StoredType {
+    shard_count: u32,
+    heads: BTreeMap<u32, Head>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Head {
+    owner: Owner,
+    sequence: u64,
+    /// What has been appended to the tail since that was last replaced.
+    #[serde(with = "serde_bytes")]
+    appended: Vec<u8>,
+}
+
+/// A command for [`EntityStoreState`]. It is opaque, so that it is cheap to forward and validate.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct EntityStoreCommand(#[serde(with = "serde_bytes")] Vec<u8>);
+
+/// The response to an [`EntityStoreCommand`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Response {
+    /// The rejections by position, or the sequence numbers of the claimed shards.
+    pub(super) results: Results,
+    pub(super) alarm: SpaceAlarm,
+}
+
+type Results = Vec<(u32, Result<u64, Rejection>)>;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Command<'a> {
+    Claim(&'a str, u32, Vec<(u32, Owner)>),
+    Write(#[serde(borrow)] Vec<Operation<'a>>),
+    Alarm(#[serde(borrow)] AlarmChange<'a>),
+}
+
+/// A part of the writes of one call. They are one list, which saves allocations for each write.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Operation<'a> {
+    /// Begins the write of a shard, to which the next operations belong.
+    Begin(#[serde(borrow)] Header<'a>),
+    DeleteRange(&'a Bytes, &'a Bytes),
+    Change(&'a Bytes, Option<&'a Bytes>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Header<'a> {
+    entity_type: &'a str,
+    shard: u32,
+    owner: Owner,
+    sequence: u64,
+    replaces_tail: bool,
+    appended: &'a Bytes,
+}
+
+impl<'a> Command<'a> {
+    pub(super) fn write(writes: &'a [Arc<ShardWrite>]) -> Self {
+        let mut operations = Vec::with_capacity(2 * writes.len());
+        for write in writes {
+            operations.push(Operation::Begin(Header {
+                entity_type: &write.entity_type,
+                shard: write.shard,
+                owner: write.owner,
+                sequence: write.sequence,
+                replaces_tail: write.replaces_tail(),
+                appended: Bytes::new(&write.appended),
+            }));
+            for keys in &write.deleted_ranges {
+                operations.push(Operation::DeleteRange(
+                    Bytes::new(&keys.start),
+                    Bytes::new(&keys.end),
+                ));
+            }
+            for (key, value) in &write.changes {
+                operations.push(Operation::Change(
+                    Bytes::new(key),
+                    value.as_deref().map(Bytes::new),
+                ));
+            }
+            for (key, value) in &write.inserts {
+                operations.push(Operation::Change(Bytes::new(key), Some(Bytes::new(value))));
+            }
+        }
+        Self::Write(operations)
+    }
+
+    pub(super) fn encode(&self) -> EntityStoreCommand {
+        EntityStoreCommand(encode(self))
+    }
+}
+
+/// Returns the keys in the transient and in the lasting map for those from `start` to `end` in the
+/// shard with `prefix`.
+fn split(prefix: &[u8], start: &[u8], end: &[u8]) -> [Option<[Vec<u8>; 2]>; 2] {
+    let ranges = [
+        [start, end.min(FIRST_LASTING_KEY)],
+        [start.max(FIRST_LASTING_KEY), end],
+    ];
+    ranges.map(|keys @ [start, end]| (start < end).then(|| keys.map(|it| [prefix, it].concat())))
+}
+
+impl EntityStoreState {
+    fn claim(&mut self, entity_type: &str, shard_count: u32, claims: Vec<(u32, Owner)>) -> Results {
+        let stored = self
+            .types
+            .entry(entity_type.to_owned())
+            .or_insert_with(|| StoredType {
+                shard_count,
+                heads: BTreeMap::new(),
+            });
+        let claim = |(shard, owner): (u32, Owner)| {
+            if stored.shard_count != shard_count {
+                return Err(Rejection::ShardCount(stored.shard_count));
+            }
+            let head = stored.heads.entry(shard).or_default();
+            if head.owner.epoch > owner.epoch {
+                return Err(Rejection::Fenced(head.owner.epoch));
+            }
+            head.owner = owner;
+            Ok(head.sequence)
+        };
+        (0..).zip(claims.into_iter().map(claim)).collect()
+    }
+
+    /// Advances the head of a shard, and returns `false` if the write is a repeat.
+    fn begin(&mut self, write: &Header<'_>) -> Result<bool, Rejection> {
+        let stored = self.types.get_mut(write.entity_type);
+        let head = match stored.and_then(|it| it.heads.get_mut(&write.shard)) {
+            Some(head) if head.owner == write.owner => head,
+            Some(other) => return Err(Rejection::Fenced(other.owner.epoch)),
+            None => return Err(Rejection::Fenced(0)),
+        };
+        match write.sequence.saturating_sub(head.sequence) {
+            0 => return Ok(false),
+            1 => head.sequence = write.sequence,
+            _ => return Err(Rejection::Gap(head.sequence)),
+        }
+        if write.replaces_tail {
+            head.appended = Vec::new();
+        }
+        head.appended.extend_from_slice(write.appended);
+        Ok(true)
+    }
+
+    fn write(&mut self, operations: &[Operation<'_>]) -> Results {
+        let mut rejections = Vec::new();
+        let (mut position, mut is_applied) = (0, false);
+        // The prefix of the shard's records, and then the key that was changed last.
+        let (mut key, mut prefix_len) = (Vec::new(), 0);
+        for operation in operations {
+            key.truncate(prefix_len);
+            match operation {
+                Operation::Begin(write) => {
+                    let result = self.begin(write);
+                    rejections.extend(result.err().map(|it| (position, Err(it))));
+                    (position, is_applied) = (position + 1, result == Ok(true));
+                    key.clear();
+                    encode_into(&(write.entity_type, write.shard), &mut key);
+                    prefix_len = key.len();
+                }
+                _ if !is_applied => {}
+                Operation::DeleteRange(start, end) => {
+                    let maps = [&mut self.transient, &mut self.lasting];
+                    for (map, keys) in maps.into_iter().zip(split(&key, start, end)) {
+                        if let Some([start, end]) = keys {
+                            map.remove_range(&start, Bound::Excluded(&end));
+                        }
+                    }
+                }
+                Operation::Change(suffix, value) => {
+                    let map = match suffix[..] < *FIRST_LASTING_KEY {
+                        true => &mut self.transient,
+                        false => &mut self.lasting,
+                    };
+                    key.extend_from_slice(suffix);
+                    match value {
+                        Some(value) => map.insert(&key, value),
+                        None => map.remove(&key),
+                    }
+                }
+            }
+        }
+        rejections
+    }
+
+    /// Collects what `scans` need from memory. It reads no file, because it runs on the replica.
+    pub(super) fn prepare_read(
+        &self,
+        entity_type: &str,
+        scans: &[Scan],
+    ) -> io::Result<PreparedRead> {
+        self.check_maps()?;
+        let (stored, mut budget) = (self.types.get(entity_type), MAX_READ_SIZE);
+        let mut prepared = Vec::with_capacity(scans.len());
+        for scan in scans {
+            let head = stored.and_then(|it| it.heads.get(&scan.shard));
+            let prefix = encode(&(entity_type, scan.shard));
+            let ranges = split(&prefix, &scan.keys.start, &scan.keys.end);
+            let skip = scan.skip.as_ref().map(|key| [&prefix[..], key].concat());
+            let mut excerpts = Vec::new();
+            for (map, keys) in [&self.transient, &self.lasting].into_iter().zip(ranges) {
+                let Some([start, end]) = keys else { continue };
+                let jump = |key: &[u8], value: &[u8]| {
+                    (Some(key) == skip.as_deref()).then(|| [&prefix, value].concat())
+                };
+                excerpts.push(map.excerpt(start..end, scan.limit, &mut budget, jump)?);
+            }
+            let tail = head.filter(|_| has_tail(&scan.keys));
+            prepared.push(PreparedScan {
+                sequence: head.map_or(0, |it| it.sequence),
+                appended: tail.map(|it| it.appended.clone()).unwrap_or_default(),
+                prefix,
+                excerpts,
+            });
+        }
+        Ok(PreparedRead { scans: prepared })
+    }
+
+    fn check_maps(&self) -> io::Result<()> {
+        self.transient.check()?;
+        self.lasting.check()
+    }
+
+    fn change_alarm(&mut self, change: &AlarmChange<'_>) {
+        self.alarm.apply(change);
+        if matches!(change, AlarmChange::Raise(_)) {
+            self.transient.reclaim();
+            self.lasting.reclaim();
+        }
+    }
+}
+
+/// A read that can be finished without the replica.
+pub(super) struct PreparedRead {
+    scans: Vec<PreparedScan>,
+}
+
+struct PreparedScan {
+    sequence: u64,
+    appended: Vec<u8>,
+    prefix: Vec<u8>,
+    excerpts: Vec<Excerpt>,
+}
+
+impl PreparedRead {
+    /// Returns whether each shard has reached the sequence number of its scan.
+    pub(super) fn is_recent(&self, scans: &[Scan]) -> bool {
+        let mut pairs = scans.iter().zip(&self.scans);
+        pairs.all(|(scan, it)| scan.sequence <= Some(it.sequence))
+    }
+
+    pub(super) fn reads_files(&self) -> bool {
+        self.scans
+            .iter()
+            .flat_map(|it| &it.excerpts)
+            .any(Excerpt::reads_files)
+    }
+
+    /// Returns the pages, or `None` if the files have changed before the first one was complete.
+    pub(super) fn finish(&self, scans: &[Scan]) -> io::Result<Option<Vec<Page>>> {
+        let (mut pages, mut size) = (Vec::with_capacity(scans.len()), 0);
+        for (scan, prepared) in scans.iter().zip(&self.scans) {
+            pages.push(match prepared.read(scan, &mut size) {
+                Ok(Some(page)) => page,
+                failed if pages.is_empty() => return failed.map(|_| None),
+                // An error is reported when the scan is repeated, without failing the others.
+                _ => Page {
+                    sequence: prepared.sequence,
+                    records: Vec::new(),
+                    has_more: true,
+                },
+            });
+        }
+        Ok(Some(pages))
+    }
+}
+
+impl PreparedScan {
+    /// Returns the page unless the files have changed, and adds its bytes to `size`.
+    fn read(&self, scan: &Scan, size: &mut usize) -> io::Result<Option<Page>> {
+        let mut page = Page {
+            sequence: self.sequence,
+            records: Vec::new(),
+            has_more: *size >= MAX_READ_SIZE,
+        };
+        for excerpt in &self.excerpts {
+            let mut next = Some(Vec::new());
+            while let Some(start) = next
+                .take()
+                .filter(|_| !page.has_more && excerpt.is_current())
+            {
+                excerpt.scan(&start, |key, value| {
+                    page.has_more = page.records.len() >= scan.limit || *size >= MAX_READ_SIZE;
+                    if page.has_more {
+                        return ControlFlow::Break(());
+                    }
+                    *size += key.len() + value.len();
+                    let key = &key[self.prefix.len()..];
+                    page.records.push((key.to_vec(), value.to_vec()));
+                    if Some(key) == scan.skip.as_deref() && value > key {
+                        next = Some([&self.prefix, value].concat());
+                        return ControlFlow::Break(());
+                    }
+                    ControlFlow::Continue(())
+                })?;
+            }
+            page.has_more |= excerpt.is_truncated();
+        }
+        page.extend_tail(scan, &self.appended);
+        *size += self.appended.len();
+        Ok(self
+            .excerpts
+            .iter()
+            .all(Excerpt::is_current)
+            .then_some(page))
+    }
+}
+
+fn unknown_format<T>(stored: Stored<'_>) -> Result<T, CodecError> {
+    let version = stored.version();
+    Err(CodecError::new(format!(
+        "no migration from version {version}: {UNKNOWN_FORMAT}"
+    )))
+}
+
+impl StateMachine for EntityStoreState {
+    type Command = EntityStoreCommand;
+    type Response = Response;
+
+    // Earlier versions had other records, and are refused.
+    const VERSION: u32 = 4;
+    const STATE_VERSION: u32 = 4;
+
+    fn migrate(command: Stored<'_>) -> Result<Self::Command, CodecError> {
+        unknown_format(command)
+    }
+
+    fn create(scratch_directory: &Path) -> Self {
+        Self {
+            transient: DiskMap::new(scratch_directory, BUFFER_SIZE),
+            lasting: DiskMap::new(scratch_directory, BUFFER_SIZE),
+            ..Self::default()
+        }
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.check_maps()?;
+        let damage = self.transient.damage().or_else(|| self.lasting.damage());
+        damage.map_or(Ok(()), |damage| Err(damage.into()))
+    }
+
+    fn files(&self) -> Vec<SnapshotFile> {
+        [self.transient.files(), self.lasting.files()].concat()
+    }
+
+    fn fork(&self) -> Option<Self> {
+        Some(Self {
+            types: self.types.clone(),
+            alarm: self.alarm.clone(),
+            transient: self.transient.fork(),
+            lasting: self.lasting.fork(),
+        })
+    }
+
+    fn write_snapshot(&self, writer: &mut SnapshotWriter<'_>) -> Result<(), CodecError> {
+        writer.write(Self::STATE_VERSION, &(self.alarm.clone(), self.types.len()))?;
+        for (name, stored) in &self.types {
+            writer.write(Self::STATE_VERSION, &(name.clone(), stored.clone()))?;
+        }
+        DiskMap::write_snapshot(&[&self.transient, &self.lasting], writer)
+    }
+
+    fn read_snapshot(reader: &mut SnapshotReader<'_>) -> Result<Self, CodecError> {
+        let (alarm, type_count): (_, usize) = reader.read(Self::STATE_VERSION, unknown_format)?;
+        let mut state = Self::create(reader.scratch_directory());
+        state.alarm = alarm;
+        for _ in 0..type_count {
+            let (name, stored) = reader.read(Self::STATE_VERSION, unknown_format)?;
+            state.types.insert(name, stored);
+        }
+        DiskMap::read_snapshot(&mut [&mut state.transient, &mut state.lasting], reader)?;
+        Ok(state)
+    }
+
+    fn apply(&mut self, command: EntityStoreCommand) -> Self::Response {
+        // Only this module creates commands, and the log checks their version and checksum.
+        let command = postcard::from_bytes(&command.0);
+        let results = match command.expect("the command of the entity store is valid") {
+            Command::Claim(entity_type, count, claims) => self.claim(entity_type, count, claims),
+            Command::Write(operations) => self.write(&operations),
+            Command::Alarm(change) => {
+                self.change_alarm(&change);
+                Vec::new()
+            }
+        };
+        let alarm = self.alarm.clone();
+        Response { results, alarm }
+    }
+}

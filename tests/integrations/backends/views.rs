@@ -1,0 +1,154 @@
+//! The views in which a DBA reads the entities and sagas.
+
+use std::future::pending;
+use std::time::Duration;
+
+use greenroom::codec;
+use greenroom::durable::{DurableConfig, Schedule};
+use greenroom::prelude::*;
+use greenroom::saga::{SagaDefinition, StepError};
+use greenroom_support::postgres::Server;
+use tempfile::TempDir;
+
+use crate::shop::{eventually, start};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+struct Account;
+
+#[entity(name = "accounts", state = u64, event = u64)]
+impl Account {
+    fn apply(balance: &mut u64, cents: &u64) {
+        *balance += cents;
+    }
+
+    #[message]
+    fn deposit(&self, cents: u64, ctx: &mut EntityContext<Self>) {
+        ctx.persist(cents);
+    }
+
+    #[message]
+    fn open(&self, ctx: &mut EntityContext<Self>) {
+        ctx.set_timer("interest", Schedule::after(HOUR)).deposit(1);
+        ctx.set_timer("audit", Schedule::after(Duration::ZERO))
+            .refuse();
+        ctx.send::<Self>("zoë\0").deposit(7);
+        ctx.send::<Self>("bob").refuse();
+    }
+
+    #[message]
+    fn refuse(&self) -> Result<(), String> {
+        Err("closed".to_owned())
+    }
+}
+
+async fn open_account(cluster: &Cluster) -> ActorResult {
+    let config = DurableConfig {
+        snapshot_interval: 2,
+        max_attempts: 1,
+        ..DurableConfig::default()
+    };
+    let ann = cluster.durable_with(config, |_| Account).await?.get("ann");
+    for cents in [5, 6] {
+        ann.deposit(cents).request_id(cents.to_string()).await?;
+    }
+    ann.open().await?;
+    Ok(())
+}
+
+/// Starts a saga for each state, with that state as its ID.
+async fn start_sagas(cluster: &Cluster) -> ActorResult {
+    let order = SagaDefinition::<u64>::builder("order").compensatable(
+        "reserve",
+        [],
+        async |step| match *step.input() {
+            0 => Ok(()),
+            1 => Err(StepError::refused("sold out")),
+            _ => pending().await,
+        },
+        async |_| Ok(()),
+    );
+    let orders = cluster.sagas("orders", order.build()?).await?;
+    for (input, id) in (0..).zip(["completed", "aborted", "running"]) {
+        orders.start(id, input).await?;
+    }
+    let trial = SagaDefinition::<u64>::builder("trial").sleep("end", [], HOUR);
+    let trials = cluster.sagas("trials", trial.build()?).await?;
+    trials.start("waiting", 3).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn views_show_events_timers_parked_messages_and_sagas() -> ActorResult {
+    let (server, dir) = (
+        Server::start().expect("PostgreSQL is installed"),
+        TempDir::new()?,
+    );
+    let builder = Cluster::builder().data_dir(dir.path()).cluster_name("shop");
+    let cluster = start(builder.postgres(server.connection_string())).await;
+    open_account(&cluster).await?;
+    start_sagas(&cluster).await?;
+
+    let hex = |command| {
+        let record = codec::encode(1, &command).expect("it is serializable");
+        record
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    };
+    let (deposit, refuse) = (
+        hex(AccountCommand::Deposit { cents: 1 }),
+        hex(AccountCommand::Refuse {}),
+    );
+    let error = "the handler returned an error: closed";
+    for (view, columns, time, rows) in [
+        (
+            "events",
+            "entity_type, key, number",
+            "time",
+            &[
+                "accounts|ann|1|0|836267310105",
+                "accounts|ann|2|0|836267310106",
+                r"accounts|zo\303\253\000|1|0|836267310107",
+            ][..],
+        ),
+        (
+            "timers",
+            "key, name",
+            "due",
+            &[
+                &format!("ann|audit|0|{refuse}"),
+                &format!("ann|interest|1|{deposit}"),
+            ],
+        ),
+        (
+            "parked",
+            "key, recipient, recipient_type, timer, attempts, error",
+            "parked_at",
+            &[
+                &format!("ann|ann|accounts|audit|1|{error}|0|{refuse}"),
+                &format!("ann|bob|accounts||1|{error}|0|{refuse}"),
+            ],
+        ),
+        (
+            "sagas",
+            "name, id, state",
+            "started_at",
+            &[
+                "orders|aborted|aborted|0|836267310101",
+                "orders|completed|completed|0|836267310100",
+                "orders|running|running|0|836267310102",
+                "trials|waiting|waiting|0|836267310103",
+            ],
+        ),
+    ] {
+        let query = format!(
+            "SELECT {columns}, round(extract(epoch FROM {time} - now()) / 3600)::int,
+                encode(payload, 'hex') FROM greenroom_shop.greenroom_{view} ORDER BY {columns}"
+        );
+        let expected = format!("{view} has {rows:?}, and not {:?}", server.query(&query));
+        eventually(&expected, async || server.query(&query) == rows.join("\n")).await;
+    }
+    Ok(())
+}
