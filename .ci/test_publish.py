@@ -10,7 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 RESULTS = "benches/results/compare.json"
-OUTPUTS = [RESULTS, "README.md", "benches/README.md", "docs/compare.svg", "docs/savina.svg"]
+OUTPUTS = [RESULTS, "benches/results/sql.json", "README.md", "benches/README.md", "docs/compare.svg", "docs/savina.svg"]
 INPUTS = ["benches/publish", "benches/src/chart.css", "benches/compare/Cargo.toml", "benches/compare/Cargo.lock"]
 COMMIT = "git -c user.name=test -c user.email=test@example.com commit -q --allow-empty -m test"
 PROGRAMS = {"cargo": '[ "$1" = build ] || cat series', "erl": "echo 25", "erlc": "", "rustc": "echo rustc 1"}
