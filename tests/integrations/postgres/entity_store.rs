@@ -440,3 +440,22 @@ async fn calls_do_not_read_the_rows_of_all_earlier_writes() -> ActorResult {
     assert!(rows < 800, "{rows}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn write_to_a_locked_record_does_not_hold_up_claims() -> ActorResult {
+    let (server, admin) = start().await?;
+    let url = server.connection_string();
+    let store = open_at(&url.replace("lock_timeout=500ms", "lock_timeout=1h")).await?;
+    assert_eq!(claim(&store, FIRST).await?, Ok(0));
+    assert_eq!(write(&store, FIRST, 1).await?, Ok(()));
+    let lock = "BEGIN; SELECT FROM greenroom_records FOR UPDATE";
+    admin.batch_execute(lock).await?;
+    let mut writes = [put(0, FIRST, 1)];
+    Arc::make_mut(&mut writes[0]).sequence = 2;
+    let both = join(store.write(&writes), store.claim("other", 8, &[(0, FIRST)]));
+    let (blocked, claimed) = timeout(Duration::from_secs(60), both).await?;
+    assert!(blocked.unwrap_err().to_string().contains("lock timeout"));
+    assert_eq!(claimed?, [Ok(0)]);
+    Ok(())
+}

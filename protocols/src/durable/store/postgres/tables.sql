@@ -164,6 +164,10 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
+    -- Only another program can have locked a record, and all claims and merges wait for this write.
+    IF lows IS NOT NULL OR put_keys IS NOT NULL THEN
+        ignored := set_config('lock_timeout', '200ms', true);
+    END IF;
     IF lows IS NOT NULL THEN
         DELETE FROM greenroom_records it
         USING unnest(range_types, range_shards, lows, highs) AS span(entity_type, shard, low, high),
