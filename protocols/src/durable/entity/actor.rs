@@ -180,7 +180,7 @@ impl EntityActor {
         }
         Box::pin(async {
             self.flush().await?;
-            if self.requests.is_none() && self.host.request_filters.is_used() {
+            if self.requests.is_none() && self.host.request_filters.is_worth_loading() {
                 self.reset_filter();
             }
             let page = self.read_requests();

@@ -21,6 +21,9 @@ use crate::durable::store::records::{EntityKeys, digest, successor};
 /// The fewest and the most records in a page.
 const PAGE_LENS: [usize; 2] = [32, 512];
 
+/// The bytes that a page should have. The records come with their commands and replies.
+const PAGE_SIZE: usize = 64 << 10;
+
 /// The shortest time after which a filter is built again.
 const MIN_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -30,11 +33,14 @@ pub(in crate::durable) struct FilterUsage {
     /// Whether any entity has had a filter, so that the others read theirs when they are loaded.
     is_used: AtomicBool,
     hashes: AtomicUsize,
+    /// The size of a record in the recent pages, or 0 before the first.
+    record_size: AtomicUsize,
 }
 
 impl FilterUsage {
-    pub(super) fn is_used(&self) -> bool {
-        self.is_used.load(Relaxed)
+    /// Returns whether a load should read a page, although its command may not need it.
+    pub(super) fn is_worth_loading(&self) -> bool {
+        self.is_used.load(Relaxed) && self.record_size.load(Relaxed) <= PAGE_SIZE / PAGE_LENS[0]
     }
 }
 
@@ -89,13 +95,17 @@ impl RequestFilter {
         let Coverage::Partial(keys) = &self.coverage else {
             return None;
         };
-        Some((
-            keys.clone(),
-            (4 * self.hashes.len()).clamp(PAGE_LENS[0], PAGE_LENS[1]),
-        ))
+        let len = (4 * self.hashes.len()).clamp(PAGE_LENS[0], PAGE_LENS[1]);
+        let fitting = PAGE_SIZE.checked_div(self.usage.record_size.load(Relaxed));
+        Some((keys.clone(), fitting.unwrap_or(0).clamp(1, len)))
     }
 
     pub(super) fn add_page(&mut self, page: &Page) {
+        let size: usize = page.records.iter().map(|(_, value)| value.len()).sum();
+        if let Some(mean) = size.checked_div(page.records.len()) {
+            let estimate = &self.usage.record_size;
+            estimate.store(mean.max(estimate.load(Relaxed) / 2), Relaxed);
+        }
         page.records.iter().for_each(|(key, _)| self.insert(key));
         match (&mut self.coverage, page.records.last()) {
             (Coverage::Partial(_), _) if !page.has_more => self.coverage = Coverage::Complete,

@@ -17,6 +17,10 @@ use crate::durable::wire::{Finished, Refusal};
 /// The bytes that each shard takes in a write, besides its commits. They include its head.
 pub(in crate::durable) const WRITE_OVERHEAD: usize = 144;
 
+/// The unwritten size at which the entities of a shard wait, so that one whose write keeps failing
+/// leaves room for the others.
+const MAX_UNWRITTEN_SIZE: usize = 4 << 20;
+
 /// A function that is called once a write is durable, or may have failed.
 pub(in crate::durable) type Waiter = Box<dyn FnOnce(Result<(), Refusal>) + Send>;
 
@@ -99,7 +103,7 @@ pub(in crate::durable) struct Shard {
     pub(super) partition: usize,
     /// Whether the shard is claimed, and its calls and messages are loaded.
     pub(super) is_open: bool,
-    /// Why the last attempt to open the shard failed.
+    /// Why it cannot be opened, or why its first write has failed.
     pub(super) error: Option<String>,
     /// The sequence number of the last write that is known to be durable.
     pub(super) acknowledged: u64,
@@ -150,6 +154,10 @@ impl Shard {
 
     pub(in crate::durable) const fn feed(&self) -> &Feed {
         &self.feed
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.batches.iter().map(|it| it.size).sum::<usize>() >= MAX_UNWRITTEN_SIZE
     }
 
     /// Returns whether any write is not acknowledged yet.

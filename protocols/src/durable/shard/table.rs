@@ -190,6 +190,7 @@ impl ShardTable {
         let shard = self.shards.get(&shard);
         let shard = shard.filter(|shard| shard.ownership.owner.epoch == epoch)?;
         let error = match shard.is_open {
+            true if shard.is_full() => shard.error.clone(),
             true if !self.is_full(shard.partition) => return Some(Ok(shard.ownership)),
             true => self.partitions[shard.partition].outage.clone(),
             false => shard.error.clone(),
@@ -335,6 +336,7 @@ impl ShardTable {
             .batches
             .pop_front_if(|it| it.progress == WriteProgress::Durable)?;
         shard.acknowledged += 1;
+        shard.error = None;
         let has_feed_grown = shard.feed.durable < batch.feed_end;
         shard.feed.durable = batch.feed_end;
         let partition = &mut self.partitions[shard.partition];
@@ -356,11 +358,12 @@ impl ShardTable {
         write: &ShardWrite,
         error: String,
     ) -> Vec<Waiter> {
-        self.partitions[partition].outage = Some(error);
-        let batches = self
-            .shard_of(write)
-            .into_iter()
-            .flat_map(|it| &mut it.batches);
+        self.partitions[partition].outage = Some(error.clone());
+        let Some(shard) = self.shard_of(write) else {
+            return Vec::new();
+        };
+        shard.error = Some(error);
+        let batches = shard.batches.iter_mut();
         batches.flat_map(|it| it.waiters.drain(..)).collect()
     }
 

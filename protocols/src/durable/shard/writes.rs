@@ -128,9 +128,10 @@ impl HostedType {
         let mut lost = Vec::new();
         let mut gap = None;
         let mut state = self.state.lock();
-        let was_full = state.shards.is_full(partition);
+        let mut was_full = state.shards.is_full(partition);
         state.shards.end_outage(partition);
         for (write, result) in writes.iter().zip(results) {
+            was_full |= state.shards.get(write.shard).is_some_and(Shard::is_full);
             let Err(rejection) = *result else {
                 while let Some(written) = state.shards.acknowledge(write) {
                     self.acknowledge(&mut state, write.shard, written, &mut durable);

@@ -234,6 +234,34 @@ fn write_that_always_fails_holds_up_only_its_shard() {
 }
 
 #[test]
+fn commands_behind_a_failing_write_leave_room_for_other_shards() {
+    Rig::run(&DurableConfig::default(), async |rig| {
+        let calls = (0..600).map(|_| rig.notes.get(&0).note(POISON.repeat(10_000)));
+        assert!(join_all(calls).await.iter().all(Result::is_err));
+        let others = join_all((1..32).map(|key| rig.notes.get(&key).note(String::new()))).await;
+        assert!(others.iter().flatten().count() >= 24, "{others:?}");
+    });
+}
+
+#[test]
+fn loads_do_not_read_the_large_commands_of_request_ids() {
+    let config = DurableConfig::default();
+    Rig::run(&config, async |rig| {
+        for number in 0..80 {
+            let call = rig.notes.get(&(100 + number % 8)).note("x".repeat(20_000));
+            call.request_id(number.to_string()).await.unwrap();
+        }
+        sleep(3 * config.passivate_after).await;
+        rig.take_calls();
+        for key in 100..108 {
+            rig.notes.get(&key).tick(0).await.unwrap();
+        }
+        // The events, and the record that has shown how large they are.
+        assert_eq!(rig.take_calls().records_read, 80 + 1);
+    });
+}
+
+#[test]
 fn request_ids_are_looked_up_only_if_they_may_be_stored() {
     for (max_cached_request_ids, lookups) in [(1_000, 1..=3), (10, 200..=250)] {
         let config = DurableConfig {
