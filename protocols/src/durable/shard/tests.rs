@@ -43,6 +43,8 @@ struct Unwritten {
 
 #[derive(Default)]
 struct ModelShard {
+    /// Whether its first unwritten write has failed.
+    is_failing: bool,
     ownership: Ownership,
     partition: usize,
     stored: StoredShard,
@@ -178,6 +180,7 @@ impl Run {
         model.records = model.stored_records();
         model.feed_end = model.stored_feed_end();
         model.sequence = model.stored.sequence;
+        model.is_failing = false;
         let mut shard = Shard::new(number, model.partition, owner);
         shard.acknowledged = model.sequence;
         shard.feed.durable = model.feed_end;
@@ -252,6 +255,7 @@ impl Run {
                 for write in &writes {
                     let waiters = self.table.fail(partition, write, "down".to_owned());
                     self.partitions[partition].is_down = true;
+                    self.shards[write.shard as usize].is_failing = true;
                     let expected = take_awaited(&mut self.shards[write.shard as usize].unwritten);
                     assert_eq!(self.answer(waiters), expected, "the waiters of an outage");
                 }
@@ -311,6 +315,7 @@ impl Run {
             return;
         }
         let acknowledged = acknowledged.expect("the shard is owned");
+        model.is_failing = false;
         let is_included = |it: &Unwritten| it.sequence <= write.sequence;
         let count = model.unwritten.partition_point(is_included);
         let mut commits: Vec<_> = model.unwritten.drain(..count).collect();
@@ -343,7 +348,7 @@ impl Run {
         assert!(pushed.is_err(), "an earlier owner must not commit");
     }
 
-    /// Checks that a shard admits commands unless its partition has too much to write.
+    /// Checks that a shard admits commands unless it or its partition has too much to write.
     fn check_admission(&mut self, number: u32) {
         let model = &self.shards[number as usize];
         let sizes = self.shards.iter().map(ModelShard::unwritten_size);
@@ -352,6 +357,7 @@ impl Run {
         let shards = shards.filter(|it| it.partition == model.partition);
         let is_full = shards.map(ModelShard::unwritten_size).sum::<usize>() >= FULL;
         let expected = match is_full {
+            _ if model.unwritten_size() >= FULL / 8 => model.is_failing.then_some(None),
             false => Some(Some(model.ownership)),
             true => self.partitions[model.partition].is_down.then_some(None),
         };
