@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::{Machine, Timers};
+use serde::{Deserialize, Serialize};
 
 use super::config::SagaPlan;
 use super::output::{AbortCause, Output, OutputQueue, SagaLogRecord, SagaOutcome};
@@ -70,6 +71,22 @@ enum Timer {
     Flush,
 }
 
+/// The failed attempts of a step and the time of its next one. A driver stores the latest for each
+/// step, because a log of them would grow without bound.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StepRetry {
+    phase: RetryPhase,
+    attempts: u32,
+    at: Duration,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum RetryPhase {
+    Executing,
+    Resolving,
+    Compensating,
+}
+
 /// The sans-I/O state machine of one saga. It executes each step once its dependencies have
 /// completed, and compensates the steps in reverse order if one is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -84,6 +101,8 @@ pub struct Saga<R> {
     /// Whether compensation has started. This is irreversible.
     is_compensating: bool,
     outcome: Option<SagaOutcome>,
+    /// The stored retries, until their steps would have their first attempt.
+    retries: BTreeMap<usize, StepRetry>,
     timers: Timers<Timer>,
     outputs: OutputQueue<R>,
 }
@@ -97,6 +116,17 @@ impl<R: Clone> Saga<R> {
         plan: Arc<SagaPlan>,
         records: impl IntoIterator<Item = SagaLogRecord<R>>,
     ) -> Self {
+        Self::open_with_retries(now, plan, records, BTreeMap::new())
+    }
+
+    /// Like [`open`](Self::open), but each step continues with its last [`retry`](Self::retry).
+    #[must_use]
+    pub fn open_with_retries(
+        now: Duration,
+        plan: Arc<SagaPlan>,
+        records: impl IntoIterator<Item = SagaLogRecord<R>>,
+        retries: BTreeMap<usize, StepRetry>,
+    ) -> Self {
         let mut saga = Self {
             steps: plan.graph.steps().map(|_| StepState::Pending).collect(),
             plan,
@@ -104,6 +134,7 @@ impl<R: Clone> Saga<R> {
             abort_requested: false,
             is_compensating: false,
             outcome: None,
+            retries,
             timers: Timers::new(),
             outputs: OutputQueue::new(),
         };
@@ -247,8 +278,43 @@ impl<R: Clone> Saga<R> {
         self.plan.graph.as_slice()[step].kind
     }
 
+    /// Returns the retry for which `step` waits.
+    #[must_use]
+    pub fn retry(&self, step: usize) -> Option<StepRetry> {
+        let (phase, attempts) = match *self.steps.get(step)? {
+            StepState::Executing(attempts) => (RetryPhase::Executing, attempts),
+            StepState::Resolving(attempts) => (RetryPhase::Resolving, attempts),
+            StepState::Compensating(attempts) => (RetryPhase::Compensating, attempts),
+            _ => return None,
+        };
+        let at = self.timers.get(&Timer::Retry(step))?;
+        Some(StepRetry {
+            phase,
+            attempts,
+            at,
+        })
+    }
+
+    /// Returns whether `retry` applies, which it does not if `step` has moved on since.
+    fn restore_retry(&mut self, step: usize, retry: StepRetry) -> bool {
+        use StepState::{Compensating, Executing, Resolving};
+        self.steps[step] = match (&self.steps[step], retry.phase) {
+            (Executing(_), RetryPhase::Executing) => Executing(retry.attempts),
+            (Executing(_) | Resolving(_), RetryPhase::Resolving) => Resolving(retry.attempts),
+            (Compensating(_), RetryPhase::Compensating) => Compensating(retry.attempts),
+            _ => return false,
+        };
+        self.timers.set(Timer::Retry(step), retry.at);
+        true
+    }
+
     /// Requests the next attempt to execute, resolve or compensate `step`.
     fn attempt(&mut self, step: usize) {
+        if let Some(retry) = self.retries.remove(&step)
+            && self.restore_retry(step, retry)
+        {
+            return;
+        }
         match &mut self.steps[step] {
             StepState::Executing(attempts) => {
                 *attempts += 1;

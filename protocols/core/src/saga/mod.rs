@@ -17,7 +17,7 @@ pub use choreography_progress::{Progress, StepAction, StepStatus};
 pub use config::{SagaConfig, SagaPlan, StepConfig};
 pub use idempotency_key::IdempotencyKey;
 pub use idempotency_table::{IdempotencyTable, ReceiverError};
-pub use machine::{Input, Saga, SignalState};
+pub use machine::{Input, Saga, SignalState, StepRetry};
 pub use output::{AbortCause, Output, SagaLogRecord, SagaOutcome};
 pub use semantic_locks::{LockConflict, SemanticLocks};
 pub use step_graph::{StepGraph, StepGraphBuilder, StepGraphError, StepKind};
