@@ -26,7 +26,7 @@ use greenroom_protocols::pbft::{Pbft, PbftConfig};
 #[cfg(feature = "rate-limit")]
 use greenroom_protocols::rate_limit::{GlobalRateLimitConfig, GlobalRateLimiter};
 use greenroom_protocols::replicated_log::{Leadership, ReplicatedLog, StateMachine};
-use greenroom_protocols::saga::{AnySagas, Choreography, SagaDefinition, Sagas};
+use greenroom_protocols::saga::{AnySagas, Choreography, SagaDefinition, SagaName, Sagas};
 use greenroom_protocols::sharding::{ShardLease, Sharding};
 use greenroom_protocols::two_phase::{Coordinator, Participant, ParticipantKey, ResourceManager};
 use parking_lot::Mutex;
@@ -229,12 +229,14 @@ impl Cluster {
     /// If cancelled, some of the supporting actors may keep running.
     pub async fn sagas<I, O>(
         &self,
-        name: &str,
+        name: impl Into<SagaName<I, O>>,
         definition: SagaDefinition<I, O>,
     ) -> Result<Sagas<I, O>, ClusterError>
     where
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
+        let name = name.into();
+        let name = name.as_str();
         let start = async {
             let runtime = self.entity_runtime().await?;
             let sagas = Sagas::open(&runtime, name, definition).await?;
@@ -256,11 +258,17 @@ impl Cluster {
     /// # Cancel safety
     ///
     /// Cancel safe: it can be called again.
-    pub async fn saga_client<I, O>(&self, name: &str) -> Result<Sagas<I, O>, ClusterError>
+    pub async fn saga_client<I, O>(
+        &self,
+        name: impl Into<SagaName<I, O>>,
+    ) -> Result<Sagas<I, O>, ClusterError>
     where
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
-        Ok(Sagas::client(&self.entity_runtime().await?, name))
+        Ok(Sagas::client(
+            &self.entity_runtime().await?,
+            name.into().as_str(),
+        ))
     }
 
     /// Starts the service `name` of a [choreography](greenroom_protocols::saga#choreography), which

@@ -93,6 +93,7 @@ const PROTOCOLS_LAYERS: &[&str] = &[
 const DURABLE_LAYERS: &[&str] = &[
     "config",
     "schedule",
+    "attempt",
     "store",
     "wire",
     "error",
@@ -100,6 +101,7 @@ const DURABLE_LAYERS: &[&str] = &[
     "partitions",
     "shard",
     "delivery",
+    "task",
     "entity",
     "client",
     "projection",
@@ -108,7 +110,14 @@ const DURABLE_LAYERS: &[&str] = &[
 
 /// The folders of `durable` that may also import `runtime`, because their tasks and calls are
 /// methods of its types.
-const DURABLE_TASK_FOLDERS: &[&str] = &["shard", "delivery", "entity", "client", "projection"];
+const DURABLE_TASK_FOLDERS: &[&str] = &[
+    "shard",
+    "delivery",
+    "task",
+    "entity",
+    "client",
+    "projection",
+];
 
 /// The files in those folders that define their state. They may not import `runtime`, so that they
 /// can be tested without a cluster.
@@ -123,6 +132,8 @@ const DURABLE_STATE_FILES: &[&str] = &[
     "delivery/dispatcher.rs",
     "delivery/queues.rs",
     "projection/table.rs",
+    "task/limiter.rs",
+    "task/table.rs",
 ];
 
 /// The parts of the state of an entity type, and the folders that own them.
@@ -130,6 +141,7 @@ const DURABLE_STATE_OWNERS: &[(&str, &str)] = &[
     ("shards", "shard"),
     ("dispatcher", "delivery"),
     ("queues", "delivery"),
+    ("tasks", "task"),
     ("projections", "projection"),
 ];
 

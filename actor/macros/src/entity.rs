@@ -10,6 +10,7 @@ use syn::{GenericArgument, ImplItem, ItemImpl, LitStr, Path, PathArguments, Type
 use crate::error::Errors;
 use crate::model::{Actor, Input, Message, Output};
 use crate::parse::{self, Arguments, types};
+use crate::task::{self, Task};
 
 /// The items of the block that belong to `DurableEntity`.
 const TRAIT_ITEMS: [&str; 9] = [
@@ -80,10 +81,13 @@ pub(crate) fn expand(arguments: TokenStream, item: &TokenStream) -> TokenStream 
     };
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(parse_arguments.parse2(arguments));
+    let marked = task::take_attributes(&mut block, &mut errors);
     let actor = parse::actor(Arguments::default(), &mut block, &mut errors);
     let generated = arguments.zip(actor).map(|(arguments, mut actor)| {
         check(&mut actor, &mut errors);
-        generate(&arguments, &actor, &take_trait_items(&mut block, &actor))
+        let trait_items = take_trait_items(&mut block, &actor);
+        let tasks = task::extract(marked, &mut actor, &mut errors);
+        generate(&arguments, &actor, &tasks, &trait_items)
     });
     let errors = errors.to_tokens();
     quote!(#block #generated #errors)
@@ -146,7 +150,12 @@ fn reply_type(message: &Message) -> (TokenStream, bool) {
     (quote!(#ty), false)
 }
 
-fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]) -> TokenStream {
+fn generate(
+    arguments: &EntityArguments,
+    actor: &Actor,
+    tasks: &[Task],
+    trait_items: &[ImplItem],
+) -> TokenStream {
     let EntityArguments {
         name,
         state,
@@ -164,16 +173,16 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
         .map_or_else(|| quote!(::std::string::String), |it| quote!(#it));
     let event = event_items(arguments);
     let context = Ident::new("_context", actor.span());
-    let variants = actor.messages.iter().map(variant);
-    let arms = actor
-        .messages
-        .iter()
+    let handlers = actor.messages.iter();
+    let all = handlers.clone().chain(tasks.iter().map(|it| &it.message));
+    let variants = all.clone().map(variant);
+    let arms = handlers
+        .clone()
         .map(|it| arm(actor, it, &command, &context));
-    let methods = actor
-        .messages
-        .iter()
-        .map(|it| call_method(actor, it, &command));
-    let names = actor.messages.iter().map(|it| name_arm(it, &command));
+    let arms = arms.chain(tasks.iter().map(|it| it.refusing_arm(&command)));
+    let methods = handlers.map(|it| call_method(actor, it, &command));
+    let names = all.map(|it| name_arm(it, &command));
+    let (task_items, task_traits) = task::generate(actor, tasks, &command, visibility.as_ref());
     let command_doc = format!("The commands of `{type_name}`.");
     let calls_doc = format!("Methods that send a [`{command}`] as a call, a message or a timer.");
     quote_spanned! {actor.span()=>
@@ -193,6 +202,7 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
             type Command = #command;
             #event
             #(#trait_items)*
+            #task_items
 
             fn describe(command: &#command) -> &'static str { match *command { #(#names)* } }
 
@@ -212,6 +222,8 @@ fn generate(arguments: &EntityArguments, actor: &Actor, trait_items: &[ImplItem]
 
         #[automatically_derived]
         impl<T: ::greenroom::durable::CommandTarget<#self_type>> #calls for T {}
+
+        #task_traits
     }
 }
 

@@ -15,6 +15,7 @@ mod expand;
 mod model;
 mod names;
 mod parse;
+mod task;
 
 // The links are relative to the page of `greenroom`, because this crate cannot name its items.
 #[doc = include_str!("../docs/macro.md")]

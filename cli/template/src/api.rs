@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Result;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use greenroom::saga::{SagaError, SagaState};
+use greenroom::saga::SagaState;
 use serde::Deserialize;
 
 use crate::cart::{Answer, CartCalls, Summary};
@@ -74,10 +74,7 @@ async fn status(State(shop): State<Shop>, Path(order): Path<String>) -> Result<J
 
 /// The payment provider's webhook. Verify its signature here before you take real payments.
 async fn paid(State(shop): State<Shop>, Path(order): Path<String>, payment: String) -> Result<()> {
-    match shop.orders.signal(&order, PAID, payment).await {
-        Err(SagaError::NotFound(_)) => missing(&shop, &order).await,
-        result => Ok(result?),
-    }
+    Ok(shop.orders.signal(&order, PAID, payment).await?)
 }
 
 /// An order starts a moment after its checkout, or seconds later if a node fails. A client must

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use greenroom::durable::Schedule;
 use greenroom::prelude::*;
+use greenroom::saga::SagaName;
 use serde::{Deserialize, Serialize};
+
+pub const ORDERS: SagaName<Items> = SagaName::new("orders");
 
 const ABANDON_AFTER: Duration = Duration::from_secs(60 * 60);
 
@@ -69,7 +72,7 @@ impl Cart {
         if !ctx.state().checked_out {
             ctx.persist(Event::CheckedOut);
             ctx.cancel_timer("abandon");
-            ctx.start_saga("orders", ctx.key(), &ctx.state().items);
+            ctx.start_saga(ORDERS, ctx.key(), &ctx.state().items);
         }
         Ok(ctx.state().clone())
     }
@@ -93,7 +96,7 @@ fn checkout_starts_one_order_and_closes_the_cart() {
     Cart.checkout(ctx).unwrap();
     Cart.checkout(ctx).unwrap();
     let order = ("ann".to_owned(), Items::from([("tea".to_owned(), 2)]));
-    assert_eq!(ctx.take_sagas("orders"), [order]);
+    assert_eq!(ctx.take_sagas(ORDERS), [order]);
     assert!(!ctx.has_timer("abandon"));
     let late = Cart.add("tea".into(), 1, ctx);
     assert_eq!(late.unwrap_err(), Rejected::CheckedOut);

@@ -3,7 +3,7 @@
 use greenroom::prelude::*;
 use greenroom::saga::Sagas;
 
-use crate::cart::{Cart, Items};
+use crate::cart::{Cart, Items, ORDERS};
 use crate::order::{self, Warehouse};
 use crate::popularity::{self, Popularity};
 
@@ -17,7 +17,7 @@ pub struct Shop {
 pub async fn start(cluster: Cluster, warehouse: impl Warehouse) -> anyhow::Result<Shop> {
     let order = order::definition(warehouse)?;
     let shop = Shop {
-        orders: cluster.sagas("orders", order).await?,
+        orders: cluster.sagas(ORDERS, order).await?,
         carts: cluster.durable(|_| Cart).await?,
         items: cluster.durable(|_| Popularity).await?,
     };

@@ -119,7 +119,7 @@ async fn order_across_a_crash(project: &Path, mut first: Node, next: impl FnOnce
         ("POST /orders/ann/paid payment-1", 200, ""),
         ("GET /orders/ann", 200, "Completed"),
         ("POST /orders/ann/paid payment-2", 409, "another value"),
-        ("POST /orders/bob/paid payment-3", 404, "no such order"),
+        ("POST /orders/bob/paid payment-3", 404, "no saga"),
         ("GET /items/tea", 200, "2"),
     ] {
         node.expect(request, status, text).await;

@@ -178,7 +178,7 @@ macro_rules! release {
                 fn defer(&self, values: Vec<Value>, ctx: &mut EntityContext<Self>) {
                     $(let $extra = None;)?
                     for (row, value) in values.into_iter().enumerate() {
-                        ctx.start_saga("sagas", &format!("start {row}"), &value);
+                        ctx.start_saga::<_, ()>("sagas".into(), &format!("start {row}"), &value);
                         ctx.send::<Self>("messages").note($($extra,)? value.clone());
                         let timer = ctx.set_timer(&row.to_string(), Schedule::after(HOUR));
                         timer.note($($extra,)? value);

@@ -144,7 +144,7 @@ impl Journal {
 
     #[message]
     fn publish(&self, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga("publications", ctx.key(), ctx.state());
+        ctx.start_saga::<_, ()>("publications".into(), ctx.key(), ctx.state());
     }
 
     #[message]
@@ -671,7 +671,7 @@ fn handler_can_be_tested_by_a_direct_call() {
     let command = JournalCommand::Record { value: 77 };
     let timer = ("later".to_owned(), now + ms(200), command);
     assert_eq!(ctx.take_timers(), [timer]);
-    let sagas = ctx.take_sagas::<Vec<u64>>("publications");
+    let sagas = ctx.take_sagas::<Vec<u64>, ()>("publications".into());
     assert_eq!(sagas, [("a".to_owned(), up_to(3))]);
     assert_eq!(journal.contents(&mut ctx), (up_to(3), true));
     assert!(ctx.take_events().is_empty() && ctx.take_timers().is_empty());

@@ -82,7 +82,7 @@ impl Account {
 
     #[message]
     fn order(&self, sagas: String, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga(&sagas, "order", &1_i64);
+        ctx.start_saga::<_, ()>((&sagas).into(), "order", &1_i64);
     }
 
     #[message]

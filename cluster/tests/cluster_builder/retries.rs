@@ -63,7 +63,7 @@ impl Customer {
 
     #[message]
     fn order(&self, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga("orders", &ctx.key().to_string(), &());
+        ctx.start_saga::<_, ()>("orders".into(), &ctx.key().to_string(), &());
     }
 
     #[message]

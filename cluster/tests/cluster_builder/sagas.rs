@@ -372,6 +372,8 @@ async fn large_results_take_several_commits_and_larger_values_are_refused() {
         let node = start_alone(&mut deployment).await;
         let reports = node.sagas("reports", report.build().unwrap()).await;
         let reports = reports.unwrap();
+        // A restart does not end the backoff.
+        assert_eq!(reports.resume("a").await.unwrap(), !is_first_run);
         let result = timeout(10 * SECOND, reports.run("a", String::new())).await;
         let size = result.ok().map(|it| it.unwrap().unwrap().len());
         assert_eq!(size, (!is_first_run).then_some(SIZE));
@@ -410,6 +412,9 @@ async fn recovered_cluster_has_higher_epochs_and_new_keys() {
     let node = start_alone(&mut deployment).await;
     let orders = services.orders(&node, 1).await;
     start_all(&orders, 60..80).await;
+    for order in 0..20 {
+        orders.resume(order.to_string()).await.unwrap();
+    }
     sleep(SECOND).await;
     check_shipments(&orders, (0..20).chain(60..80)).await;
     services.check();

@@ -47,6 +47,17 @@ pub struct DurableConfig {
     pub call_timeout: Duration,
     /// The most timers of one entity. Default: 100.
     pub max_timers: usize,
+    /// The most pending [tasks](super#tasks) of one entity, which keeps their names in memory.
+    /// Beyond that, a command that starts one is refused as overloaded. Default: 1,000.
+    pub max_tasks: usize,
+    /// The most attempts of each kind of task on this node. Default: 1,024.
+    pub max_running_tasks: usize,
+    /// The most keys of each kind of task for which tasks wait on this node. Beyond that, a command
+    /// that starts a task with another key is refused as overloaded. Default: 100,000.
+    pub max_task_keys: usize,
+    /// For how long a task that has ended is still [listed](super::EntityRuntime::tasks_of),
+    /// without its arguments and its result. Zero stores nothing. Default: 24 h.
+    pub task_retention: Duration,
     /// The most undelivered messages. One sender can have a tenth of them, and half of those for
     /// one recipient. Beyond that, a command that sends a message is refused as overloaded. The
     /// handler of a message is refused only at twice the limits. Messages count once they are
@@ -86,6 +97,10 @@ impl Default for DurableConfig {
             projection_buffer_size: 16 << 20,
             call_timeout: Duration::from_secs(30),
             max_timers: 100,
+            max_tasks: 1_000,
+            max_running_tasks: 1_024,
+            max_task_keys: 100_000,
+            task_retention: Duration::from_secs(24 * 60 * 60),
             max_backlog: 500_000,
             max_in_flight: 32,
             max_concurrent_recipients: 1_024,
@@ -103,6 +118,8 @@ impl DurableConfig {
             ("max_active", self.max_active == 0),
             ("mailbox_capacity", self.mailbox_capacity == 0),
             ("snapshot_interval", self.snapshot_interval == 0),
+            ("max_running_tasks", self.max_running_tasks == 0),
+            ("max_task_keys", self.max_task_keys == 0),
             ("max_backlog", self.max_backlog == 0),
             ("max_in_flight", self.max_in_flight == 0),
             (

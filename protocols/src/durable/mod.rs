@@ -2,6 +2,7 @@
 //!
 #![doc = include_str!("../../docs/durable.md")]
 
+mod attempt;
 mod client;
 mod config;
 mod delivery;
@@ -14,19 +15,29 @@ pub(crate) mod sagas;
 mod schedule;
 mod shard;
 pub mod store;
+mod task;
 mod wire;
 
+#[doc(hidden)]
+pub use attempt::TaskKind;
+pub use attempt::{StepError, Task, TaskError, TaskState};
 pub use client::calls::{Call, DurableEntities, EntityRef};
 pub use client::history::RecordedEvent;
 #[doc(hidden)]
 pub use client::interception::InterceptedAttempt;
 pub use client::parked::ParkedMessage;
 pub use client::subscription::{Subscription, Update};
+pub use client::tasks::TaskInfo;
 pub use config::DurableConfig;
 pub use entity::context::{EntityContext, Outgoing};
-pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
 #[doc(hidden)]
-pub use entity::definition::{DetectRejection, Output, Probe};
+pub use entity::definition::{
+    AttemptFuture, DetectRejection, EncodedOutcome, Output, Probe, TaskResult,
+};
+pub use entity::definition::{CommandTarget, DurableEntity, NoEvents};
+pub use entity::starts::{NewTask, Question, Started, Then};
+#[doc(hidden)]
+pub use entity::starts::{ReplyOf, Yields};
 pub use error::CommandError;
 #[doc(inline)]
 pub use greenroom_macros::entity;
@@ -36,11 +47,11 @@ pub use projection::{
     Change, FeedItem, Outbox, Projection, ProjectionAction, ProjectionRef, ProjectionStatus,
 };
 pub use runtime::EntityRuntime;
+pub use sagas::SagaName;
 pub use schedule::{InvalidSchedule, Schedule, Tick};
 
 // What sagas build on.
 pub(crate) use client::calls::StepCall;
-pub(crate) use entity::handler_log::TARGET;
 pub(crate) use entity::instance::{MigrateReply, migrate_reply};
 pub(crate) use runtime::hosted_type::HostedType;
 pub(crate) use schedule::{MAX_MILLIS, millis, system_time};
@@ -48,11 +59,12 @@ pub(crate) use shard::commit::Commit;
 pub(crate) use shard::state::{AwaitedWrite, Ownership};
 pub(crate) use shard::writes::RETRY_DELAYS;
 pub(crate) use store::records::{
-    Address, Body, Destination, END, EntityKeys, Position, Queued, SAGAS, ShardKey, StepOutcome,
-    StepReply, decode, encode, last_number, successor,
+    Address, Body, Destination, END, EntityKeys, MessageId, Position, Queued, SAGAS, ShardKey,
+    StepOutcome, StepReply, decode, encode, last_number, successor,
 };
+pub(crate) use store::task_records::Callback;
 pub(crate) use wire::{
-    Message, Messages, Receipt, Refusal, Response, StepAction, StepId, not_owned,
+    Message, Messages, Receipt, Refusal, Response, StepAction, StepId, TARGET, not_owned,
 };
 
 #[cfg(test)]

@@ -4,12 +4,62 @@
 //! builds on this module, and registers itself with the runtime.
 
 use std::any::Any;
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use greenroom::codec::CodecError;
 use greenroom_protocols_core::sharding::shard_of;
 
 use super::wire::{Messages, Receipt, Refusal};
+
+/// The name of [sagas](crate::saga::Sagas), and the types of their input and their result. Declare
+/// it as a constant, for the code that runs them and the entities that
+/// [start](super::EntityContext::start_saga) them.
+///
+/// ```
+/// use greenroom::saga::SagaName;
+///
+/// const ORDERS: SagaName<Vec<String>, u64> = SagaName::new("orders");
+/// ```
+pub struct SagaName<I, O = ()> {
+    name: Cow<'static, str>,
+    types: PhantomData<fn(I) -> O>,
+}
+
+impl<I, O> SagaName<I, O> {
+    /// Creates the name, under which the sagas are routed and stored.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        Self {
+            name: Cow::Borrowed(name),
+            types: PhantomData,
+        }
+    }
+
+    /// Returns the name.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.name
+    }
+}
+
+impl<I, O, T: AsRef<str> + ?Sized> From<&T> for SagaName<I, O> {
+    fn from(name: &T) -> Self {
+        Self {
+            name: name.as_ref().to_owned().into(),
+            types: PhantomData,
+        }
+    }
+}
+
+impl<I, O> fmt::Debug for SagaName<I, O> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SagaName").field(&self.name).finish()
+    }
+}
 
 /// The sagas of one name on this node, as the recipient of messages and timers.
 pub(crate) trait SagaRecipient: Any + Send + Sync {
@@ -19,6 +69,7 @@ pub(crate) trait SagaRecipient: Any + Send + Sync {
     /// Delivers the timers of the saga `id`, or the starts that entities have committed for it.
     fn deliver<'a>(
         &'a self,
+        sender_type: &'a Arc<str>,
         id: &'a str,
         channels: Vec<Messages>,
     ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>>;
@@ -72,4 +123,9 @@ pub(crate) fn check_size(what: &str, size: usize, limit: usize) -> Result<(), Co
 /// Returns the most bytes of an input, a signal or a result. A commit can hold two of them.
 pub(crate) const fn max_value_size(max_write_size: usize) -> usize {
     max_write_size / 16 * 7
+}
+
+/// Returns the most bytes of the command that gets a saga's outcome. It fits beside two values.
+pub(super) const fn max_callback_size(max_write_size: usize) -> usize {
+    max_write_size / 32
 }

@@ -1,5 +1,6 @@
 //! [`Request`]: what callers and the delivery send to the actor of an entity.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +9,16 @@ use greenroom::Reply;
 use greenroom::remote::RemoteMessage;
 use serde::{Deserialize, Serialize};
 
+use super::attempt::TaskError;
 use super::store::Owner;
 use super::store::records::{Body, CallId, Inbox, Position};
+use super::store::task_records::StoredTask;
 
 /// The timeout of a request, which is the same as for an ask.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The target of the `TRACE` events for commands, tasks and steps.
+pub(crate) const TARGET: &str = "greenroom::handlers";
 
 pub(crate) type Response<T> = Reply<Result<T, Refusal>>;
 
@@ -29,6 +35,70 @@ pub(super) enum Request {
     /// Concerns a projection in the entity's shard, and not the entity itself.
     Project(Box<ProjectionRequest>, Response<()>),
     CleanUp(Box<Cleanup>, Response<()>),
+    EndAttempt(Arc<AttemptEnd>, Response<()>),
+    /// Concerns the limiter of the entity type, like the next one.
+    Report(Box<Report>, Response<Grant>),
+    /// Is answered once the node with this session should report again.
+    AwaitPermits(u64, Response<()>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct AttemptEnd {
+    /// The claim of the shard under which it has run.
+    pub(super) owner: Owner,
+    pub(super) task: Arc<StoredTask>,
+    pub(super) sequel: Sequel,
+}
+
+/// What follows an attempt of a task.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Sequel {
+    /// This replaces its record.
+    Retry(Arc<StoredTask>),
+    End(Result<Bytes, TaskError>),
+}
+
+/// All that the limiter needs to know about a node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// A random number that identifies the process.
+    pub(super) session: u64,
+    /// Rises with each report.
+    pub(super) number: u64,
+    /// The epoch of the limiter that has answered last.
+    pub(super) limiter: Option<u64>,
+    /// The epoch of each shard on which the node has the lease.
+    pub(super) epochs: Vec<Option<u64>>,
+    pub(super) kinds: BTreeMap<Arc<str>, Demand>,
+}
+
+/// The permits of one kind of task that a node holds and wants, by key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Demand {
+    pub(super) max_concurrent: Option<usize>,
+    pub(super) max_per_key: Option<usize>,
+    /// The most further permits that it can use.
+    pub(super) room: usize,
+    pub(super) held: BTreeMap<Arc<str>, usize>,
+    pub(super) wanted: BTreeMap<Arc<str>, usize>,
+}
+
+/// The answer to a [`Report`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Grant {
+    /// The epoch of the limiter. It has ignored a report that names another.
+    pub(super) limiter: u64,
+    pub(super) permits: Vec<Permit>,
+    /// The most keys of one kind that hold permits in the cluster.
+    pub(super) held_keys: usize,
+    pub(super) unreported_shards: usize,
+}
+
+/// Allows one attempt of a task.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Permit {
+    pub(super) kind: Arc<str>,
+    pub(super) key: Arc<str>,
 }
 
 /// A poll for the changes of an entity.
@@ -201,7 +271,7 @@ pub(super) struct Delivery {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Messages {
     #[serde(rename = "s")]
-    pub(super) sender: Arc<str>,
+    pub(crate) sender: Arc<str>,
     #[serde(rename = "m")]
     pub(crate) messages: Vec<Message>,
 }
@@ -262,7 +332,7 @@ pub(crate) enum Refusal {
     Overloaded(String),
     /// The handler failed, or the entity cannot be loaded. Nothing was stored.
     Failed(String),
-    /// The request ID was used for another command.
+    /// The request ID was used for another command, or the ID of a saga for another start.
     Conflict,
     /// Like `Overloaded`, but the handler found no room because of an outage or a full disk.
     /// Unlike other overload, that never parks a message.

@@ -170,7 +170,7 @@ pub(crate) fn delay_after(
     (mean / 2).saturating_add(spread)
 }
 
-fn fraction(random: u64) -> f64 {
+pub(crate) fn fraction(random: u64) -> f64 {
     f64::from(random as u32) / f64::from(u32::MAX)
 }
 

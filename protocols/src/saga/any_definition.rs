@@ -11,7 +11,7 @@ use greenroom_protocols_core::saga::{SagaConfig, SagaPlan, StepGraph};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::definition::{Definition, StepFn, StepHandlers};
+use super::definition::{Definition, StepFn, StepHandlers, WaitFn};
 use super::input::{AnyInput, SagaInput};
 use super::step_context::StepOutput;
 
@@ -36,6 +36,20 @@ pub(crate) struct AnyDefinition {
 impl AnyDefinition {
     pub(crate) fn decode_input(&self, saga: &str, record: &[u8]) -> Result<SagaInput, CodecError> {
         run_user_code(|| (self.decode)(saga, record))
+    }
+
+    /// Returns the plan with the times of the waits for `input`.
+    pub(crate) fn plan_for(&self, input: &SagaInput) -> Result<Arc<SagaPlan>, CodecError> {
+        let mut plan = Arc::clone(&self.plan);
+        for (step, handlers) in self.steps.iter().enumerate() {
+            if let Some(wait) = &handlers.wait {
+                let name = self.graph.name_of(step);
+                let wait = run_user_code(|| Ok(wait(&*input.value)));
+                let wait = wait.map_err(|it| it.in_record(format_args!("the wait of {name:?}")))?;
+                Arc::make_mut(&mut plan).set_wait(step, wait);
+            }
+        }
+        Ok(plan)
     }
 
     /// Returns whether `input` [repeats](codec::is_repeat) the `stored` one.
@@ -91,7 +105,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
                 resolve: erase(handlers.resolve),
                 compensate: erase(handlers.compensate),
                 signal: handlers.signal,
-                wait: handlers.wait,
+                wait: handlers.wait.map(erase_wait),
                 migrate_reply: handlers.migrate_reply,
             });
         }
@@ -123,4 +137,14 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Definition<I> {
 
 fn erase<I: Send + Sync + 'static, R: 'static>(handler: StepFn<I, R>) -> StepFn<AnyInput, R> {
     Box::new(move |context| handler(context.downcast()))
+}
+
+fn erase_wait<I: 'static>(wait: WaitFn<I>) -> WaitFn<AnyInput> {
+    Box::new(move |input| {
+        wait(
+            input
+                .downcast_ref()
+                .expect("all versions have the same input type"),
+        )
+    })
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
+use super::StepError;
 use super::any_definition::AnyDefinition;
 use super::archive::{Archive, Details, FinishedSaga, RECORDS_KEYSPACE, Retained, SAGAS_KEYSPACE};
 use super::choreography::SagaStatus;
@@ -24,7 +25,7 @@ use super::error::SagaError;
 use super::idempotency_keys::Executor;
 use super::input::{AnyInput, SagaInput};
 use super::retention::{Retention, repeat_outcome};
-use super::step_context::{StepContext, StepError, StepWrites};
+use super::step_context::{StepContext, StepWrites};
 use crate::compact_encoding::Opaque;
 use crate::journal::{Journal, WriteBatch};
 

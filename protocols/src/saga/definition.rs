@@ -23,8 +23,9 @@ use greenroom_protocols_core::saga::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::StepError;
 use super::input::MigrateFn;
-use super::step_context::{StepContext, StepError};
+use super::step_context::StepContext;
 use crate::durable::MigrateReply;
 
 pub(crate) type StepFn<I, R> =
@@ -32,6 +33,27 @@ pub(crate) type StepFn<I, R> =
 
 /// Decodes the value of a signal, and returns whether it repeats an earlier one.
 type SignalFn = Box<dyn Fn(Option<&[u8]>, &[u8]) -> Result<bool, CodecError> + Send + Sync>;
+
+pub(super) type WaitFn<I> = Box<dyn Fn(&I) -> Duration + Send + Sync>;
+
+/// For how long a step sleeps or waits: a [`Duration`], or a closure that computes one from the
+/// saga's input, such as `|order: &Order| order.payment_term`.
+pub trait WaitTime<I>: Send + Sync + 'static {
+    /// Returns the time for a saga with `input`. A wait that has begun keeps its end.
+    fn for_input(&self, input: &I) -> Duration;
+}
+
+impl<I> WaitTime<I> for Duration {
+    fn for_input(&self, _: &I) -> Duration {
+        *self
+    }
+}
+
+impl<I, F: Fn(&I) -> Duration + Send + Sync + 'static> WaitTime<I> for F {
+    fn for_input(&self, input: &I) -> Duration {
+        self(input)
+    }
+}
 
 /// The handlers of one step.
 pub(crate) struct StepHandlers<I: ?Sized> {
@@ -41,7 +63,7 @@ pub(crate) struct StepHandlers<I: ?Sized> {
     pub(crate) resolve: StepFn<I, Bytes>,
     pub(crate) compensate: StepFn<I, ()>,
     pub(crate) signal: Option<SignalFn>,
-    pub(super) wait: Duration,
+    pub(super) wait: Option<WaitFn<I>>,
     /// Set if the step is on an entity. Its result is then an encoded `StepReply`.
     pub(super) migrate_reply: Option<MigrateReply>,
 }
@@ -130,13 +152,21 @@ pub struct SagaDefinitionBuilder<I, O = ()> {
 }
 
 impl<I> StepHandlers<I> {
-    fn waiting(wait: Duration, signal: Option<SignalFn>) -> Self {
+    fn waiting(wait: impl WaitTime<I>, signal: Option<SignalFn>) -> Self {
+        Self {
+            signal,
+            wait: Some(Box::new(move |input| wait.for_input(input))),
+            ..Self::unsupported()
+        }
+    }
+
+    fn unsupported() -> Self {
         Self {
             execute: unsupported_step_fn(),
             resolve: unsupported_step_fn(),
             compensate: unsupported_step_fn(),
-            signal,
-            wait,
+            signal: None,
+            wait: None,
             migrate_reply: None,
         }
     }
@@ -145,7 +175,7 @@ impl<I> StepHandlers<I> {
         Self {
             execute,
             migrate_reply: Some(migrate_reply),
-            ..Self::waiting(Duration::ZERO, None)
+            ..Self::unsupported()
         }
     }
 }
@@ -158,7 +188,7 @@ impl<I: Send + Sync + 'static> StepHandlers<I> {
     {
         Self {
             execute: step_fn(execute, encode_output),
-            ..Self::waiting(Duration::ZERO, None)
+            ..Self::unsupported()
         }
     }
 }
@@ -336,7 +366,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self,
         name: &str,
         dependencies: impl IntoIterator<Item = &'a str>,
-        duration: Duration,
+        duration: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I> {
         let handlers = StepHandlers::waiting(duration, None);
         self.add_step(name, StepKind::Sleep, dependencies, handlers)
@@ -349,7 +379,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self,
         signal: SagaSignal<T>,
         dependencies: impl IntoIterator<Item = &'a str>,
-        timeout: Duration,
+        timeout: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I, T> {
         let handlers = StepHandlers::waiting(timeout, Some(signal_fn(signal)));
         self.add_step(signal.name, StepKind::Signal, dependencies, handlers)
@@ -361,7 +391,7 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
         self,
         signal: SagaSignal<T>,
         dependencies: impl IntoIterator<Item = &'a str>,
-        timeout: Duration,
+        timeout: impl WaitTime<I>,
     ) -> SagaDefinitionBuilder<I> {
         let handlers = StepHandlers::waiting(timeout, Some(signal_fn(signal)));
         self.add_step(
@@ -431,7 +461,10 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
             resolve: subsaga_step_fn(&subsaga, &input, handlers.resolve),
             compensate: subsaga_step_fn(&subsaga, &input, handlers.compensate),
             signal: handlers.signal,
-            wait: handlers.wait,
+            wait: handlers.wait.map(|wait| -> WaitFn<I> {
+                let input = Arc::clone(&input);
+                Box::new(move |outer| wait(&input(outer)))
+            }),
             migrate_reply: handlers.migrate_reply,
         }));
         self.with_result()
@@ -477,9 +510,6 @@ impl<I: Send + Sync + 'static, O> SagaDefinitionBuilder<I, O> {
     pub fn build(self) -> Result<SagaDefinition<I, O>, StepGraphError> {
         let (graph, parts) = (Arc::new(self.graph.build()?), self.parts);
         let mut plan = SagaPlan::new(Arc::clone(&graph), &parts.config);
-        for (step, handlers) in parts.steps.iter().enumerate() {
-            plan.set_wait(step, handlers.wait);
-        }
         for (name, config) in &parts.step_configs {
             let mut steps = graph.describe();
             let step = steps.position(|(other, kind, _)| other == name && !kind.is_wait());

@@ -15,8 +15,9 @@ use greenroom_protocols_core::saga::StepKind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::StepError;
 use super::definition::{SagaDefinitionBuilder, StepFn, StepHandlers};
-use super::step_context::{StepContext, StepError};
+use super::step_context::StepContext;
 use crate::durable::{
     Call, CommandError, DurableEntities, DurableEntity, EntityRef, StepAction, StepCall,
     StepOutcome, StepReply, migrate_reply,

@@ -88,7 +88,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
             Arc::clone(&sagas.shared),
             definition.inner.into_all_versions(),
         );
-        let start = Box::new(move |id, input| Shared::start(Arc::clone(&starter), id, input));
+        let start = Box::new(move |id, action| Shared::start(Arc::clone(&starter), id, action));
         SagaHost::start(runtime, name, definitions, start).await?;
         Ok(sagas)
     }
@@ -125,7 +125,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static, O> Sagas<I, O> {
     /// If cancelled, the saga may or may not be started.
     pub async fn start(&self, id: impl Into<String>, input: I) -> Result<(), SagaError> {
         let input = self.encode("the input of a saga", &input)?;
-        Shared::start(Arc::clone(&self.shared), id.into(), input).await
+        Shared::start(Arc::clone(&self.shared), id.into(), Action::Start(input)).await
     }
 }
 
@@ -196,7 +196,7 @@ fn decode_result<O: Serialize + DeserializeOwned>(
             let absent = "there is none, for example because `force_finish` skipped the last step";
             decode(&record).map_err(|_| CodecError::new(absent))
         }
-        Ok(record) => client.value_of(record).and_then(|it| decode(&it)),
+        Ok(record) => client.runtime.value_of(record).and_then(|it| decode(&it)),
     };
     value.map(Ok).map_err(SagaError::Result)
 }
@@ -224,8 +224,9 @@ impl<I, O> Sagas<I, O> {
     }
 
     /// Sends `signal` to the saga `id`, and waits until that is durable. `Ok` means that the signal
-    /// has beaten its timeout. It is kept if the saga does not wait for it yet. A repeat with the
-    /// same value has no effect and also returns `Ok`, for as long as the saga is retained.
+    /// has beaten its timeout. It is kept if the saga does not wait for it yet, or if an entity has
+    /// only committed its start so far. A repeat with the same value has no effect and also returns
+    /// `Ok`, for as long as the saga is retained.
     ///
     /// # Errors
     ///
@@ -246,7 +247,7 @@ impl<I, O> Sagas<I, O> {
     ) -> Result<(), SagaError> {
         let value = self.encode("a signal", &value)?;
         let signal = Action::Signal(signal.name().to_owned(), value);
-        self.shared.call(&id.into(), signal).await.map(drop)
+        self.shared.signal(&id.into(), signal).await
     }
 
     /// Waits like [`result`](Self::result), but returns only whether the saga has completed.
@@ -484,12 +485,34 @@ impl Shared {
     fn start(
         self: Arc<Self>,
         id: String,
-        input: Bytes,
+        action: Action,
     ) -> BoxFuture<'static, Result<(), SagaError>> {
         Box::pin(async move {
             let slot = self.admission(&id).admit().await?;
-            let start = self.call(&id, Action::Start(input));
+            let start = self.call(&id, action);
             Slot::hold(&mut Some(slot), start).await.map(drop)
+        })
+    }
+
+    /// Sends `signal`. If it has overtaken the start from an entity, this delivers that first.
+    fn signal<'a>(&'a self, id: &'a str, signal: Action) -> BoxFuture<'a, Result<(), SagaError>> {
+        Box::pin(async move {
+            match self.call(id, signal.clone()).await {
+                Err(SagaError::NotFound(_)) => {}
+                answer => return answer.map(drop),
+            }
+            let retry = Retry::fixed(RETRY_DELAY, self.client.system()).limit(*self.timeout.lock());
+            if let Some(start) = retry
+                .run(|| self.client.undelivered_start(id), is_transient)
+                .await?
+            {
+                match self.call(id, start).await {
+                    Ok(_) | Err(SagaError::DuplicateId) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            // The start may also have arrived just before the search.
+            self.call(id, signal).await.map(drop)
         })
     }
 

@@ -22,7 +22,7 @@ mod step_context;
 pub use admission::{AdmissionConfig, AdmissionInfo, InvalidAdmissionConfig};
 pub(crate) use any_definition::AnyDefinition;
 pub use choreography::{Choreography, SagaStatus};
-pub use definition::{SagaDefinition, SagaDefinitionBuilder, SagaSignal};
+pub use definition::{SagaDefinition, SagaDefinitionBuilder, SagaSignal, WaitTime};
 pub use error::{Aborted, SagaError};
 #[doc(inline)]
 pub use greenroom_protocols_core::saga::{
@@ -34,5 +34,7 @@ pub(crate) use idempotency_keys::Executor;
 pub(crate) use info::SagasInfo;
 pub(crate) use input::SagaInput;
 pub use status::{ActiveSaga, FailedStep, HistoryEvent, HistoryEventKind, SagaState, WaitingStep};
+pub use step_context::StepContext;
 pub(crate) use step_context::{Outputs, StepWrites};
-pub use step_context::{StepContext, StepError};
+
+pub use crate::durable::{SagaName, StepError};

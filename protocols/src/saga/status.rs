@@ -49,7 +49,7 @@ pub struct WaitingStep {
 pub struct FailedStep {
     /// The name of the step.
     pub step: String,
-    /// The number of failed attempts since the saga was loaded by its current node.
+    /// The number of failed attempts.
     pub attempts: u32,
     /// The first 500 bytes of the last error.
     pub error: String,

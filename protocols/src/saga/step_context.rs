@@ -1,22 +1,19 @@
-//! [`StepContext`] and [`StepError`]: the argument and the error type of step handlers.
+//! [`StepContext`]: the argument of step handlers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::codec::{CodecError, Stored};
-use greenroom::{AskError, Failure};
 use greenroom_protocols_core::saga::{IdempotencyKey, ReceiverError};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 
 use super::definition::SagaSignal;
 use super::input::AnyInput;
-use crate::durable::{MigrateReply, StepId, StepReply};
+use crate::durable::{MigrateReply, StepError, StepId, StepReply};
 
 /// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
 /// results of completed steps.
@@ -67,53 +64,6 @@ pub(crate) type StepWrites = Arc<Mutex<Vec<(u8, u64, Vec<u8>)>>>;
 /// for saga state.
 const FIRST_USER_KEYSPACE: u8 = 16;
 
-/// An error returned by a step handler.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum StepError {
-    /// The step did not take effect and never will, for example because of insufficient funds.
-    #[error("saga step refused: {0}")]
-    Refused(String),
-    /// The outcome is unknown, or the failure is transient. The step is retried.
-    #[error("saga step outcome unknown: {0}")]
-    Unknown(String),
-    /// Like [`Unknown`](Self::Unknown), but the receiver has asked for a pause, as with HTTP's
-    /// `Retry-After`. The attempt counts toward the limit of the step or the compensation.
-    #[error("saga step outcome unknown: {error}; retry after {delay:?}")]
-    RetryAfter {
-        /// The shortest time until the next attempt, up to a year. Jitter extends it by up to half,
-        /// and the usual backoff is added.
-        delay: Duration,
-        /// Why the attempt failed.
-        error: String,
-    },
-}
-
-impl StepError {
-    /// Returns a [`Refused`](Self::Refused) error.
-    pub fn refused(reason: impl fmt::Display) -> Self {
-        Self::Refused(format!("{reason:#}"))
-    }
-
-    /// Returns an [`Unknown`](Self::Unknown) error, as in `call.await.map_err(StepError::unknown)`.
-    pub fn unknown(error: impl fmt::Display) -> Self {
-        Self::Unknown(format!("{error:#}"))
-    }
-
-    /// Returns a [`RetryAfter`](Self::RetryAfter) error.
-    pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
-        let error = format!("{error:#}");
-        Self::RetryAfter { delay, error }
-    }
-
-    /// Returns the delay that the receiver has asked for, or zero.
-    pub(crate) const fn requested_delay(&self) -> Duration {
-        match self {
-            Self::RetryAfter { delay, .. } => *delay,
-            Self::Refused(_) | Self::Unknown(_) => Duration::ZERO,
-        }
-    }
-}
-
 impl From<ReceiverError> for StepError {
     fn from(error: ReceiverError) -> Self {
         match error {
@@ -122,13 +72,6 @@ impl From<ReceiverError> for StepError {
                 Self::Unknown(error.to_string())
             }
         }
-    }
-}
-
-/// Treats a failed `ask` as an unknown outcome, so that the step is retried.
-impl From<AskError> for StepError {
-    fn from(error: AskError) -> Self {
-        Self::Unknown(error.to_string())
     }
 }
 
@@ -276,19 +219,6 @@ impl<I> StepContext<I> {
             tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
             error.in_record(format_args!("result of step {step:?}"))
         })
-    }
-}
-
-/// Treats any failure as an unknown outcome, so that the step is retried.
-impl From<Failure> for StepError {
-    fn from(failure: Failure) -> Self {
-        Self::Unknown(format!("{failure:#}"))
-    }
-}
-
-impl From<CodecError> for StepError {
-    fn from(error: CodecError) -> Self {
-        Self::Unknown(error.to_string())
     }
 }
 

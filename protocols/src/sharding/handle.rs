@@ -126,6 +126,11 @@ impl Sharding {
         self.routing.owned_epoch(entity_type, shard)
     }
 
+    /// Returns the [`owned_epoch`](Self::owned_epoch) of each shard.
+    pub(crate) fn owned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
+        self.routing.owned_epochs(entity_type)
+    }
+
     /// Returns the epoch of each shard whose last known owner is this node, even without a lease.
     pub(crate) fn assigned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
         self.routing.assigned_epochs(entity_type)

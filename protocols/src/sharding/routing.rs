@@ -167,6 +167,12 @@ impl RoutingTable {
         region.owned_epoch(self.started_at.elapsed(), entity_type, shard)
     }
 
+    pub(super) fn owned_epochs(&self, entity_type: &str) -> Vec<Option<u64>> {
+        let (region, now) = (self.region.lock(), self.started_at.elapsed());
+        let epoch = |shard| region.owned_epoch(now, entity_type, shard);
+        (0..self.config.shard_count).map(epoch).collect()
+    }
+
     /// Returns the last known owner of each shard.
     pub(super) fn owners(&self, entity_type: &str) -> Vec<Option<MemberId>> {
         let region = self.region.lock();

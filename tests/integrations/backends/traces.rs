@@ -52,10 +52,19 @@ impl Cart {
     #[message]
     fn checkout(&self, ctx: &mut EntityContext<Self>) {
         ctx.send::<Counter>("checkouts").add(1);
-        ctx.start_saga("orders", "ann", &());
+        ctx.start_saga::<_, ()>("orders".into(), "ann", &());
         let schedule = Schedule::after(2 * MINUTE).every(MINUTE);
         ctx.set_timer("reminder", schedule).remind();
+        ctx.run("mail").confirm().then().confirmed();
     }
+
+    #[task]
+    async fn confirm(&self) -> Result<(), StepError> {
+        Err(StepError::refused("no van"))
+    }
+
+    #[message]
+    fn confirmed(&self, _outcome: Result<(), greenroom::durable::TaskError>) {}
 
     #[message]
     fn remind(&self) {}
@@ -188,7 +197,9 @@ fn request_is_one_trace_across_nodes_and_a_restart() {
         "Command, child of Buy",
         "Deliver, failed",
         "carts Checkout, child of Command",
+        "carts Confirmed, child of carts Checkout",
         "carts Remind, linked to carts Checkout",
+        "carts confirm, child of carts Checkout, failed",
         "counters Add, child of carts Checkout",
         "orders execute reserve, child of orders start",
         "orders execute ship, child of orders start, linked to webhook",

@@ -182,7 +182,7 @@ impl Peer {
 
     #[message]
     fn place_order(&self, id: String, ctx: &mut EntityContext<Self>) {
-        ctx.start_saga("orders", &id, ctx.key());
+        ctx.start_saga::<_, ()>("orders".into(), &id, ctx.key());
     }
 
     #[message]

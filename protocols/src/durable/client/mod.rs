@@ -9,3 +9,4 @@ pub(super) mod parked;
 pub(super) mod polls;
 pub(super) mod session;
 pub(super) mod subscription;
+pub(super) mod tasks;

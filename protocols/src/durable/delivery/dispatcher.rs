@@ -141,13 +141,17 @@ impl DeliveryBatch {
 /// What the completion of a batch means for the store.
 #[derive(Debug)]
 pub(in crate::durable) enum Effect {
-    Delivered(u32, Position),
+    Delivered(Arc<Route>, Position),
+    /// The saga that the message starts exists already, which its sender wants to learn.
+    Duplicate(Arc<Route>, Pending),
     Failed {
         route: Arc<Route>,
         message: Pending,
         attempts: u32,
         error: String,
         is_parked: bool,
+        /// The time until the next attempt, unless it is parked.
+        delay: Duration,
     },
 }
 
@@ -155,7 +159,7 @@ pub(in crate::durable) enum Effect {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::durable) enum Continuation {
     Retry,
-    /// It is sent with an empty body.
+    /// Its stored body has lost its command, and is read again.
     Empty,
     Remove,
 }
@@ -254,6 +258,23 @@ impl MessageDispatcher {
         }
     }
 
+    /// Gives a channel that was just inserted the `failures` of an earlier owner, and delays it.
+    pub(super) fn restore_failures(&mut self, route: Route, failures: u32, until: Duration) {
+        let ticket = self.next_number();
+        if let Some(channel) = self.channels.get_mut(&route).filter(|it| it.failures == 0) {
+            (channel.failures, channel.ticket) = (failures, ticket);
+            let (route, path) = (Arc::new(route), channel.path);
+            self.delay(
+                until,
+                Ready::Channel(Turn {
+                    route,
+                    path,
+                    ticket,
+                }),
+            );
+        }
+    }
+
     /// Removes the first message of a channel, and the channel if that was its last one.
     pub(in crate::durable) fn remove_first(&mut self, route: &Route) -> Option<Position> {
         let channel = self.channels.get_mut(route)?;
@@ -300,8 +321,7 @@ impl MessageDispatcher {
                 let channel = self.channels.get_mut(&route);
                 if let Some(first) = channel.and_then(|it| it.queue.front_mut()) {
                     self.cached_size -= cached_size(first);
-                    first.body = Some(Arc::default());
-                    first.size = 0;
+                    first.body = None;
                 }
             }
             Continuation::Remove => drop(self.remove_first(&route)),
@@ -511,7 +531,7 @@ impl MessageDispatcher {
         }
         for _ in 0..handled.min(sent.len()) {
             let position = self.remove_first(&turn.route);
-            effects.extend(position.map(|it| Effect::Delivered(turn.route.shard, it)));
+            effects.extend(position.map(|it| Effect::Delivered(Arc::clone(&turn.route), it)));
         }
         let Some(channel) = self.channels.get_mut(&turn.route) else {
             return;
@@ -530,12 +550,15 @@ impl MessageDispatcher {
             (Some(Refusal::Failed(error)), Some(message)) => {
                 channel.failures += 1;
                 channel.is_parked = channel.failures >= self.config.max_attempts;
+                let delays = self.config.retry_delays.clone();
+                let delay = delay_after(channel.failures, delays, self.jitter.next_u64());
                 effects.push(Effect::Failed {
                     route: Arc::clone(&turn.route),
                     message,
                     attempts: channel.failures,
                     error,
                     is_parked: channel.is_parked,
+                    delay,
                 });
                 if channel.is_parked {
                     let backlog = &mut self.backlogs[turn.path.to];
@@ -545,8 +568,12 @@ impl MessageDispatcher {
                     }
                     return;
                 }
-                let delays = self.config.retry_delays.clone();
-                delay_after(channel.failures, delays, self.jitter.next_u64())
+                delay
+            }
+            (Some(Refusal::Conflict), Some(message)) => {
+                self.remove_first(&turn.route);
+                effects.push(Effect::Duplicate(Arc::clone(&turn.route), message));
+                return self.make_ready(Ready::Channel(turn));
             }
             (Some(_), _) => delay_after(1, OVERLOAD_DELAY..=OVERLOAD_DELAY, self.jitter.next_u64()),
             (None, _) => return self.make_ready(Ready::Channel(turn)),

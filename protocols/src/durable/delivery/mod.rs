@@ -7,10 +7,11 @@
 
 pub(super) mod dispatcher;
 pub(super) mod inbox;
+mod outcomes;
 mod parked;
 pub(super) mod queues;
 mod sender;
-mod timers;
+pub(super) mod timers;
 
 #[cfg(test)]
 mod tests;

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::dispatcher::Continuation;
+use crate::durable::attempt::TaskError;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::{
-    Destination, Position, Queued, ShardKey, StoredParked, decode, encode,
+    Body, Destination, Position, Queued, ShardKey, StoredParked, decode, encode,
 };
 use crate::durable::wire::Refusal;
 
@@ -36,7 +37,16 @@ impl HostedType {
             Some(Queued::Message { body, .. })
                 if is_hosted && !position.is_timer() && !body.is_discarded() =>
             {
-                *body = Arc::default();
+                let callback = body.callback.clone();
+                *body = Arc::new(Body {
+                    callback,
+                    ..Body::default()
+                });
+            }
+            Some(Queued::Message { body, .. }) => {
+                let error = TaskError::Cancelled { may_have_run: true };
+                self.enqueue_error(commit, ownership, &parked.sender, body, error);
+                entry = None;
             }
             _ => entry = None,
         }
@@ -46,7 +56,7 @@ impl HostedType {
                 Continuation::Empty
             }
             None => {
-                commit.delete(key);
+                commit.delete_message(&parked.to, position);
                 Continuation::Remove
             }
         })

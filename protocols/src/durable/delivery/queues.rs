@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::durable::partitions::Partitions;
 use crate::durable::schedule::MAX_MILLIS;
 use crate::durable::shard::state::Ownership;
-use crate::durable::store::records::Position;
+use crate::durable::store::records::{Position, StoredRetry};
 
 /// The fewest entries that are read from a shard at once.
 const MIN_PAGE_LEN: usize = 64;
@@ -32,6 +32,7 @@ struct ShardQueue {
     ownership: Ownership,
     partition: usize,
     parked: BTreeSet<Position>,
+    retries: BTreeMap<Position, StoredRetry>,
     /// In order. Nothing between them is read, so that a search for the next timer does not pass
     /// the same cancelled ones again and again.
     unread: Vec<UnreadSpan>,
@@ -88,6 +89,7 @@ impl ShardQueues {
         ownership: Ownership,
         partition: usize,
         parked: BTreeSet<Position>,
+        retries: BTreeMap<Position, StoredRetry>,
         next_due: Option<Position>,
     ) {
         // An expiry is rounded up to a whole second.
@@ -96,6 +98,7 @@ impl ShardQueues {
             ownership,
             partition,
             parked,
+            retries,
             unread: Vec::from_iter(next_due.map(|first| UnreadSpan { first, last_due })),
         };
         self.shards.insert(ownership.shard, queue);
@@ -115,6 +118,25 @@ impl ShardQueues {
     pub(in crate::durable) fn unpark(&mut self, shard: u32, position: Position) -> bool {
         let queue = self.shards.get_mut(&shard);
         queue.is_some_and(|it| it.parked.remove(&position))
+    }
+
+    /// Sets or removes the retry of the entry at `position`, and returns whether it had one.
+    pub(in crate::durable) fn set_retry(
+        &mut self,
+        shard: u32,
+        position: Position,
+        retry: Option<StoredRetry>,
+    ) -> bool {
+        self.shards
+            .get_mut(&shard)
+            .is_some_and(|queue| match retry {
+                Some(retry) => queue.retries.insert(position, retry).is_some(),
+                None => queue.retries.remove(&position).is_some(),
+            })
+    }
+
+    pub(super) fn retry(&self, shard: u32, position: Position) -> Option<StoredRetry> {
+        self.shards.get(&shard)?.retries.get(&position).copied()
     }
 
     pub(super) fn is_parked(&self, shard: u32, position: Position) -> bool {

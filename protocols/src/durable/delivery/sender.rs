@@ -11,7 +11,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
 use super::dispatcher::{DeliveryBatch, Effect};
-use crate::durable::runtime::hosted_type::HostedType;
+use crate::durable::runtime::hosted_type::{HostedType, State};
 use crate::durable::sagas::sagas_not_started;
 use crate::durable::schedule::millis;
 use crate::durable::shard::queue::{Pending, Route};
@@ -68,6 +68,32 @@ impl HostedType {
                 self.complete(done);
                 sent = running.next().now_or_never().flatten();
             }
+        }
+    }
+
+    /// Passes an entry from the store to the dispatcher, with the failures that it has had.
+    pub(in crate::durable) fn dispatch_stored(
+        &self,
+        state: &mut State,
+        route: Route,
+        pending: Pending,
+    ) {
+        let is_parked = state.queues.is_parked(route.shard, pending.position);
+        let retry = state
+            .queues
+            .retry(route.shard, pending.position)
+            .map(|it| (route.clone(), it));
+        state.dispatcher.insert(route, pending, is_parked);
+        if let Some((route, retry)) = retry {
+            // The clock that has set the time may have been wrong.
+            let longest = self.config.retry_delays.end().saturating_mul(2);
+            let delay =
+                Duration::from_millis(retry.due.saturating_sub(self.wall_time())).min(longest);
+            state.dispatcher.restore_failures(
+                route,
+                retry.attempts,
+                self.uptime().saturating_add(delay),
+            );
         }
     }
 
@@ -128,7 +154,7 @@ impl HostedType {
         let key = &batch.link.to.key;
         match &batch.link.to.destination {
             Destination::Sagas(name) => match runtime.sagas(name) {
-                Some(sagas) => sagas.deliver(key, channels).await,
+                Some(sagas) => sagas.deliver(&self.name, key, channels).await,
                 None => Err(Refusal::failed(sagas_not_started(name))),
             },
             Destination::Cleanup => self.clean_up(key, channels).await,

@@ -99,6 +99,7 @@ impl From<Effect> for Outcome {
     fn from(effect: Effect) -> Self {
         match effect {
             Effect::Delivered(_, position) => Self::Delivered(position),
+            Effect::Duplicate(..) => unreachable!("no receipt has a conflict"),
             Effect::Failed {
                 message,
                 attempts,

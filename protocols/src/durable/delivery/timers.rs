@@ -19,7 +19,7 @@ use crate::durable::wire::Refusal;
 use crate::host::Retry;
 
 /// The longest sleep before a timer, because a step of the wall clock causes no event.
-const CLOCK_CHECK_INTERVAL: u64 = 1_000;
+pub(in crate::durable) const CLOCK_CHECK_INTERVAL: u64 = 1_000;
 
 /// How far ahead the next timer is sought first, in milliseconds. A store looks beyond the record
 /// that it returns, and would pass all cancelled timers that follow it.
@@ -131,10 +131,7 @@ impl HostedType {
             )),
         };
         let next = match (due.records.last(), later.records.first()) {
-            (Some((last, _)), _) if due.has_more => {
-                let Position { due, id } = position(last)?;
-                Some(Position::from([due, id.generation, id.counter + 1]))
-            }
+            (Some((last, _)), _) if due.has_more => Some(position(last)?.successor()),
             (_, first) => first.map(|(key, _)| position(key)).transpose()?,
         };
         let mut entries = Vec::new();
@@ -144,7 +141,6 @@ impl HostedType {
         let mut state = self.state.lock();
         for (key, position, entry) in entries {
             let shard = state.shards.owned(ownership)?;
-            let is_parked = state.queues.is_parked(ownership.shard, position);
             if shard.unwritten(key) == Some(&None) {
                 continue;
             }
@@ -159,7 +155,7 @@ impl HostedType {
                 Queued::Trim(trim) => self.on_trim_due(&mut state, ownership, trim, &mut commit)?,
                 Queued::Message { .. } => {
                     if let Some((route, pending)) = dispatchable(ownership.shard, position, entry) {
-                        state.dispatcher.insert(route, pending, is_parked);
+                        self.dispatch_stored(&mut state, route, pending);
                     }
                     continue;
                 }

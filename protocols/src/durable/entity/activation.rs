@@ -21,14 +21,15 @@ use super::context::{Events, HostLink, Scope};
 use super::definition::Output;
 use super::followers::Followers;
 use super::instance::AnyInstance;
+use super::task_changes::MovedTasks;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::{Tick, system_time};
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::feed::{Content, Item};
 use crate::durable::shard::state::Ownership;
 use crate::durable::store::records::{
-    Address, Body, Destination, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey,
-    StoredEvent, StoredSnapshot, Timer, Trim, decode, digest, encode, successor,
+    Address, Body, EntityKeys, FeedEntry, Marks, Position, Queued, ShardKey, StateKey, StoredEvent,
+    StoredSnapshot, Timer, Trim, decode, digest, encode, successor,
 };
 use crate::durable::wire::{Refusal, Response, Updates};
 
@@ -93,6 +94,7 @@ pub(in crate::durable) struct Prepared {
     marks: Marks,
     digest: [u64; 2],
     timers: Vec<(String, Option<Position>)>,
+    moved_tasks: MovedTasks,
     updates: Option<Updates>,
 }
 
@@ -159,6 +161,12 @@ impl Activation {
                     .timers
                     .insert(name.to_owned(), position);
             }
+            StateKey::Task(name, position) => {
+                self.instance
+                    .scope()
+                    .pending_tasks
+                    .insert(name.into(), position);
+            }
             StateKey::Marks => {
                 self.marks = decode(value)?;
                 self.revision = self.marks.deleted;
@@ -198,6 +206,9 @@ impl Activation {
         let scope = self.instance.scope();
         scope.now = link.host.wall_time();
         scope.tick = None;
+        if let Origin::Message { body, .. } = origin {
+            scope.outcome.clone_from(&body.outcome);
+        }
         let (limit, setting) = match origin {
             Origin::Call { .. } => (link.host.config.call_timeout, "call_timeout"),
             Origin::Message { timeout, .. } | Origin::Timer { timeout, .. } => {
@@ -222,6 +233,7 @@ impl Activation {
         let result = timeout(limit, Deadline::after(limit).scope(poll_fn(poll))).await;
         drop(handler);
         let scope = self.instance.scope();
+        scope.outcome = None;
         if let (Err(_), Some(link)) = (&result, &scope.link) {
             link.host.on_handler_timeout(name, limit, setting);
         }
@@ -261,6 +273,10 @@ impl Activation {
             marks: self.marks,
             digest: self.digest,
             timers: Vec::new(),
+            moved_tasks: self
+                .instance
+                .scope()
+                .prepare_tasks(host, ownership, key, commit)?,
             updates: None,
         };
         let scope = self.instance.scope();
@@ -272,7 +288,8 @@ impl Activation {
         let timers = take(&mut changes.timers);
         let is_dirty = changes.is_dirty;
         let is_deleted = changes.is_deleted;
-        let has_messages = !messages.is_empty();
+        let has_work =
+            !messages.is_empty() || prepared.moved_tasks.iter().any(|(_, it)| it.is_some());
         let enqueue = |commit: &mut Commit, due, to, body| {
             let id = host.next_id(ownership);
             let sender = Arc::clone(key);
@@ -291,10 +308,7 @@ impl Activation {
         }
         let mut count = scope.timers.len();
         for (name, body) in timers {
-            let to = Address {
-                destination: Destination::Entities(Arc::clone(&host.name)),
-                key: Arc::clone(key),
-            };
+            let to = Address::entity(&host.name, key);
             if let Some(&position) = scope.timers.get(&name) {
                 commit.delete(ShardKey::Queue(position).encode());
                 commit.delete(keys.timer(&name, position));
@@ -320,7 +334,7 @@ impl Activation {
             self.prepare_state(host, key, events, &mut prepared, commit)?;
         }
         commit.needs_space =
-            !is_deleted && (prepared.revision > self.revision || has_messages || has_more_timers);
+            !is_deleted && (prepared.revision > self.revision || has_work || has_more_timers);
         Ok(prepared)
     }
 
@@ -459,6 +473,7 @@ impl Activation {
         self.marks = prepared.marks;
         let scope = self.instance.scope();
         scope.changes.get_mut().is_dirty = false;
+        scope.move_tasks(prepared.moved_tasks);
         for (name, position) in prepared.timers {
             match position {
                 Some(position) => scope.timers.insert(name, position),
@@ -517,12 +532,12 @@ fn begin_tick(scope: &mut Scope, timer: &Timer, body: &Body) -> Result<(), Refus
         None => (None, 0),
     };
     let next = next.map(|scheduled| Body {
-        payload: body.payload.clone(),
         timer: Some(Box::new(Timer {
             scheduled,
             ..timer.clone()
         })),
         cause: body.cause.clone(),
+        ..Body::message(body.payload.clone())
     });
     scope.changes.get_mut().set_timer(&timer.name, next);
     scope.tick = Some(Box::new(Tick {

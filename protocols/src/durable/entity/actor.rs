@@ -25,12 +25,12 @@ use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::schedule::millis;
 use crate::durable::shard::commit::Commit;
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
-use crate::durable::shard::tail::MAX_TAIL_AGE;
 use crate::durable::store::Page;
 use crate::durable::store::records::{
-    EntityKeys, Inbox, Queued, ShardKey, StepOutcome, StoredEvent, StoredParked, StoredRequest,
-    TailEntry, Timer, decode, encode, last_number,
+    EntityKeys, Inbox, ShardKey, StepOutcome, StoredEvent, StoredParked, StoredRequest, Timer,
+    decode, encode, last_number,
 };
+use crate::durable::task::permits::LIMITER_KEY;
 use crate::durable::wire::{
     Cleanup, Command, Delivery, Follow, Identity, Message, Messages, ParkedRequest,
     ProjectionRequest, Receipt, Refusal, Request, Resolution, Response, StepAction, StepId,
@@ -54,16 +54,16 @@ const MAX_REPLY_SIZE: usize = 4_000_000;
 const MAX_UPDATES: usize = 256;
 
 pub(in crate::durable) struct EntityActor {
-    host: Arc<HostedType>,
-    key: Arc<str>,
+    pub(super) host: Arc<HostedType>,
+    pub(super) key: Arc<str>,
     /// The claim of the shard under which the other fields are valid.
-    ownership: Ownership,
+    pub(super) ownership: Ownership,
     /// The write with the last commit, which each response waits for. At first it is the last one
     /// of the shard, because an earlier actor may have left commits.
     last_write: AwaitedWrite,
     /// The end of the shard's feed after the last commit, if that is known.
     feed_end: Option<u64>,
-    activation: Option<Box<Activation>>,
+    pub(super) activation: Option<Box<Activation>>,
     requests: Option<Box<RequestFilter>>,
 }
 
@@ -101,6 +101,12 @@ impl Actor for EntityActor {
                     let result = Box::pin(self.on_cleanup(*cleanup)).await;
                     self.respond(reply, result);
                 }
+                Request::EndAttempt(end, reply) => {
+                    let result = Box::pin(self.on_attempt_end(&end)).await;
+                    self.respond(reply, result);
+                }
+                Request::Report(report, reply) => reply.send(self.host.on_report(*report)),
+                Request::AwaitPermits(session, reply) => self.host.on_await_permits(session, reply),
             }
             Ok(())
         })
@@ -108,6 +114,9 @@ impl Actor for EntityActor {
 
     /// The next owner would fence the unfinished writes, and their callers would have to ask again.
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) -> ActorResult {
+        if *self.key == *LIMITER_KEY {
+            self.host.limiter.lock().waiters.clear();
+        }
         drop(self.host.flush(self.ownership, self.last_write).await);
         Ok(())
     }
@@ -120,6 +129,9 @@ impl Actor for EntityActor {
             Request::Resolve(..) => "Resolve",
             Request::Project(..) => "Project",
             Request::CleanUp(..) => "CleanUp",
+            Request::EndAttempt(..) => "EndAttempt",
+            Request::Report(..) => "Report",
+            Request::AwaitPermits(..) => "AwaitPermits",
         }
     }
 
@@ -146,7 +158,7 @@ impl EntityActor {
         }
     }
 
-    async fn enter(&mut self) -> Result<(), Refusal> {
+    pub(super) async fn enter(&mut self) -> Result<(), Refusal> {
         let ownership = self.host.enter(self.ownership.shard).await?;
         if ownership != self.ownership {
             (self.ownership, self.last_write, self.activation) =
@@ -174,7 +186,7 @@ impl EntityActor {
 
     /// Takes the loaded state, or loads it. It is dropped unless the caller puts it back, so no
     /// error can leave a state that differs from the commits.
-    async fn take_activation(&mut self) -> Result<Box<Activation>, Refusal> {
+    pub(super) async fn take_activation(&mut self) -> Result<Box<Activation>, Refusal> {
         if let Some(activation) = self.activation.take() {
             return Ok(activation);
         }
@@ -260,7 +272,7 @@ impl EntityActor {
 
     /// Runs a handler and commits its changes. `finish` adds to the commit, or prevents it. If the
     /// reply is an `Err`, the commit has nothing else.
-    async fn execute(
+    pub(super) async fn execute(
         &mut self,
         command: &[u8],
         origin: Origin<'_>,
@@ -274,6 +286,10 @@ impl EntityActor {
         };
         let span = origin.span(&self.host, &self.key);
         let result = activation.run(link, command, origin, &span).await;
+        let scope = activation.instance.scope();
+        if scope.changes.get_mut().task_changes.is_some() && !scope.pending_tasks.is_empty() {
+            Box::pin(scope.read_cancelled(&self.host, self.ownership, &self.key)).await?;
+        }
         let _entered = span.enter();
         if let Some(cause) = self.host.tracer().current() {
             activation
@@ -339,7 +355,7 @@ impl EntityActor {
     }
 
     /// Commits the records that `add` adds, which are not part of the entity's state.
-    fn commit_records(
+    pub(super) fn commit_records(
         &mut self,
         add: impl FnOnce(&Self, &mut Commit) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
@@ -347,7 +363,10 @@ impl EntityActor {
         add(self, &mut commit)?;
         if commit.size > 0 {
             self.host.check_size(&commit)?;
-            let sequence = self.host.add_to_write(self.ownership, commit)?;
+            let sequence = match commit.messages.is_empty() {
+                true => self.host.add_to_write(self.ownership, commit)?,
+                false => self.host.commit(self.ownership, commit, true)?.sequence,
+            };
             self.last_write = AwaitedWrite::Sequence(sequence);
         }
         Ok(())
@@ -410,14 +429,8 @@ impl EntityActor {
             _ => return,
         };
         let due = self.host.wall_time().saturating_add(millis(retention));
-        // The records of one tail expire with the last of them, which must add little to their
-        // time.
-        if retention == self.host.config.request_retention && retention >= 100 * MAX_TAIL_AGE {
-            commit.add_to_tail(&TailEntry::Expiry { due, key: &key });
-        } else {
-            let position = self.host.expiry_position(self.ownership, due);
-            commit.enqueue(position, encode(&Queued::Expiry(vec![key.clone().into()])));
-        }
+        self.host
+            .add_expiry(commit, self.ownership, &key, due, retention);
         let command = payload;
         commit.put(key, encode(&StoredRequest { command, reply }));
     }
@@ -602,23 +615,33 @@ impl EntityActor {
             commit.put(key, encode(&record));
             Ok(())
         };
-        if message.body.is_discarded() {
-            self.commit_records(consume)?;
-        } else {
+        let body = &*message.body;
+        if body.is_discarded() {
+            self.commit_records(|this, commit| {
+                this.answer(commit, sender, body, None)
+                    .and_then(|()| consume(this, commit))
+            })?;
+        } else if body.outcome.is_none() {
             let origin = Origin::Message {
-                body: &message.body,
+                body,
                 timeout: limit,
             };
             let finish = |this: &Self, commit: &mut Commit, output: &Output| {
-                accept(output).and_then(|()| consume(this, commit))
+                this.answer(commit, sender, body, Some(output))?;
+                consume(this, commit)
             };
-            self.execute(&message.body.payload, origin, finish).await?;
+            self.execute(&body.payload, origin, finish).await?;
+        } else if !self.try_outcome(body, limit, consume).await? {
+            self.postpone(Arc::clone(&message.body), consume)?;
         }
         *inbox = Some(record);
         Ok(())
     }
 
     async fn on_timer(&mut self, tick: &Message, limit: Duration) -> Result<(), Refusal> {
+        if tick.body.outcome.is_some() {
+            return self.on_postponed(tick, limit).await;
+        }
         let activation = self.take_activation().await?;
         let body = &*tick.body;
         let timers = &self.activation.insert(activation).instance.scope().timers;
@@ -741,7 +764,7 @@ impl EntityActor {
 }
 
 /// Turns an `Err` that no caller would see into a failure, so that its command is retried.
-fn accept(output: &Output) -> Result<(), Refusal> {
+pub(super) fn accept(output: &Output) -> Result<(), Refusal> {
     match &output.rejection {
         Some(error) => Err(Refusal::failed(format_args!(
             "the handler returned an error: {error}"

@@ -10,21 +10,22 @@ use greenroom::Failure;
 use greenroom::codec::{self, CodecError};
 use greenroom::trace::TraceParent;
 use parking_lot::Mutex;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
+use smol_str::SmolStr;
 
 use super::definition::{CommandTarget, DurableEntity, NoEvents};
 use super::keys::key_text;
+use super::task_changes::TaskChanges;
 use crate::durable::error::CommandError;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::sagas::{check_id, check_size, max_value_size, sagas_not_started};
 use crate::durable::schedule::{Schedule, Tick, system_time, unix_millis};
 use crate::durable::shard::state::{AwaitedWrite, Ownership};
 use crate::durable::store::records::{Address, Body, Destination, Position, Timer};
+use crate::durable::store::task_records::StoredOutcome;
 
-/// The longest name of a timer, which has room for a UUID and a prefix.
-const MAX_TIMER_NAME_LEN: usize = 128;
+/// The longest name of a timer or a task, which has room for a UUID and a prefix.
+pub(super) const MAX_NAME_LEN: usize = 128;
 
 /// The encoded events of a command, which usually has one.
 pub(in crate::durable) type Events = SmallVec<[Vec<u8>; 1]>;
@@ -58,6 +59,10 @@ pub(in crate::durable) struct Scope {
     pub(in crate::durable) tick: Option<Box<Tick>>,
     /// The committed timers.
     pub(in crate::durable) timers: BTreeMap<String, Position>,
+    /// The committed tasks.
+    pub(super) pending_tasks: BTreeMap<SmolStr, Position>,
+    /// Set while the handler of an outcome runs.
+    pub(super) outcome: Option<Box<StoredOutcome>>,
     /// Shared, so that the arguments of a message can borrow from the state.
     pub(in crate::durable) changes: Mutex<Changes>,
 }
@@ -72,6 +77,7 @@ pub(in crate::durable) struct Changes {
     pub(in crate::durable) messages: Vec<(Address, Body)>,
     /// The timers that are set or cancelled, in order and each once.
     pub(in crate::durable) timers: Vec<(String, Option<Body>)>,
+    pub(super) task_changes: Option<Box<TaskChanges>>,
     pub(in crate::durable) error: Option<Failure>,
     /// Whether the error is that this node lacks some sagas, which it may be about to start.
     pub(in crate::durable) lacks_sagas: bool,
@@ -79,7 +85,7 @@ pub(in crate::durable) struct Changes {
 
 impl Scope {
     /// Returns the schema version that the inputs of the sagas `name` have in this release.
-    fn saga_version(&self, name: &str) -> Option<u32> {
+    pub(super) fn saga_version(&self, name: &str) -> Option<u32> {
         let Some(HostLink { host, .. }) = &self.link else {
             return Some(1);
         };
@@ -92,7 +98,7 @@ impl Scope {
         version
     }
 
-    fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
+    pub(super) fn start_saga(&self, name: &str, id: &str, input: Result<Vec<u8>, CodecError>) {
         const INPUT: &str = "the input of a saga";
         let store = self.link.as_ref().map(|it| it.host.runtime.store());
         let limit = store.map_or(usize::MAX, |it| max_value_size(it.max_write_size()));
@@ -120,11 +126,14 @@ impl Changes {
         self.timers.push((name.to_owned(), body));
     }
 
-    /// Makes `cause` that of the messages and timers that have none.
+    /// Makes `cause` that of the messages, timers and tasks that have none.
     pub(in crate::durable) fn set_cause(&mut self, cause: TraceParent) {
         let messages = self.messages.iter_mut().map(|(_, body)| body);
         for body in messages.chain(self.timers.iter_mut().flat_map(|(_, body)| body)) {
             body.cause.get_or_insert_with(|| Box::new(cause));
+        }
+        for task in self.task_changes.iter_mut().flat_map(|it| &mut it.started) {
+            task.cause = Some(cause);
         }
     }
 
@@ -138,7 +147,7 @@ impl Changes {
         }
     }
 
-    fn fail(&mut self, error: impl Into<Failure>) {
+    pub(super) fn fail(&mut self, error: impl Into<Failure>) {
         self.error.get_or_insert_with(|| error.into());
     }
 }
@@ -184,10 +193,11 @@ impl<E: DurableEntity> EntityContext<E> {
         &self.state
     }
 
-    /// [Deletes](crate::durable#deletion) the entity with its events and timers. Its next command
-    /// finds the default state. This command can still send messages, but must not change the state
-    /// again.
+    /// [Deletes](crate::durable#deletion) the entity with its events and timers, and cancels its
+    /// tasks. Its next command finds the default state. This command can still send messages and
+    /// start tasks, but must not change the state again.
     pub fn delete(&mut self) {
+        self.scope.cancel_all_tasks();
         let changes = self.scope.changes.get_mut();
         let cancellations = self.scope.timers.keys().map(|name| (name.clone(), None));
         changes.timers = cancellations.collect();
@@ -211,9 +221,9 @@ impl<E: DurableEntity> EntityContext<E> {
     /// when).expire()`.
     pub fn set_timer(&self, name: &str, schedule: Schedule) -> Outgoing<'_, E> {
         let target = || {
-            if !(1..=MAX_TIMER_NAME_LEN).contains(&name.len()) {
+            if !(1..=MAX_NAME_LEN).contains(&name.len()) {
                 return Err(Failure::message(format!(
-                    "the name of a timer must have 1 to {MAX_TIMER_NAME_LEN} bytes, but has {}",
+                    "the name of a timer must have 1 to {MAX_NAME_LEN} bytes, but has {}",
                     name.len()
                 )));
             }
@@ -253,17 +263,6 @@ impl<E: DurableEntity> EntityContext<E> {
     /// Returns the tick, if a timer has caused this command.
     pub fn tick(&self) -> Option<&Tick> {
         self.scope.tick.as_deref()
-    }
-
-    /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
-    /// [sagas](crate::saga::Sagas) `name` that this node has started. `input` must have their type.
-    /// The command fails if this node has not started them, or if `id` or `input` exceeds the
-    /// [limits](crate::saga#limitations).
-    pub fn start_saga<I: Serialize + DeserializeOwned>(&self, name: &str, id: &str, input: &I) {
-        if let Some(version) = self.scope.saga_version(name) {
-            self.scope
-                .start_saga(name, id, codec::encode(version, input));
-        }
     }
 
     /// Waits until the commits of all earlier commands are durable. Call it before an effect
@@ -336,9 +335,8 @@ impl<'a, E: DurableEntity> Outgoing<'a, E> {
             (Ok(OutgoingTarget::Timer(timer)), Ok(command)) => {
                 let name = timer.name.clone();
                 let body = Body {
-                    payload: command.into(),
                     timer: Some(timer),
-                    cause: None,
+                    ..Body::message(command.into())
                 };
                 changes.set_timer(&name, Some(body));
             }

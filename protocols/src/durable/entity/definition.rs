@@ -3,19 +3,22 @@
 use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use greenroom::Failure;
 use greenroom::codec::{self, CodecError, Stored};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::context::EntityContext;
+use crate::durable::attempt::{StepError, Task, TaskError, TaskKind};
 use crate::durable::wire::shorten;
 
 /// An entity whose state is stored. Implement it with [`entity`](macro@crate::durable::entity).
 ///
 /// The value of the type holds only what is not stored, such as settings and clients. It is created
-/// again whenever the state is loaded. To override a constant or a function of this trait, define
-/// it in the `#[entity]` block.
+/// again whenever the state is loaded, and for each attempt of a task. To override a constant or a
+/// function of this trait, define it in the `#[entity]` block.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a durable entity",
     note = "put `#[entity(name = \"..\", state = ..)]` on an `impl` block of its handlers"
@@ -144,6 +147,81 @@ pub trait DurableEntity: Sized + Send + 'static {
         command: Self::Command,
         context: &mut EntityContext<Self>,
     ) -> impl Future<Output = Result<Output, Failure>> + Send;
+
+    /// Returns the arguments of each `#[task]`.
+    #[doc(hidden)]
+    #[must_use]
+    fn task_kinds() -> Vec<TaskKind> {
+        Vec::new()
+    }
+
+    /// Calls the method of `command`, if that is a task.
+    #[doc(hidden)]
+    fn attempt_task(_entity: Self, _command: Self::Command, _task: Task) -> Option<AttemptFuture> {
+        None
+    }
+
+    /// Puts `outcome` into `command`, and returns whether that has an argument for it.
+    #[doc(hidden)]
+    fn set_outcome(
+        _command: &mut Self::Command,
+        _outcome: EncodedOutcome,
+    ) -> Result<bool, CodecError> {
+        Ok(false)
+    }
+}
+
+/// An attempt of a task, which returns its encoded result.
+pub type AttemptFuture = BoxFuture<'static, Result<Result<Vec<u8>, CodecError>, StepError>>;
+
+/// The return type of a task, even if it is an alias.
+#[diagnostic::on_unimplemented(
+    message = "a task must return `Result<_, StepError>`, but this one returns `{Self}`",
+    note = "convert an error with `StepError::unknown` to retry, or `StepError::refused` to stop"
+)]
+pub trait TaskResult {
+    /// The result of the task.
+    type Value;
+
+    /// Returns `self`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the attempt has.
+    fn into_result(self) -> Result<Self::Value, StepError>;
+}
+
+impl<T> TaskResult for Result<T, StepError> {
+    type Value = T;
+
+    fn into_result(self) -> Self {
+        self
+    }
+}
+
+/// An outcome whose result is a record of the codec.
+#[derive(Debug)]
+pub struct EncodedOutcome {
+    pub(super) result: Result<Bytes, TaskError>,
+    pub(super) is_flattened: bool,
+}
+
+impl EncodedOutcome {
+    /// Decodes the result.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it has another type.
+    pub fn decode<T: Serialize + DeserializeOwned>(
+        self,
+    ) -> Result<Result<T, TaskError>, CodecError> {
+        match self.result {
+            Err(error) => Ok(Err(error)),
+            // An `Err` has become a refusal, so its type does not matter.
+            Ok(record) if self.is_flattened => Stored::parse(&record)?.decode(),
+            Ok(record) => Stored::parse(&record)?.decode().map(Ok),
+        }
+    }
 }
 
 /// The event type of an entity whose state is stored as a whole. It has no values.

@@ -12,9 +12,7 @@ use super::activation::Origin;
 use super::definition::Output;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::store::records::StepOutcome;
-use crate::durable::wire::{Command, Refusal};
-
-pub(crate) const TARGET: &str = "greenroom::handlers";
+use crate::durable::wire::{Command, Refusal, TARGET};
 
 impl<'a> Origin<'a> {
     pub(in crate::durable) fn of_call(command: &'a Command) -> Self {
@@ -43,6 +41,7 @@ impl HostedType {
         };
         let (kind, request_id) = match origin {
             Origin::Call { request_id } => ("call", request_id),
+            Origin::Message { body, .. } if body.outcome.is_some() => ("outcome", None),
             Origin::Message { .. } => ("message", None),
             Origin::Timer { .. } => ("timer", None),
         };

@@ -9,7 +9,8 @@ use greenroom::codec::{self, CodecError, Stored};
 use tracing::Span;
 
 use super::context::{EntityContext, Scope};
-use super::definition::{DurableEntity, NoEvents, Output};
+use super::definition::{AttemptFuture, DurableEntity, EncodedOutcome, NoEvents, Output};
+use crate::durable::attempt::{Task, TaskKind};
 
 /// Creates the instance for the text of a key, with the default state.
 pub(in crate::durable) type Factory =
@@ -27,6 +28,7 @@ pub(in crate::durable) struct EntityType {
     /// Returns the name of the handler of a command, or `None` if that cannot be decoded.
     pub(in crate::durable) handler_name: fn(&[u8]) -> Option<&'static str>,
     pub(in crate::durable) migrate_reply: MigrateReply,
+    pub(in crate::durable) task_kinds: Vec<TaskKind>,
 }
 
 type Handler<'a> = BoxFuture<'a, Result<Output, Failure>>;
@@ -44,6 +46,9 @@ pub(in crate::durable) trait AnyInstance: Send {
     /// Encodes the state. A state without events is replaced by its decoded form, so that it is the
     /// same after a restart.
     fn encode_state(&mut self) -> Result<Vec<u8>, CodecError>;
+
+    /// Decodes the `command` of a task, and returns an attempt of it.
+    fn attempt(self: Box<Self>, command: &[u8], task: Task) -> Result<AttemptFuture, CodecError>;
 
     /// Decodes `command`, records its name in `span`, and returns that name and its handler.
     fn handle(
@@ -76,6 +81,7 @@ pub(in crate::durable) fn erase<E: DurableEntity>(
         factory,
         is_repeat,
         migrate_reply: migrate_reply::<E>,
+        task_kinds: E::task_kinds(),
         handler_name: |command| Some(E::describe(&decode_command::<E>(command).ok()?)),
     }
 }
@@ -125,12 +131,24 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
         Ok(record)
     }
 
+    fn attempt(self: Box<Self>, command: &[u8], task: Task) -> Result<AttemptFuture, CodecError> {
+        let attempt = E::attempt_task(self.entity, decode_command::<E>(command)?, task);
+        attempt.ok_or_else(|| CodecError::new("its method is no longer a `#[task]`"))
+    }
+
     fn handle(
         &mut self,
         command: &[u8],
         span: &Span,
     ) -> Result<(&'static str, Handler<'_>), CodecError> {
-        let command = decode_command::<E>(command)?;
+        let mut command = decode_command::<E>(command)?;
+        if let Some(outcome) = self.context.scope.encoded_outcome()?
+            && !E::set_outcome(&mut command, outcome)?
+        {
+            return Err(CodecError::new(
+                "the handler no longer has an argument for its outcome",
+            ));
+        }
         let name = E::describe(&command);
         if !span.is_none() {
             name_span(span, E::NAME, name);
@@ -139,6 +157,23 @@ impl<E: DurableEntity> AnyInstance for Instance<E> {
             name,
             Box::pin(self.entity.dispatch(command, &mut self.context)),
         ))
+    }
+}
+
+impl Scope {
+    /// Returns the outcome of the current command, after its migration.
+    fn encoded_outcome(&self) -> Result<Option<EncodedOutcome>, CodecError> {
+        let (Some(outcome), Some(link)) = (&self.outcome, &self.link) else {
+            return Ok(None);
+        };
+        let result = match outcome.result.clone() {
+            Ok(value) => Ok(link.host.runtime.value_of(value)?),
+            Err(error) => Err(error),
+        };
+        Ok(Some(EncodedOutcome {
+            result,
+            is_flattened: outcome.is_flattened,
+        }))
     }
 }
 

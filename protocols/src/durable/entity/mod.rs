@@ -11,6 +11,9 @@ pub(super) mod followers;
 pub(super) mod handler_log;
 pub(super) mod instance;
 pub(super) mod keys;
+mod outcomes;
 pub(super) mod request_filter;
+pub(super) mod starts;
+mod task_changes;
 #[cfg(feature = "testkit")]
 mod testkit;

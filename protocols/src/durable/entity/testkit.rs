@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::context::{Changes, EntityContext, Scope};
 use super::definition::DurableEntity;
+use crate::durable::sagas::SagaName;
 use crate::durable::schedule::{Tick, system_time, unix_millis};
 use crate::durable::store::records::{Address, Body, Destination, Position};
 
@@ -86,8 +87,14 @@ impl<E: DurableEntity> EntityContext<E> {
     }
 
     /// Removes and returns the IDs and inputs with which the sagas `name` were started.
-    pub fn take_sagas<I: Serialize + DeserializeOwned>(&mut self, name: &str) -> Vec<(String, I)> {
-        let starts = self.take_sent(&Destination::Sagas(name.into())).into_iter();
+    #[expect(clippy::needless_pass_by_value, reason = "the name is a constant")]
+    pub fn take_sagas<I: Serialize + DeserializeOwned, O>(
+        &mut self,
+        name: SagaName<I, O>,
+    ) -> Vec<(String, I)> {
+        let starts = self
+            .take_sent(&Destination::Sagas(name.as_str().into()))
+            .into_iter();
         let decode =
             |(to, body): (Address, Body)| (to.key.as_ref().to_owned(), decode(&body.payload, 1));
         starts.map(decode).collect()
@@ -113,6 +120,23 @@ impl<E: DurableEntity> EntityContext<E> {
             }
         }
         set
+    }
+
+    /// Removes and returns the name and the arguments of each task that was started and not
+    /// cancelled. [`has_task`](Self::has_task) still reports them. To test an outcome, call its
+    /// handler.
+    pub fn take_tasks(&mut self) -> Vec<(String, E::Command)> {
+        let changes = self.valid_changes().task_changes.take().unwrap_or_default();
+        let names = changes.names.iter();
+        self.scope.move_tasks(
+            names.map(|(name, index)| (name.clone(), index.map(|_| Position::first_at(0)))),
+        );
+        let started = changes.started.into_iter().enumerate();
+        let started =
+            started.filter(|(index, it)| changes.names[&*it.summary.name] == Some(*index));
+        started
+            .map(|(_, it)| (it.summary.name, decode(&it.payload, E::COMMAND_VERSION)))
+            .collect()
     }
 
     fn take_sent(&self, destination: &Destination) -> Vec<(Address, Body)> {

@@ -24,7 +24,7 @@ use super::EntityRuntime;
 use crate::durable::config::DurableConfig;
 use crate::durable::delivery::dispatcher::MessageDispatcher;
 use crate::durable::delivery::queues::ShardQueues;
-use crate::durable::entity::instance::{EntityType, MigrateReply};
+use crate::durable::entity::instance::EntityType;
 use crate::durable::entity::request_filter::FilterUsage;
 use crate::durable::partitions::Partitions;
 use crate::durable::projection::table::ProjectionTable;
@@ -32,6 +32,8 @@ use crate::durable::schedule::{MAX_MILLIS, unix_millis};
 use crate::durable::shard::state::Ownership;
 use crate::durable::shard::table::ShardTable;
 use crate::durable::store::records::{MessageId, Position};
+use crate::durable::task::permits::HostedLimiter;
+use crate::durable::task::table::TaskTable;
 use crate::host::WarningLimiter;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,6 +51,9 @@ pub(crate) struct HostedType {
     /// Whether this node runs a projection, for which commits then copy their events.
     pub(in crate::durable) has_projections: AtomicBool,
     pub(in crate::durable) request_filters: Arc<FilterUsage>,
+    pub(in crate::durable) limiter: Mutex<HostedLimiter>,
+    /// The latest due time of an outcome in the queue, up to which a simulation waits.
+    pub(in crate::durable) latest_outcome: AtomicU64,
     started_at: Instant,
     next_message: AtomicU64,
 }
@@ -58,6 +63,8 @@ pub(crate) struct HostedType {
 pub(in crate::durable) struct Wakers {
     pub(in crate::durable) expiry: Notify,
     pub(in crate::durable) delivery: Notify,
+    pub(in crate::durable) tasks: Notify,
+    pub(in crate::durable) permits: Notify,
     pub(in crate::durable) partitions: Vec<PartitionWakers>,
 }
 
@@ -74,6 +81,7 @@ pub(in crate::durable) struct State {
     pub(in crate::durable) shards: ShardTable,
     pub(in crate::durable) dispatcher: MessageDispatcher,
     pub(in crate::durable) queues: ShardQueues,
+    pub(in crate::durable) tasks: TaskTable,
     pub(in crate::durable) projections: ProjectionTable,
     pub(in crate::durable) counters: Counters,
     warnings: WarningLimiter<&'static str>,
@@ -103,7 +111,6 @@ impl HostedType {
         Arc::new_cyclic(|this| Self {
             name: name.into(),
             runtime: runtime.clone(),
-            entity_type,
             state: Mutex::new(State {
                 shards: ShardTable::new(name.into(), partitions, runtime.store().can_pipeline()),
                 dispatcher: MessageDispatcher::new(
@@ -112,11 +119,13 @@ impl HostedType {
                     runtime.system().random(),
                 ),
                 queues: ShardQueues::new(partitions),
+                tasks: TaskTable::new(&entity_type.task_kinds, config.max_running_tasks),
                 projections: ProjectionTable::default(),
                 counters: Counters::default(),
                 warnings: WarningLimiter::new(WARNING_INTERVAL),
             }),
             config,
+            entity_type,
             changed: Notify::new(),
             wake: Wakers {
                 partitions: partitions.defaults(),
@@ -125,6 +134,8 @@ impl HostedType {
             this: Weak::clone(this),
             has_projections: AtomicBool::new(false),
             request_filters: Arc::default(),
+            limiter: Mutex::default(),
+            latest_outcome: AtomicU64::new(0),
             started_at: Instant::now(),
             next_message: AtomicU64::new(1),
         })
@@ -141,12 +152,9 @@ impl HostedType {
             is_repeat: |_, _| Ok(false),
             migrate_reply: |_, reply| Ok(reply),
             handler_name: |_| None,
+            task_kinds: Vec::new(),
         };
         Self::new(runtime, name, config, entity_type)
-    }
-
-    pub(crate) const fn reply_migration(&self) -> MigrateReply {
-        self.entity_type.migrate_reply
     }
 
     pub(crate) fn tracer(&self) -> &Tracer {

@@ -17,8 +17,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use greenroom::codec::CodecError;
 use greenroom::panic::catch_panic;
 use greenroom::remote::RemoteMessage;
 use greenroom::{Actor, ActorRef, AskError, Entities, EntityError, Failure, SpawnError, System};
@@ -26,6 +28,7 @@ use parking_lot::RwLock;
 use smol_str::SmolStr;
 
 use self::hosted_type::HostedType;
+use super::attempt::TaskKind;
 use super::client::calls::DurableEntities;
 use super::client::interception::{Interceptor, offer};
 use super::client::polls::Polls;
@@ -39,6 +42,7 @@ use super::partitions::Partitions;
 use super::sagas::SagaRecipient;
 use super::shard::writer::{Writer, WriterQueue};
 use super::store::EntityStore;
+use super::store::records::StepReply;
 use super::wire::{Refusal, Request, Response};
 use crate::sharding::{ShardLease, Sharding};
 
@@ -203,8 +207,15 @@ impl EntityRuntime {
         entity_type: EntityType,
     ) -> BoxFuture<'_, Result<(), SpawnError>> {
         Box::pin(async move {
-            if let Some(setting) = config.zero_setting() {
-                let text = format!("cannot start the entities {name:?}: `{setting}` must not be 0");
+            let zero = config
+                .zero_setting()
+                .map(|it| format!("`{it}` must not be 0"));
+            let kinds = entity_type
+                .task_kinds
+                .iter()
+                .try_for_each(TaskKind::validate);
+            if let Some(error) = zero.or_else(|| kinds.err()) {
+                let text = format!("cannot start the entities {name:?}: {error}");
                 return Err(SpawnError::Failed(Failure::message(text)));
             }
             let host = HostedType::new(self, name, config, entity_type);
@@ -275,6 +286,9 @@ impl EntityRuntime {
             ]);
         }
         tasks.extend([host().run_expiry().boxed(), host().run_delivery().boxed()]);
+        if !host().entity_type.task_kinds.is_empty() {
+            tasks.extend([host().run_tasks().boxed(), host().run_permits().boxed()]);
+        }
         for task in tasks {
             self.spawn_task(entities, task);
         }
@@ -344,6 +358,18 @@ impl EntityRuntime {
 
     pub(crate) fn host(&self, name: &str) -> Option<Arc<HostedType>> {
         self.shared.registry.read().hosts.get(name).cloned()
+    }
+
+    /// Returns the record of the value in `result`. The reply of an entity is migrated if this node
+    /// has started its type.
+    pub(crate) fn value_of(&self, result: Bytes) -> Result<Bytes, CodecError> {
+        let Some(step) = StepReply::decode(&result)? else {
+            return Ok(result);
+        };
+        match self.host(&step.entity_type) {
+            Some(host) => (host.entity_type.migrate_reply)(&step.command, step.reply),
+            None => Ok(step.reply),
+        }
     }
 
     pub(super) fn hosted_entities(&self, name: &str) -> Option<Entities<SmolStr, Request>> {

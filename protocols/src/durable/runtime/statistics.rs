@@ -11,6 +11,7 @@ use crate::durable::entity::definition::DurableEntity;
 use crate::durable::projection::ProjectionRef;
 use crate::durable::schedule::unix_millis;
 use crate::durable::shard::state::Shard;
+use crate::durable::task::table::KindQueue;
 use crate::statistics::{Sample, Statistics, samples};
 
 impl<E: DurableEntity> Statistics for DurableEntities<E> {
@@ -101,7 +102,8 @@ impl HostedType {
             "greenroom_entity_request_lookups_total" => state.counters.request_lookups,
             /// Pages of events that projections have read from the store instead of from memory.
             "greenroom_entity_projection_reads_total" => state.counters.projection_reads,
-            /// Commands that were refused because of the backlog, or of a full disk.
+            /// Commands that were refused because of the backlog, of too many tasks, or of a full
+            /// disk.
             "greenroom_entity_refusals_total" => state.counters.refusals,
             /// Messages that their recipients have handled.
             "greenroom_entity_delivered_total" => state.counters.delivered,
@@ -119,8 +121,34 @@ impl HostedType {
                 ..it
             }));
         }
+        samples.extend(state.tasks.kinds().flat_map(|it| task_samples(it, now)));
         samples
     }
+}
+
+fn task_samples(queue: &KindQueue, now: u64) -> impl Iterator<Item = Sample> {
+    let age = now.saturating_sub(queue.first_due().unwrap_or(now));
+    let samples = samples! {
+        /// Tasks that are being read, attempted or ended.
+        "greenroom_entity_tasks_running" => queue.slots,
+        /// Keys for which tasks wait. `max_task_keys` limits them.
+        "greenroom_entity_task_keys" => queue.key_count(),
+        /// How long the oldest task that is due has waited for a slot.
+        "greenroom_entity_task_delay_seconds" => age / 1_000,
+        /// Attempts of tasks that have ended.
+        "greenroom_entity_task_attempts_total" => queue.counters.attempts,
+        /// Attempts of tasks that have failed or were refused.
+        "greenroom_entity_task_failures_total" => queue.counters.failures,
+        /// Tasks that have succeeded.
+        "greenroom_entity_tasks_completed_total" => queue.counters.completed,
+        /// Tasks that were refused, exhausted or cancelled.
+        "greenroom_entity_tasks_unsuccessful_total" => queue.counters.unsuccessful,
+    };
+    let label = || Some(("task".into(), queue.kind.name.into()));
+    samples.into_iter().map(move |it| Sample {
+        label: label(),
+        ..it
+    })
 }
 
 impl EntityRuntime {
@@ -162,10 +190,11 @@ impl EntityRuntime {
     #[must_use]
     pub fn unfinished(&self, due_by: SystemTime) -> Vec<String> {
         let mut unfinished = Vec::new();
-        let due_by = unix_millis(due_by);
         for host in self.hosts() {
             let name = &host.name;
             let state = host.state.lock();
+            let mut due_by = unix_millis(due_by);
+            unfinished.extend(host.unfinished_tasks(&state, &mut due_by));
             for shard in state.shards.values() {
                 let number = shard.ownership().shard;
                 let is_due = state.queues.next_due(number).is_some_and(|it| it <= due_by);

@@ -4,13 +4,17 @@
 use std::sync::Arc;
 
 use super::hosted_type::{HostedType, State};
+use crate::durable::attempt::TaskError;
 use crate::durable::delivery::dispatcher::{Continuation, DeliveryBatch, Effect};
+use crate::durable::schedule::millis;
 use crate::durable::shard::claims::LoadedShard;
-use crate::durable::shard::commit::{Commit, Committed};
+use crate::durable::shard::commit::{Commit, Committed, TaskChange};
 use crate::durable::shard::queue::{Route, is_projection};
 use crate::durable::shard::state::{Ownership, Shard, Waiter};
 use crate::durable::shard::table::{Acknowledged, Removed};
-use crate::durable::store::records::{Position, ShardKey, StoredParked, Trim, encode};
+use crate::durable::store::records::{
+    Address, Position, ShardKey, StoredParked, StoredRetry, Trim, encode,
+};
 use crate::durable::wire::{Receipt, Refusal};
 
 impl HostedType {
@@ -42,7 +46,9 @@ impl HostedType {
         }
         let backlog_factor = 1 + usize::from(is_message);
         let mut routes = commit.messages.iter().map(|(route, _)| route);
-        if let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor)) {
+        if !commit.exceeds_backlog
+            && let Some(route) = routes.find(|it| !state.dispatcher.has_room(it, backlog_factor))
+        {
             state.counters.refusals += 1;
             let refusal = match is_message && state.dispatcher.is_unavailable(&route.to) {
                 true => Refusal::Blocked,
@@ -54,10 +60,34 @@ impl HostedType {
                 self.name, route.sender, route.to
             )));
         }
+        for change in &commit.task_changes {
+            if let TaskChange::Stored(task) = change
+                && !state
+                    .tasks
+                    .has_room(task.summary.queue_key(), self.config.max_task_keys)
+            {
+                state.counters.refusals += 1;
+                return Err(Refusal::Overloaded(format!(
+                    "tasks `{}` wait for too many keys; use fewer, or raise `max_task_keys`",
+                    task.summary.kind
+                )));
+            }
+        }
         let sequence = self.push(state, ownership, commit)?;
         state.shards.count_commit(ownership)?;
         let feed_end = state.shards.owned(ownership)?.feed().end;
         Ok(Committed { sequence, feed_end })
+    }
+
+    /// Returns whether the backlog has room for a message from `sender`.
+    pub(crate) fn has_backlog_room(&self, shard: u32, sender: &str, to: &Address) -> bool {
+        let route = Route {
+            shard,
+            sender: sender.into(),
+            to: to.clone(),
+            timer: None,
+        };
+        self.state.lock().dispatcher.has_room(&route, 1)
     }
 
     /// Adds `commit` to the next write without regard to the limits of [`commit`](Self::commit),
@@ -83,7 +113,9 @@ impl HostedType {
             if state.queues.unpark(ownership.shard, position) {
                 commit.delete(ShardKey::Parked(position).encode());
             }
+            state.set_retry(&mut commit, ownership.shard, position, None);
         }
+        self.stop_cancelled(state, ownership, &mut commit);
         // The retention deletes whole rows of the feed, and must reach the key of a deleted entity.
         let ends_row = commit.trim.as_ref().is_some_and(|it| it.is_deletion);
         if let Some(mut trim) = commit.trim.take() {
@@ -139,6 +171,9 @@ impl HostedType {
                 self.wakers(shard).timers.notify_one();
             }
         }
+        if !written.task_changes.is_empty() {
+            self.on_tasks_written(state, shard, written.task_changes);
+        }
         state.counters.commits += written.commits;
         waiters.extend(written.waiters);
         if !written.messages.is_empty() {
@@ -171,27 +206,50 @@ impl HostedType {
     }
 
     fn store_effect(&self, state: &mut State, effect: &Effect) {
-        let mut commit = Commit::default();
-        let (shard, parked) = match effect {
+        let (route, position) = match effect {
+            Effect::Delivered(route, position) => (route, *position),
+            Effect::Duplicate(route, message) | Effect::Failed { route, message, .. } => {
+                (route, message.position)
+            }
+        };
+        let Some(ownership) = state.shards.get(route.shard).map(Shard::ownership) else {
+            return;
+        };
+        let (mut commit, mut retry) = (Commit::default(), None);
+        match effect {
             // The entity's commit has deleted the timer.
-            Effect::Delivered(_, position) if position.is_timer() => return,
+            Effect::Delivered(..) if position.is_timer() => {}
             // If this write is lost, the recipient ignores the repeat.
-            Effect::Delivered(shard, position) => {
+            Effect::Delivered(..) => {
                 state.counters.delivered += 1;
-                commit.delete(ShardKey::Queue(*position).encode());
-                (*shard, None)
+                commit.delete_message(&route.to, position);
+            }
+            Effect::Duplicate(_, message) => {
+                let body = message
+                    .body
+                    .as_ref()
+                    .expect("a message is read before it is sent");
+                let error = TaskError::Refused(format!("{} exists already", route.to));
+                self.enqueue_error(&mut commit, ownership, &route.sender, body, error);
+                commit.delete_message(&route.to, position);
+            }
+            &Effect::Failed {
+                attempts,
+                delay,
+                is_parked: false,
+                ..
+            } => {
+                state.counters.failures += 1;
+                let due = self.wall_time().saturating_add(millis(delay));
+                retry = Some(StoredRetry { attempts, due });
             }
             Effect::Failed {
-                route,
                 message,
                 attempts,
                 error,
-                is_parked,
+                ..
             } => {
                 state.counters.failures += 1;
-                if !is_parked {
-                    return;
-                }
                 let timer = message.body.as_ref().and_then(|body| body.timer.as_ref());
                 let parked = StoredParked {
                     sender: Arc::clone(&route.sender),
@@ -201,15 +259,13 @@ impl HostedType {
                     attempts: *attempts,
                     error: error.clone(),
                 };
-                commit.put(ShardKey::Parked(message.position).encode(), encode(&parked));
+                commit.put(ShardKey::Parked(position).encode(), encode(&parked));
                 self.on_projection_parked(state, route, error);
-                (route.shard, Some(message.position))
+                state.queues.park(route.shard, position);
             }
-        };
-        if let Some(ownership) = state.shards.get(shard).map(Shard::ownership) {
-            if let Some(position) = parked {
-                state.queues.park(shard, position);
-            }
+        }
+        state.set_retry(&mut commit, route.shard, position, retry);
+        if commit.size > 0 {
             drop(self.push(state, ownership, commit));
         }
     }
@@ -258,13 +314,17 @@ impl HostedType {
         let partition = loaded.shard.partition();
         let mut state = self.state.lock();
         state.shards.open(loaded.shard)?;
+        state.queues.open(
+            ownership,
+            partition,
+            loaded.parked,
+            loaded.retries,
+            loaded.next_due,
+        );
         for (route, pending) in loaded.messages {
-            let is_parked = loaded.parked.contains(&pending.position);
-            state.dispatcher.insert(route, pending, is_parked);
+            self.dispatch_stored(&mut state, route, pending);
         }
-        state
-            .queues
-            .open(ownership, partition, loaded.parked, loaded.next_due);
+        state.tasks.open_shard(ownership);
         state
             .projections
             .open_shard(ownership.shard, loaded.cursors);
@@ -274,7 +334,12 @@ impl HostedType {
         drop(state);
         let wakers = &self.wake.partitions[partition];
         wakers.projections.notify_waiters();
-        for waker in [&self.wake.expiry, &wakers.timers, &self.wake.delivery] {
+        for waker in [
+            &self.wake.expiry,
+            &wakers.timers,
+            &self.wake.delivery,
+            &self.wake.tasks,
+        ] {
             waker.notify_one();
         }
         self.changed.notify_waiters();
@@ -283,6 +348,22 @@ impl HostedType {
 }
 
 impl State {
+    /// Stores or deletes the retry of a message or a timer.
+    fn set_retry(
+        &mut self,
+        commit: &mut Commit,
+        shard: u32,
+        position: Position,
+        retry: Option<StoredRetry>,
+    ) {
+        let key = || ShardKey::Retry(position).encode();
+        match (self.queues.set_retry(shard, position, retry), retry) {
+            (_, Some(retry)) => commit.put(key(), encode(&retry)),
+            (true, None) => commit.delete(key()),
+            (false, None) => {}
+        }
+    }
+
     /// Forgets the shards that `is_lost` selects, and returns those who wait for their writes.
     pub(in crate::durable) fn remove_shards(
         &mut self,
@@ -290,8 +371,9 @@ impl State {
     ) -> Vec<Waiter> {
         let Removed { shards, waiters } = self.shards.remove(is_lost);
         if !shards.is_empty() {
-            self.dispatcher
-                .remove_shards(|it| shards.binary_search(&it).is_ok());
+            let is_removed = |shard| shards.binary_search(&shard).is_ok();
+            self.dispatcher.remove_shards(is_removed);
+            self.tasks.remove_shards(is_removed);
         }
         for shard in shards {
             self.queues.remove_shard(shard);

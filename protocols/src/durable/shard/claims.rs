@@ -1,7 +1,7 @@
 //! The task of a [`HostedType`] that claims the shards that this node is assigned, and drops the
 //! others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::error::Error;
 use std::pin::pin;
@@ -18,7 +18,7 @@ use super::state::{Ownership, Shard};
 use super::writes::RETRY_DELAYS;
 use crate::durable::runtime::hosted_type::HostedType;
 use crate::durable::store::records::{
-    Position, ShardKey, StoredCursor, TailEntry, decode, successor,
+    Position, ShardKey, StoredCursor, StoredRetry, TailEntry, decode, successor,
 };
 use crate::durable::store::{Owner, Rejection, Scan, TAIL, UNKNOWN_FORMAT};
 use crate::durable::wire::{Refusal, not_owned};
@@ -37,6 +37,7 @@ pub(in crate::durable) struct LoadedShard {
     /// The undelivered messages, without their bodies.
     pub(in crate::durable) messages: Vec<(Route, Pending)>,
     pub(in crate::durable) parked: BTreeSet<Position>,
+    pub(in crate::durable) retries: BTreeMap<Position, StoredRetry>,
     /// The first entry of the queue that has a due time.
     pub(in crate::durable) next_due: Option<Position>,
     /// By the name of the projection.
@@ -260,7 +261,7 @@ impl HostedType {
         self.state.lock().shards.owned_mut(ownership)?.acknowledged = shard.acknowledged;
         let mut keys = ShardKey::all();
         let mut messages = Vec::new();
-        let mut parked = BTreeSet::new();
+        let (mut parked, mut retries) = (BTreeSet::new(), BTreeMap::new());
         let mut next_due = None;
         let mut cursors = Vec::new();
         let (mut tail, mut has_head) = (Vec::new(), false);
@@ -280,6 +281,7 @@ impl HostedType {
                         let calls = self.load_replies(&mut shard, number, value)?;
                         shard.tail.load_record(number, calls);
                     }
+                    ShardKey::Retry(position) => drop(retries.insert(position, decode(value)?)),
                     ShardKey::Parked(position) => drop(parked.insert(position)),
                     ShardKey::Queue(position) if position.is_timer() => {
                         next_due = Some(position);
@@ -311,6 +313,7 @@ impl HostedType {
             shard,
             messages,
             parked,
+            retries,
             next_due,
             cursors,
         })

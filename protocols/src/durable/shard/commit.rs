@@ -9,6 +9,7 @@ use super::queue::{Pending, Route, dispatchable};
 use crate::durable::store::records::{
     Address, CallId, FeedEntry, Position, Queued, ShardKey, TailEntry, Trim, encode, encode_into,
 };
+use crate::durable::store::task_records::{StoredTask, TaskSummary};
 
 /// The bytes that a change takes in a write, besides its key and value.
 const CHANGE_OVERHEAD: usize = 16;
@@ -36,6 +37,17 @@ pub(in crate::durable) struct ResendableCall {
     pub(in crate::durable) remaining: Duration,
 }
 
+/// What the tasks of a shard learn once it is durable.
+pub(in crate::durable) enum TaskChange {
+    Stored(Arc<StoredTask>),
+    Deleted(Position),
+    Ended {
+        summary: Box<TaskSummary>,
+        /// Whether it has failed without a handler to learn that.
+        is_unnoticed: bool,
+    },
+}
+
 /// Changes that must be in the same write.
 #[derive(Default)]
 pub(crate) struct Commit {
@@ -52,6 +64,11 @@ pub(crate) struct Commit {
     /// The added entries of the queue that have a due time.
     pub(super) timers: Vec<Position>,
     pub(in crate::durable) removed_timers: Vec<Route>,
+    /// Whether its messages are accepted even if the backlog is full.
+    pub(crate) exceeds_backlog: bool,
+    pub(in crate::durable) task_changes: Vec<TaskChange>,
+    /// Their records are added under the lock.
+    pub(in crate::durable) cancelled_tasks: Vec<StoredTask>,
     /// The call whose reply is stored.
     pub(super) call: Option<ResendableCall>,
     /// The entry with that reply, if it is too large for the tail.
@@ -87,10 +104,22 @@ impl Commit {
         entry: Queued,
     ) -> Position {
         self.enqueue(position, encode(&entry));
+        if let Queued::Message { to, .. } = &entry
+            && let Some(mark) = to.start_mark(position)
+        {
+            self.put(mark, Vec::new());
+        }
         if !position.is_timer() {
             self.messages.extend(dispatchable(shard, position, entry));
         }
         position
+    }
+
+    pub(in crate::durable) fn delete_message(&mut self, to: &Address, position: Position) {
+        self.delete(ShardKey::Queue(position).encode());
+        if let Some(mark) = to.start_mark(position) {
+            self.delete(mark);
+        }
     }
 
     /// Takes a timer from the dispatcher, and unparks it. Its entry must be deleted separately.

@@ -45,7 +45,7 @@ pub(in crate::durable) fn dispatchable(
     let pending = Pending {
         position,
         since,
-        size: body.payload.len() + sender.len(),
+        size: body.size() + sender.len(),
         body: Some(body),
     };
     Some((

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::commit::{Commit, ResendableCall};
+use super::commit::{Commit, ResendableCall, TaskChange};
 use super::feed::Feed;
 use super::queue::{Pending, Route};
 use super::tail::Tail;
@@ -61,6 +61,7 @@ pub(super) struct WriteBatch {
     pub(super) waiters: Waiters,
     pub(super) messages: Vec<(Route, Pending)>,
     pub(super) timers: Vec<Position>,
+    pub(super) task_changes: Vec<TaskChange>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -235,6 +236,7 @@ impl Shard {
             waiters: Waiters::new(),
             messages: Vec::new(),
             timers: Vec::new(),
+            task_changes: Vec::new(),
         });
     }
 
@@ -290,6 +292,7 @@ impl Shard {
         batch.size += growth;
         concat(&mut batch.messages, commit.messages);
         concat(&mut batch.timers, commit.timers);
+        concat(&mut batch.task_changes, commit.task_changes);
         growth
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::commit::Commit;
+use super::commit::{Commit, TaskChange};
 use super::feed::Feed;
 use super::queue::{Pending, Route};
 use super::reads::Read;
@@ -65,6 +65,7 @@ pub(in crate::durable) struct Acknowledged {
     pub(in crate::durable) has_feed_grown: bool,
     /// Its entries of the queue that have a due time.
     pub(in crate::durable) timers: Vec<Position>,
+    pub(in crate::durable) task_changes: Vec<TaskChange>,
     /// The number of commits of commands, messages and timers.
     pub(in crate::durable) commits: u64,
     pub(in crate::durable) waiters: Waiters,
@@ -345,6 +346,7 @@ impl ShardTable {
         Some(Acknowledged {
             has_feed_grown,
             timers: batch.timers,
+            task_changes: batch.task_changes,
             commits: batch.commits,
             waiters: batch.waiters,
             messages: batch.messages,

@@ -11,8 +11,9 @@ use tokio::time::sleep;
 
 use super::commit::Commit;
 use super::state::{AwaitedWrite, Ownership, Shard, WRITE_OVERHEAD};
+use super::tail::MAX_TAIL_AGE;
 use crate::durable::runtime::hosted_type::{HostedType, State};
-use crate::durable::store::records::{CallId, ShardKey, TailEntry};
+use crate::durable::store::records::{CallId, Queued, ShardKey, TailEntry, encode};
 use crate::durable::store::{Rejection, ShardWrite};
 use crate::durable::wire::{Command, Refusal, not_owned};
 use crate::journal::{JournalError, StorageError};
@@ -39,6 +40,25 @@ impl HostedType {
             )));
         }
         Ok(())
+    }
+
+    /// Has the record `key` deleted at the wall time `due`, after its `retention`.
+    pub(in crate::durable) fn add_expiry(
+        &self,
+        commit: &mut Commit,
+        ownership: Ownership,
+        key: &[u8],
+        due: u64,
+        retention: Duration,
+    ) {
+        // The records of one tail expire with the last of them, which must add little to their
+        // time.
+        if retention == self.config.request_retention && retention >= 100 * MAX_TAIL_AGE {
+            commit.add_to_tail(&TailEntry::Expiry { due, key });
+        } else {
+            let expiry = Queued::Expiry(vec![Bytes::copy_from_slice(key)]);
+            commit.enqueue(self.expiry_position(ownership, due), encode(&expiry));
+        }
     }
 
     /// Calls `waiter` once `write` is durable.

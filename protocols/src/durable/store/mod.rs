@@ -22,6 +22,7 @@ mod replicated_state;
 #[cfg(feature = "postgres")]
 pub(crate) mod shard_move;
 mod space_alarm;
+pub(super) mod task_records;
 
 use std::collections::BTreeMap;
 use std::fmt;

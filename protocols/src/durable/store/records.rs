@@ -6,6 +6,7 @@
 //! | `HEAD` | [`StoredHead`] |
 //! | `HEAD`, name of a projection | [`StoredCursor`] |
 //! | `REPLIES`, number | the [`TailEntry`]s of replies that have left the tail |
+//! | `REPLIES`, 0xff, [`Position`] | [`StoredRetry`] |
 //! | `PARKED`, [`Position`] | [`StoredParked`] |
 //! | `QUEUE`, [`Position`] | [`Queued`] |
 //! | `ENTITIES`, entity, `TIMER`, name, [`Position`] | nothing |
@@ -21,6 +22,8 @@
 //! | `FEED`, offset after the last entry | the [`FeedEntry`]s of one tail |
 //! | `KEYS`, entity | nothing; the entity has a state |
 //! | `SAGAS`, ... | the records of [sagas](crate::saga) |
+//! | `TASKS` or `FAILING`, ... | the records of [tasks](super::task_records) |
+//! | `STARTS`, hash of a saga's name and ID, [`Position`] | nothing; the queue has its start |
 //!
 //! Numbers in keys are big-endian, and a text ends with the byte 0xff, which UTF-8 does not use.
 //! Values other than events are postcard. The order of the tags lets one scan open a shard, and one
@@ -37,6 +40,7 @@ use siphasher::sip128::SipHasher13;
 
 use super::TAIL;
 pub(crate) use super::encode;
+use super::task_records::{Callback, StoredOutcome};
 use crate::durable::schedule::Repeat;
 
 /// The version of this format.
@@ -50,6 +54,9 @@ const ENTITIES: u8 = 4;
 const FEED: u8 = 5;
 const KEYS: u8 = 6;
 pub(crate) const SAGAS: u8 = 7;
+pub(super) const TASKS: u8 = 8;
+pub(super) const FAILING: u8 = 9;
+const STARTS: u8 = 10;
 
 /// The keys below this one are those that are read when a shard is opened.
 pub(in crate::durable) const FIRST_LASTING_KEY: &[u8] = &[ENTITIES];
@@ -63,6 +70,7 @@ const INBOX: u8 = 5;
 const REQUEST: u8 = 6;
 const PART: u8 = 7;
 const UNFINISHED: u8 = 8;
+const ENDED: u8 = 9;
 
 pub(crate) const END: u8 = 0xff;
 
@@ -207,6 +215,12 @@ pub(crate) struct Body {
     /// The span that has sent the message or set the timer.
     #[serde(rename = "c")]
     pub(crate) cause: Option<Box<TraceParent>>,
+    /// The sender's handler for the outcome of this message.
+    #[serde(rename = "r")]
+    pub(crate) callback: Option<Box<Callback>>,
+    /// Set if this is itself an outcome.
+    #[serde(rename = "o")]
+    pub(in crate::durable) outcome: Option<Box<StoredOutcome>>,
 }
 
 impl Body {
@@ -215,7 +229,16 @@ impl Body {
             payload,
             timer: None,
             cause: None,
+            callback: None,
+            outcome: None,
         }
+    }
+
+    /// Returns the size of the user's values in it.
+    pub(in crate::durable) fn size(&self) -> usize {
+        let callback = self.callback.as_ref().map(|it| &it.command);
+        let result = self.outcome.as_ref().and_then(|it| it.result.as_ref().ok());
+        self.payload.len() + callback.map_or(0, Bytes::len) + result.map_or(0, Bytes::len)
     }
 
     /// Returns whether this stands for a discarded message, which has no command.
@@ -388,6 +411,39 @@ pub(in crate::durable) struct StoredParked {
     pub(in crate::durable) error: String,
 }
 
+/// The failures of a message or a timer that is not parked yet.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::durable) struct StoredRetry {
+    pub(in crate::durable) attempts: u32,
+    /// The time of the next attempt, in milliseconds since the Unix epoch.
+    pub(in crate::durable) due: u64,
+}
+
+/// Returns the keys that mark the undelivered starts of a saga.
+pub(in crate::durable) fn saga_starts(name: &str, id: &str) -> Range<Vec<u8>> {
+    let hash = digest(&encode(&(name, id))).map(u64::to_be_bytes);
+    [&[STARTS], hash.as_flattened()].concat()..[&[STARTS], hash.as_flattened(), &[END]].concat()
+}
+
+impl Address {
+    pub(crate) fn entity(entity_type: &Arc<str>, key: &Arc<str>) -> Self {
+        Self {
+            destination: Destination::Entities(Arc::clone(entity_type)),
+            key: Arc::clone(key),
+        }
+    }
+
+    /// Returns the key that marks the message at `position`, if that starts a saga.
+    pub(in crate::durable) fn start_mark(&self, position: Position) -> Option<Vec<u8>> {
+        match &self.destination {
+            Destination::Sagas(name) if !position.is_timer() => {
+                Some(position.after(&saga_starts(name, &self.key).start))
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Like [`encode`], at the end of `bytes`.
 pub(in crate::durable) fn encode_into(value: &impl Serialize, bytes: &mut Vec<u8>) {
     let encoded = postcard::to_extend(value, std::mem::take(bytes));
@@ -412,11 +468,11 @@ pub(crate) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
-fn corrupt(key: &[u8]) -> CodecError {
+pub(super) fn corrupt(key: &[u8]) -> CodecError {
     CodecError::new(format!("the stored key {key:?} is corrupt"))
 }
 
-fn decode_text<'a>(key: &[u8], text: &'a [u8]) -> Result<&'a str, CodecError> {
+pub(super) fn decode_text<'a>(key: &[u8], text: &'a [u8]) -> Result<&'a str, CodecError> {
     str::from_utf8(text).map_err(|_| corrupt(key))
 }
 
@@ -474,6 +530,7 @@ pub(crate) enum ShardKey<'a> {
     Head,
     Cursor(&'a str),
     Replies(u64),
+    Retry(Position),
     Parked(Position),
     Queue(Position),
 }
@@ -485,6 +542,7 @@ impl<'a> ShardKey<'a> {
             Self::Head => vec![HEAD],
             Self::Cursor(name) => [&[HEAD], name.as_bytes()].concat(),
             Self::Replies(number) => [&[REPLIES][..], &number.to_be_bytes()].concat(),
+            Self::Retry(position) => position.after(&[REPLIES, END]),
             Self::Parked(position) => position.after(&[PARKED]),
             Self::Queue(position) => position.after(&[QUEUE]),
         }
@@ -495,6 +553,7 @@ impl<'a> ShardKey<'a> {
             (TAIL, _) => Ok(Self::Tail),
             ([HEAD], _) => Ok(Self::Head),
             ([HEAD, name @ ..], _) => decode_text(key, name).map(Self::Cursor),
+            (_, Some(([REPLIES, END], position))) => Ok(Self::Retry(position)),
             ([REPLIES, number @ ..], _) => last_number(number).map(Self::Replies),
             (_, Some(([PARKED], position))) => Ok(Self::Parked(position)),
             (_, Some(([QUEUE], position))) => Ok(Self::Queue(position)),
@@ -528,6 +587,7 @@ pub(crate) struct EntityKeys<'a>(pub(crate) &'a str);
 #[derive(Clone, Copy)]
 pub(in crate::durable) enum StateKey<'a> {
     Timer(&'a str, Position),
+    Task(&'a str, Position),
     Marks,
     Snapshot,
     Skip,
@@ -542,6 +602,25 @@ impl EntityKeys<'_> {
     /// With the position in the key, no tick has to pass the dead rows of the earlier ones.
     pub(in crate::durable) fn timer(self, name: &str, position: Position) -> Vec<u8> {
         self.key(TIMER, &position.after(name.as_bytes()))
+    }
+
+    pub(in crate::durable) fn task(self, name: &str, position: Position) -> Vec<u8> {
+        self.key(TIMER, &position.after(&[&[END], name.as_bytes()].concat()))
+    }
+
+    pub(in crate::durable) fn ended_task(self, end: Position) -> Vec<u8> {
+        self.key(
+            ENDED,
+            &Position::from(<[u64; 3]>::from(end).map(|it| !it)).after(&[]),
+        )
+    }
+
+    /// Returns the keys of the pending tasks, and of those that have ended.
+    pub(in crate::durable) fn task_ranges(self) -> [Range<Vec<u8>>; 2] {
+        [
+            self.key(TIMER, &[END])..self.marks(),
+            self.key(ENDED, &[])..self.key(ENDED + 1, &[]),
+        ]
     }
 
     pub(in crate::durable) fn skip(self) -> Vec<u8> {
@@ -620,7 +699,10 @@ impl EntityKeys<'_> {
     pub(in crate::durable) fn decode(self, key: &[u8]) -> Result<StateKey<'_>, CodecError> {
         let decoded = match key.get(self.0.len() + 2..) {
             Some([TIMER, rest @ ..]) => Position::split_off(rest).and_then(|(name, position)| {
-                Some(StateKey::Timer(str::from_utf8(name).ok()?, position))
+                Some(match name {
+                    [END, name @ ..] => StateKey::Task(str::from_utf8(name).ok()?, position),
+                    name => StateKey::Timer(str::from_utf8(name).ok()?, position),
+                })
             }),
             Some([SKIP]) => Some(StateKey::Skip),
             Some([MARKS]) => Some(StateKey::Marks),
@@ -636,13 +718,13 @@ impl EntityKeys<'_> {
 
 impl Position {
     /// Returns the key that has this position after `prefix`.
-    fn after(self, prefix: &[u8]) -> Vec<u8> {
+    pub(super) fn after(self, prefix: &[u8]) -> Vec<u8> {
         let numbers = <[u64; 3]>::from(self).map(u64::to_be_bytes);
         [prefix, numbers.as_flattened()].concat()
     }
 
     /// Returns the prefix and the position of such a key.
-    fn split_off(key: &[u8]) -> Option<(&[u8], Self)> {
+    pub(in crate::durable) fn split_off(key: &[u8]) -> Option<(&[u8], Self)> {
         let (prefix, numbers) = key.split_last_chunk::<24>()?;
         let numbers: [[u8; 8]; 3] = numbers.as_chunks().0.try_into().ok()?;
         Some((prefix, numbers.map(u64::from_be_bytes).into()))
@@ -654,6 +736,11 @@ impl Position {
             counter: 0,
         };
         Self { due, id }
+    }
+
+    pub(in crate::durable) const fn successor(mut self) -> Self {
+        self.id.counter += 1;
+        self
     }
 
     pub(crate) const fn is_timer(self) -> bool {

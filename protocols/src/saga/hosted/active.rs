@@ -16,17 +16,17 @@ use greenroom::panic::catch_panic;
 use greenroom::trace::TraceParent;
 use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{
-    AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SagaPlan, SignalState, StepKind,
-    StepOutcome, StepState,
+    AbortCause, Input, Saga, SagaLogRecord, SagaOutcome, SignalState, StepKind, StepOutcome,
+    StepState,
 };
 use tokio::time::{Instant, timeout};
 use tracing::field::{Empty, display};
 use tracing::{Span, info_span};
 
 use super::host::SagaHost;
-use super::stored::{Entry, Outcome, Place, Start, aborted, waiting_step};
-use super::wire::{Answer, Caller, SagaResult};
-use crate::durable::{StepId, TARGET};
+use super::stored::{Entry, Failures, Outcome, Place, Start, aborted, waiting_step};
+use super::wire::{Answer, Caller, SagaResult, Starter};
+use crate::durable::{StepId, TARGET, encode};
 use crate::saga::{
     Aborted, ActiveSaga, AnyDefinition, Executor, FailedStep, Outputs, SagaInput, StepContext,
     StepError, StepWrites, WaitingStep,
@@ -76,13 +76,6 @@ struct RunningAttempt {
     abort: AbortHandle,
 }
 
-/// The failed attempts of a step.
-#[derive(Default)]
-struct Failures {
-    attempts: u32,
-    last_error: String,
-}
-
 /// When the partition next calls the machine of a saga.
 #[derive(Clone, Copy)]
 pub(super) struct Wakeup {
@@ -106,7 +99,8 @@ pub(super) struct Active {
     /// The span of the request that has changed the saga, until it is part of a commit.
     pub(super) cause: Option<TraceParent>,
     /// The span that has started the saga, which is the parent of its steps.
-    started_by: Option<TraceParent>,
+    pub(super) started_by: Option<TraceParent>,
+    pub(super) starter: Option<Box<Starter>>,
     /// The span of the last signal or intervention, to which later steps are linked.
     continued_by: Option<TraceParent>,
     /// The place after the last commit. A new saga counts as running.
@@ -123,6 +117,8 @@ pub(super) struct Active {
     aborted: Option<Aborted>,
     /// By step.
     errors: BTreeMap<usize, Failures>,
+    has_new_errors: bool,
+    pub(super) has_stored_errors: bool,
     /// The records to store with the outcome of a step, or with that of its compensation.
     step_writes: BTreeMap<(usize, bool), StepWrites>,
     pub(super) timer: Option<Wakeup>,
@@ -139,20 +135,21 @@ impl Active {
         definition: &Arc<AnyDefinition>,
         (number, input): (u64, SagaInput),
         (started_at, now): (u64, Duration),
-        (plan, records): (Arc<SagaPlan>, Records),
+        machine: Saga<Bytes>,
     ) -> Box<Self> {
         let outputs = Outputs::default();
         Box::new(Self {
             id,
             number,
             definition: Arc::clone(definition),
-            machine: Saga::open(now, plan, records),
+            machine,
             input,
             started_at,
             now,
             start: None,
             cause: None,
             started_by: None,
+            starter: None,
             continued_by: None,
             place: Place::Running(number),
             log_len: 0,
@@ -163,6 +160,8 @@ impl Active {
             outputs,
             aborted: None,
             errors: BTreeMap::new(),
+            has_new_errors: false,
+            has_stored_errors: false,
             step_writes: BTreeMap::new(),
             timer: None,
             answers: Vec::new(),
@@ -175,6 +174,7 @@ impl Active {
         sagas: &SagaHost,
         id: &Arc<str>,
         log: &[Entry],
+        mut failures: BTreeMap<usize, Failures>,
     ) -> Result<Box<Self>, String> {
         let first = log
             .first()
@@ -183,16 +183,32 @@ impl Active {
         let definition = sagas.definition(start.fingerprint);
         let definition = definition.ok_or("it was started with steps that this release lacks")?;
         let input = sagas.definitions[0].decode_input(id, &start.input);
-        let input = (start.number, input.map_err(|error| error.to_string())?);
+        let input = input.map_err(|error| error.to_string())?;
         let latest = log.iter().map(|entry| entry.time).max();
         let now = latest.unwrap_or(0).max(sagas.host.wall_time()) - started_at;
-        let records = log.iter().flat_map(|it| it.records.clone()).collect();
-        let times = (started_at, Duration::from_millis(now));
-        let mut plan = Arc::clone(&definition.plan);
+        let now = Duration::from_millis(now);
+        let records = log.iter().flat_map(|it| it.records.clone());
+        let mut plan = definition
+            .plan_for(&input)
+            .map_err(|error| error.to_string())?;
         if start.deadline != definition.config.deadline {
             Arc::make_mut(&mut plan).set_deadline(start.deadline);
         }
-        let mut saga = Self::new(Arc::clone(id), definition, input, times, (plan, records));
+        let retries = failures
+            .iter()
+            .filter_map(|(step, it)| Some((*step, it.retry?)));
+        let machine = Saga::open_with_retries(now, plan, records, retries.collect());
+        let mut saga = Self::new(
+            Arc::clone(id),
+            definition,
+            (start.number, input),
+            (started_at, now),
+            machine,
+        );
+        saga.starter.clone_from(&start.starter);
+        saga.has_stored_errors = !failures.is_empty();
+        failures.retain(|step, _| saga.machine.retry(*step).is_some());
+        saga.errors = failures;
         log.iter().for_each(|entry| saga.append(entry));
         Ok(saga)
     }
@@ -409,6 +425,17 @@ impl Active {
                 random,
             });
         }
+        if let (Some(failures), Some(retry)) =
+            (self.errors.get_mut(&step), self.machine.retry(step))
+        {
+            (failures.retry, self.has_new_errors) = (Some(retry), true);
+        }
+    }
+
+    /// Returns the record of the failures, if a step has scheduled a retry since the last call.
+    pub(super) fn take_failures(&mut self) -> Option<Vec<u8>> {
+        self.has_stored_errors |= self.has_new_errors;
+        take(&mut self.has_new_errors).then(|| encode(&self.errors))
     }
 
     /// The step has taken effect, so it completes even if its result cannot be stored.
@@ -434,6 +461,7 @@ impl Active {
         let Some(Failures {
             attempts,
             last_error: error,
+            ..
         }) = self.errors.get(&step)
         else {
             return;

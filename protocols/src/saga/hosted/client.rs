@@ -4,16 +4,14 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use greenroom::System;
-use greenroom::codec::CodecError;
 use greenroom_resilience::deadline::Deadline;
 
 use super::host::SagaHost;
 use super::wire::{Action, Answer, Denial, Order, SagaRequest};
 use crate::durable::sagas::{TYPE_PREFIX, key_of, max_value_size, shard_of_saga};
-use crate::durable::{EntityRuntime, Refusal, StepReply};
+use crate::durable::{EntityRuntime, Refusal};
 use crate::saga::SagaError;
 use crate::saga::SagasInfo;
 use crate::statistics::Sample;
@@ -23,22 +21,18 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct SagaClient {
-    runtime: EntityRuntime,
+    pub(crate) runtime: EntityRuntime,
     name: Arc<str>,
     entity_type: Arc<str>,
 }
 
 impl SagaClient {
-    /// Returns the record of the value in `result`. The reply of an entity is migrated if this node
-    /// has started its type.
-    pub(crate) fn value_of(&self, result: Bytes) -> Result<Bytes, CodecError> {
-        let Some(step) = StepReply::decode(&result)? else {
-            return Ok(result);
-        };
-        match self.runtime.host(&step.entity_type) {
-            Some(host) => host.reply_migration()(&step.command, step.reply),
-            None => Ok(step.reply),
-        }
+    /// Returns a start of the saga `id` that is still in the queue of an entity.
+    pub(crate) async fn undelivered_start(&self, id: &str) -> Result<Option<Action>, SagaError> {
+        let start = self.runtime.undelivered_start(&self.name, id).await;
+        let start = start.map_err(|error| SagaError::Unavailable(error.to_string()))?;
+        Ok(start
+            .map(|(sender_type, it)| Action::for_entity(&sender_type, &it.sender, &it.messages[0])))
     }
 
     pub(crate) fn new(runtime: &EntityRuntime, name: &str) -> Self {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use greenroom::{Actor, ActorResult, Context, Failure, SpawnError, StopReason};
@@ -20,8 +19,8 @@ use super::partition::SagaPartition;
 use super::wire::{Action, Order};
 use crate::durable::sagas::{PARTITIONS, SagaRecipient, key_of, partition_of};
 use crate::durable::{
-    AwaitedWrite, Body, DurableConfig, EntityRuntime, HostedType, Message, Messages, Ownership,
-    Position, RETRY_DELAYS, Receipt, Refusal, not_owned,
+    AwaitedWrite, Body, DurableConfig, EntityRuntime, HostedType, Messages, Ownership, Position,
+    RETRY_DELAYS, Receipt, Refusal, not_owned,
 };
 use crate::host::Retry;
 use crate::saga::SagasInfo;
@@ -35,7 +34,7 @@ const QUEUE_LEN: usize = 256;
 const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type StartFuture = BoxFuture<'static, Result<(), SagaError>>;
-type StartFn = dyn Fn(String, Bytes) -> StartFuture + Send + Sync;
+type StartFn = dyn Fn(String, Action) -> StartFuture + Send + Sync;
 
 pub(in crate::saga) struct SagaHost {
     pub(super) name: Arc<str>,
@@ -83,6 +82,8 @@ impl SagaHost {
             let client = SagaClient::new(runtime, name);
             let config = DurableConfig {
                 max_backlog: config.max_due_timers,
+                // An outcome fails only while no node hosts its entity, which parks it if need be.
+                max_attempts: u32::MAX,
                 ..DurableConfig::default()
             };
             let host = HostedType::without_entities(runtime, client.entity_type(), config);
@@ -172,19 +173,28 @@ impl SagaHost {
 
     async fn deliver_in_order(
         &self,
+        sender_type: &Arc<str>,
         id: &str,
         channels: Vec<Messages>,
     ) -> Result<Vec<Receipt>, Refusal> {
         let mut receipts = Vec::new();
-        for Messages { messages, .. } in channels {
+        for Messages { sender, messages } in channels {
             let mut receipt = Receipt::default();
-            for Message { position, body, .. } in messages {
+            for message in messages {
+                let (position, body) = (message.position, &message.body);
                 let result = match position.is_timer() {
                     true => self.wake(id, position).await,
-                    false => self.start_for_entity(id, &body).await,
+                    false => {
+                        let start = Action::for_entity(sender_type, &sender, &message);
+                        self.start_for_entity(id, body, start).await
+                    }
                 };
                 match result {
                     Ok(()) => receipt.handled += 1,
+                    Err(SagaError::DuplicateId) if body.callback.is_some() => {
+                        receipt.refusal = Some(Refusal::Conflict);
+                        break;
+                    }
                     // The timer of a saga is never parked, because nothing else would wake it.
                     Err(
                         error @ (SagaError::Input(_)
@@ -202,7 +212,12 @@ impl SagaHost {
         Ok(receipts)
     }
 
-    async fn start_for_entity(&self, id: &str, body: &Body) -> Result<(), SagaError> {
+    async fn start_for_entity(
+        &self,
+        id: &str,
+        body: &Body,
+        start: Action,
+    ) -> Result<(), SagaError> {
         let tracer = self.host.tracer();
         let sagas = &*self.name;
         let span = match tracer.is_enabled() {
@@ -215,9 +230,7 @@ impl SagaHost {
             false => Span::none(),
         };
         tracer.set_parent(&span, body.cause.as_deref().copied());
-        (self.start)(id.to_owned(), body.payload.clone())
-            .instrument(span)
-            .await
+        (self.start)(id.to_owned(), start).instrument(span).await
     }
 
     async fn wake(&self, id: &str, timer: Position) -> Result<(), SagaError> {
@@ -252,10 +265,11 @@ impl SagaRecipient for SagaHost {
 
     fn deliver<'a>(
         &'a self,
+        sender_type: &'a Arc<str>,
         id: &'a str,
         channels: Vec<Messages>,
     ) -> BoxFuture<'a, Result<Vec<Receipt>, Refusal>> {
-        Box::pin(self.deliver_in_order(id, channels))
+        Box::pin(self.deliver_in_order(sender_type, id, channels))
     }
 }
 

@@ -25,7 +25,7 @@ use super::wire::{Action, Answer, Caller, Order};
 use crate::durable::sagas::{key_of, max_value_size};
 use crate::durable::{
     Address, AwaitedWrite, Commit, Destination, EntityKeys, MAX_MILLIS, Ownership, Position,
-    Queued, Refusal, ShardKey, StepId, decode, encode, millis, not_owned,
+    Queued, Refusal, ShardKey, StepId, TaskError, decode, encode, millis, not_owned,
 };
 use crate::journal::cluster_id_of;
 use crate::saga::Executor;
@@ -319,6 +319,11 @@ impl SagaPartition {
 
     /// Carries out the outputs of `saga`. Keeps it in memory, unless it has finished or only waits.
     pub(super) fn drive(&mut self, mut saga: Box<Active>) -> Result<(), Refusal> {
+        if let Some(failures) = saga.take_failures() {
+            let mut commit = Commit::default();
+            commit.put(self.keys.failures(&saga.id), failures);
+            self.sagas.host.add_to_write(self.ownership, commit)?;
+        }
         saga.advance(self.sagas.host.wall_time());
         while let Some(output) = saga.machine.poll_output() {
             match output {
@@ -539,7 +544,10 @@ impl SagaPartition {
                 let steps = encode(&saga.waiting_steps());
                 commit.put(self.keys.listing(WAITING, &saga.id), steps);
             }
-            Place::Finished => self.retain(&mut commit, saga),
+            Place::Finished => {
+                self.retain(&mut commit, saga);
+                self.answer_starter(&mut commit, saga);
+            }
             Place::Running(_) => {}
         }
         // A saga that begins with a wait takes its number without being listed as running.
@@ -642,6 +650,32 @@ impl SagaPartition {
             commit.enqueue(host.expiry_position(self.ownership, at), encode(&expiry));
         }
         commit.put(key, encode(&saga.outcome(history_until)));
+        if saga.has_stored_errors {
+            commit.delete(self.keys.failures(&saga.id));
+        }
+    }
+
+    /// Sends the outcome of `saga` to the entity that has started it, if that waits for it.
+    fn answer_starter(&self, commit: &mut Commit, saga: &Active) {
+        let Some(starter) = &saga.starter else {
+            return;
+        };
+        // The commit has two other copies of the result.
+        let limit = self.max_value_size() / 2;
+        let result = match saga.result() {
+            Ok(result) if (1..=limit).contains(&result.len()) => Ok(result),
+            Ok(_) => Err(TaskError::ResultLost(format!(
+                "it cannot be encoded, or exceeds {limit} bytes"
+            ))),
+            Err(aborted) => Err(TaskError::Refused(aborted.to_string())),
+        };
+        let body = starter.callback.body(result, None, saga.started_by);
+        let (sender, to) = (key_of(self.keys.partition).into(), starter.entity.clone());
+        self.sagas
+            .host
+            .enqueue_reply(commit, self.ownership, sender, to, body);
+        // A saga must be able to finish, so new ones are refused instead.
+        commit.exceeds_backlog = true;
     }
 }
 

@@ -6,14 +6,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use greenroom_protocols_core::saga::{Input, SagaOutcome, SignalState};
+use greenroom::codec::CodecError;
+use greenroom_protocols_core::saga::{Input, Saga, SagaOutcome, SignalState};
 use tokio::time::Instant;
 
 use super::active::Active;
 use super::partition::{Event, MAX_SLEEP, SagaPartition, Slot};
 use super::stored::{Entry, Keys, Outcome, PAGE_LEN, Place, Start, StoredSaga, WAITING, history};
-use super::wire::{Action, Answer, Caller, Denial, SagaRequest};
-use crate::durable::sagas::PARTITIONS;
+use super::wire::{Action, Answer, Caller, Denial, SagaRequest, Starter};
+use crate::durable::sagas::{PARTITIONS, key_of};
 use crate::durable::{Commit, RETRY_DELAYS, Refusal, Response, decode, encode, last_number};
 use crate::host::Retry;
 use crate::saga::{ActiveSaga, AnyDefinition, SagaInput, SagaState};
@@ -37,10 +38,15 @@ impl SagaPartition {
             cause,
         } = request;
         let deadline = Instant::now() + timeout.min(MAX_SLEEP);
+        let (action, starter) = match action {
+            Action::StartFor(input, starter) => (Action::Start(input), starter),
+            action => (action, None),
+        };
         let reply = Caller {
             reply,
             deadline,
             cause,
+            starter,
         };
         self.sweep_at = Some(self.sweep_at.map_or(deadline, |at| at.min(deadline)));
         let has_room = self.has_room(2);
@@ -100,18 +106,20 @@ impl SagaPartition {
         let Some(Slot::Loading(waiting, is_running)) = self.slots.remove(&id) else {
             return Ok(());
         };
-        let log = match stored {
+        let StoredSaga { log, failures, .. } = match stored {
             Ok(StoredSaga {
                 outcome: Some(outcome),
                 log,
+                ..
             }) => {
                 for (action, reply) in waiting {
-                    reply.send(Ok(self.serve_finished(&outcome, &log, action)));
+                    let answer = self.serve_finished(&outcome, &log, action, &reply);
+                    reply.send(Ok(answer));
                 }
                 return Ok(());
             }
             Ok(stored) if stored.log.is_empty() && !is_running => return self.start(&id, waiting),
-            Ok(stored) => stored.log,
+            Ok(stored) => stored,
             Err(Refusal::Failed(reason)) => {
                 return self.suspend(id, reason, &[], waiting, is_running);
             }
@@ -122,7 +130,7 @@ impl SagaPartition {
                 return Ok(());
             }
         };
-        let mut saga = match Active::restore(&self.sagas, &id, &log) {
+        let mut saga = match Active::restore(&self.sagas, &id, &log, failures) {
             Ok(saga) => saga,
             Err(reason) => return self.suspend(id, reason, &log, waiting, is_running),
         };
@@ -154,6 +162,14 @@ impl SagaPartition {
         self.sagas.host.runtime.store().space_alarm().is_some()
     }
 
+    fn can_answer(&self, caller: &Caller) -> bool {
+        let (shard, sender) = (self.ownership.shard, key_of(self.keys.partition));
+        caller
+            .starter
+            .as_ref()
+            .is_none_or(|it| self.sagas.host.has_backlog_room(shard, sender, &it.entity))
+    }
+
     fn overloaded(&self) -> Answer {
         self.sagas.throttled.fetch_add(1, Ordering::Relaxed);
         Denial::Overloaded.into()
@@ -164,8 +180,19 @@ impl SagaPartition {
         input.map_err(|error| Denial::Input(error).into())
     }
 
-    /// Checks that `input` repeats the `stored` one of a saga.
-    fn check_input(&self, stored: &[u8], input: &[u8]) -> Result<(), Denial> {
+    /// Checks that `input` repeats the `stored` one of a saga. Only one starter gets its outcome.
+    fn check_input(
+        &self,
+        stored: &[u8],
+        starter: Option<&Starter>,
+        input: &[u8],
+        caller: &Caller,
+    ) -> Result<(), Denial> {
+        if let Some(new) = &caller.starter {
+            let is_repeat =
+                starter.is_some_and(|it| it.entity == new.entity && it.message == new.message);
+            return is_repeat.then_some(()).ok_or(Denial::DuplicateId);
+        }
         match self.sagas.definitions[0].is_same_input(stored, input) {
             Ok(true) => Ok(()),
             Ok(false) => Err(Denial::DuplicateId),
@@ -197,38 +224,39 @@ impl SagaPartition {
                 }
             };
             match self.decode_input(id, &record) {
-                Ok(_) if !self.has_room(1) || self.is_store_full() => {
+                Ok(_) if !self.has_room(1) || self.is_store_full() || !self.can_answer(&reply) => {
                     reply.send(Ok(self.overloaded()))
                 }
-                Ok(input) => {
-                    let saga = saga.insert(self.create(id, input));
-                    saga.cause = reply.cause;
-                    on_started(saga, &action, reply);
-                }
+                Ok(input) => match self.create(id, input, &reply) {
+                    Ok(new) => on_started(saga.insert(new), &action, reply),
+                    Err(error) => reply.send(Ok(Denial::Input(error).into())),
+                },
                 Err(answer) => reply.send(Ok(answer)),
             }
         }
         saga.map_or(Ok(()), |saga| self.drive(saga))
     }
 
-    fn create(&self, id: &Arc<str>, input: SagaInput) -> Box<Active> {
+    fn create(
+        &self,
+        id: &Arc<str>,
+        input: SagaInput,
+        caller: &Caller,
+    ) -> Result<Box<Active>, CodecError> {
         let definition = &self.sagas.definitions[0];
+        let machine = Saga::open(Duration::ZERO, definition.plan_for(&input)?, []);
         let number = self.executor.start_run();
         let times = (self.sagas.host.wall_time(), Duration::ZERO);
-        let mut saga = Active::new(
-            Arc::clone(id),
-            definition,
-            (number, input),
-            times,
-            (Arc::clone(&definition.plan), Vec::new()),
-        );
+        let mut saga = Active::new(Arc::clone(id), definition, (number, input), times, machine);
         saga.start = Some(Start {
             fingerprint: definition.fingerprint,
             input: saga.input.record.clone(),
             number,
             deadline: definition.config.deadline,
+            starter: caller.starter.clone(),
         });
-        saga
+        (saga.cause, saga.starter) = (caller.cause, caller.starter.clone());
+        Ok(saga)
     }
 
     /// Serves the requests for a saga that this node cannot resume. If that should run, it stays in
@@ -294,7 +322,7 @@ impl SagaPartition {
         let outcome = saga.machine.outcome();
         let answer = match action {
             Action::Start(ref input) | Action::Run(ref input) => {
-                match self.check_input(&saga.input.record, input) {
+                match self.check_input(&saga.input.record, saga.starter.as_deref(), input, &reply) {
                     Ok(()) => return on_started(saga, &action, reply),
                     Err(denial) => denial.into(),
                 }
@@ -328,7 +356,8 @@ impl SagaPartition {
             Action::Status => state(SagaState::Active(saga.status())),
             Action::Settled => Answer::Done,
             Action::Start(input) | Action::Run(input) => {
-                let checked = self.check_input(&saga.input.record, input);
+                let checked =
+                    self.check_input(&saga.input.record, saga.starter.as_deref(), input, &reply);
                 checked.map_or_else(Answer::Denied, |()| Answer::Done)
             }
             _ => self.overloaded(),
@@ -367,12 +396,20 @@ impl SagaPartition {
         self.sweep_at = next.map(|next| next.max(now + SWEEP_INTERVAL));
     }
 
-    fn serve_finished(&self, outcome: &Outcome, log: &[Entry], action: Action) -> Answer {
+    fn serve_finished(
+        &self,
+        outcome: &Outcome,
+        log: &[Entry],
+        action: Action,
+        caller: &Caller,
+    ) -> Answer {
         match action {
             Action::Start(input) | Action::Run(input) => {
                 // The start is missing only while the records of the saga expire.
                 let start = log.first().and_then(|entry| entry.start.as_ref());
-                match start.map_or(Ok(()), |it| self.check_input(&it.input, &input)) {
+                match start.map_or(Ok(()), |it| {
+                    self.check_input(&it.input, it.starter.as_deref(), &input, caller)
+                }) {
                     Ok(()) => Answer::Finished(outcome.result.clone()),
                     Err(denial) => denial.into(),
                 }
@@ -453,7 +490,7 @@ impl SagaPartition {
                     Answer::Records(records)
                 }
                 _ => {
-                    let StoredSaga { outcome, log } = keys.load(host, ownership, &id).await?;
+                    let StoredSaga { outcome, log, .. } = keys.load(host, ownership, &id).await?;
                     let is_whole = outcome.is_none_or(|it| host.wall_time() < it.history_until);
                     let first = log.first().filter(|_| is_whole);
                     let start = first.and_then(|entry| entry.start.as_ref());

@@ -7,20 +7,22 @@
 //! | `WAITING`, ID | its [`WaitingStep`](crate::saga::WaitingStep)s |
 //! | `SAGA`, ID, `OUTCOME` | [`Outcome`] |
 //! | `SAGA`, ID, `LOG`, number from 0 | [`Entry`] |
+//! | `SAGA`, ID, `FAILURES` | the [`Failures`] by step |
 //! | `RECORDS`, keyspace, index | the record of a step |
 //!
 //! A takeover reads only the sagas in `RUNNING`, and one scan loads a saga. An unfinished saga also
 //! has a mark, for which entities keep the outcomes of its steps.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::trace::TraceParent;
-use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, StepGraph};
+use greenroom_protocols_core::saga::{AbortCause, SagaLogRecord, StepGraph, StepRetry};
 use serde::{Deserialize, Serialize};
 
-use super::wire::SagaResult;
+use super::wire::{SagaResult, Starter};
 use crate::durable::{
     END, HostedType, Ownership, Position, Refusal, SAGAS, decode, millis, successor, system_time,
 };
@@ -34,6 +36,7 @@ const RECORDS: u8 = 4;
 
 const OUTCOME: u8 = 0;
 const LOG: u8 = 1;
+const FAILURES: u8 = 2;
 
 /// The most records in one read.
 pub(super) const PAGE_LEN: usize = 256;
@@ -73,6 +76,15 @@ pub(super) struct Start {
     pub(super) number: u64,
     /// A waiting saga could not notice a change of the deadline, so each saga keeps its own.
     pub(super) deadline: Option<Duration>,
+    pub(super) starter: Option<Box<Starter>>,
+}
+
+/// The failed attempts of a step.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Failures {
+    pub(super) attempts: u32,
+    pub(super) last_error: String,
+    pub(super) retry: Option<StepRetry>,
 }
 
 /// Where a saga is listed after a write.
@@ -119,6 +131,7 @@ impl Entry {
 pub(super) struct StoredSaga {
     pub(super) outcome: Option<Outcome>,
     pub(super) log: Vec<Entry>,
+    pub(super) failures: BTreeMap<usize, Failures>,
 }
 
 /// Builds the keys of one partition.
@@ -158,6 +171,10 @@ impl Keys {
 
     pub(super) fn outcome(self, id: &str) -> Vec<u8> {
         self.saga(id, &[OUTCOME])
+    }
+
+    pub(super) fn failures(self, id: &str) -> Vec<u8> {
+        self.saga(id, &[FAILURES])
     }
 
     /// Returns the start of the keys of a log, to which the number of an entry is appended.
@@ -203,12 +220,15 @@ impl Keys {
         id: &str,
     ) -> Result<StoredSaga, Refusal> {
         let mut saga = StoredSaga::default();
-        let outcome = self.outcome(id);
-        let keys = outcome.clone()..self.saga(id, &[LOG + 1]);
+        let (outcome, failures) = (self.outcome(id), self.failures(id));
+        let keys = outcome.clone()..successor(&failures);
         for (key, value) in scan_all(host, ownership, keys).await? {
-            match key == outcome {
-                true => saga.outcome = Some(decode(&value)?),
-                false => saga.log.push(decode(&value)?),
+            if key == outcome {
+                saga.outcome = Some(decode(&value)?);
+            } else if key == failures {
+                saga.failures = decode(&value)?;
+            } else {
+                saga.log.push(decode(&value)?);
             }
         }
         Ok(saga)

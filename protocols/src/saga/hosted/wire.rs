@@ -1,5 +1,6 @@
 //! The requests to a partition, and its answers. All requests are idempotent.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use greenroom_protocols_core::saga::SagaOutcome;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::durable::{Position, Refusal, Response};
+use crate::durable::{Address, Callback, Message, MessageId, Position, Refusal, Response};
 use crate::saga::{Aborted, ActiveSaga, HistoryEvent, SagaState};
 
 /// The encoded result of a saga, which is empty if it could not be stored.
@@ -48,6 +49,31 @@ pub(super) struct Caller {
     pub(super) reply: Response<Answer>,
     pub(super) deadline: Instant,
     pub(super) cause: Option<TraceParent>,
+    pub(super) starter: Option<Box<Starter>>,
+}
+
+/// The entity that has started a saga and waits for its outcome.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Starter {
+    pub(super) entity: Address,
+    /// Tells a repeat from another start.
+    pub(super) message: MessageId,
+    pub(super) callback: Box<Callback>,
+}
+
+impl Action {
+    /// Returns the start that `message` of the entity `key` stands for.
+    pub(super) fn for_entity(entity_type: &Arc<str>, key: &Arc<str>, message: &Message) -> Self {
+        let body = &message.body;
+        let starter = body.callback.clone().map(|callback| {
+            Box::new(Starter {
+                entity: Address::entity(entity_type, key),
+                message: message.position.id,
+                callback,
+            })
+        });
+        Self::StartFor(body.payload.clone(), starter)
+    }
 }
 
 impl Caller {
@@ -64,6 +90,8 @@ impl Caller {
 pub(crate) enum Action {
     /// Starts the saga with this input, and answers once that is durable.
     Start(Bytes),
+    /// Like `Start`, from an entity.
+    StartFor(Bytes, Option<Box<Starter>>),
     /// Like `Start`, but answers like `Settled`.
     Run(Bytes),
     /// Answers once the saga has finished or only waits.

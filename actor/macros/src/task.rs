@@ -1,0 +1,338 @@
+//! Parses and expands the `#[task]` methods of an entity, and its handlers of outcomes.
+
+use proc_macro2::{Ident, TokenStream};
+use quote::{format_ident, quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::spanned::Spanned;
+use syn::{
+    Expr, GenericArgument, ImplItem, ItemImpl, Meta, PathArguments, Type, Visibility, parse_quote,
+};
+
+use crate::error::Errors;
+use crate::model::{Actor, Input, Message, Output};
+use crate::parse::types;
+
+const ARGUMENTS: [&str; 6] = [
+    "timeout",
+    "attempts",
+    "backoff",
+    "max_concurrent",
+    "key",
+    "max_per_key",
+];
+
+/// The arguments of a `#[task]`, by name.
+type TaskArguments = Vec<(Ident, Expr)>;
+
+pub(crate) struct Task {
+    /// Its context is the argument of type `Task`.
+    pub(crate) message: Message,
+    arguments: TaskArguments,
+    output: Box<Type>,
+}
+
+/// Replaces each `#[task]` by `#[message]`, so that the method is parsed like a handler. Returns
+/// the names of those methods with their arguments.
+pub(crate) fn take_attributes(
+    block: &mut ItemImpl,
+    errors: &mut Errors,
+) -> Vec<(Ident, TaskArguments)> {
+    let mut marked = Vec::new();
+    for item in &mut block.items {
+        let ImplItem::Fn(method) = item else { continue };
+        let Some(attribute) = method
+            .attrs
+            .iter_mut()
+            .find(|it| it.path().is_ident("task"))
+        else {
+            continue;
+        };
+        let mut arguments = TaskArguments::new();
+        if !matches!(attribute.meta, Meta::Path(_)) {
+            errors.ok_or_record(attribute.parse_nested_meta(|meta| {
+                let name = meta.path.require_ident()?;
+                if !ARGUMENTS.iter().any(|it| name == it)
+                    || arguments.iter().any(|(it, _)| it == name)
+                {
+                    return Err(meta.error(format!(
+                        "expected each of `{}` at most once",
+                        ARGUMENTS.join("`, `")
+                    )));
+                }
+                arguments.push((name.clone(), meta.value()?.parse()?));
+                Ok(())
+            }));
+        }
+        let has = |name| arguments.iter().any(|(it, _)| it == name);
+        if has("max_per_key") && !has("key") {
+            let text = "`max_per_key` needs a key from the task's arguments: add `key = tenant`";
+            errors.push_spanned(&*attribute, text);
+        }
+        *attribute = parse_quote!(#[message]);
+        marked.push((method.sig.ident.clone(), arguments));
+    }
+    marked
+}
+
+/// Removes the `marked` methods from the handlers of `actor`.
+pub(crate) fn extract(
+    marked: Vec<(Ident, TaskArguments)>,
+    actor: &mut Actor,
+    errors: &mut Errors,
+) -> Vec<Task> {
+    let mut tasks = Vec::new();
+    for (method, arguments) in marked {
+        let Some(index) = actor.messages.iter().position(|it| it.method == method) else {
+            continue;
+        };
+        let mut message = actor.messages.remove(index);
+        let text = match &message.output {
+            _ if message.inputs.iter().any(|it| matches!(it, Input::Context)) => {
+                "a task runs outside its entity and has no context: pass it what it needs"
+            }
+            Output::Value(output) if message.is_async => {
+                let output = output.clone();
+                if let Some(last) = message.inputs.last_mut()
+                    && matches!(last, Input::Argument(it) if is_named(&it.ty, "Task"))
+                {
+                    *last = Input::Context;
+                }
+                tasks.push(Task {
+                    message,
+                    arguments,
+                    output,
+                });
+                continue;
+            }
+            _ => "a task must be an `async fn` that returns `Result<_, StepError>`",
+        };
+        errors.push_spanned(method, text);
+    }
+    tasks
+}
+
+fn is_named(ty: &Type, name: &str) -> bool {
+    types::last_segment(ty).is_some_and(|segment| segment.ident == name)
+}
+
+/// Returns the name of the argument of type `Result<T, TaskError>`, and `T`.
+fn outcome_of(message: &Message) -> Option<(&Ident, &GenericArgument)> {
+    message.arguments().find_map(|argument| {
+        let result = types::last_segment(&argument.ty).filter(|it| it.ident == "Result")?;
+        let PathArguments::AngleBracketed(list) = &result.arguments else {
+            return None;
+        };
+        match list.args.iter().collect::<Vec<_>>()[..] {
+            [value, GenericArgument::Type(error)] if is_named(error, "TaskError") => {
+                Some((&argument.name, value))
+            }
+            _ => None,
+        }
+    })
+}
+
+impl Task {
+    pub(crate) fn refusing_arm(&self, command: &Ident) -> TokenStream {
+        let Message {
+            cfgs,
+            variant,
+            method,
+            ..
+        } = &self.message;
+        let text = format!("`{method}` is a task, which only its own entity can start");
+        quote! {
+            #(#cfgs)* #command::#variant { .. } => {
+                ::core::result::Result::Err(::greenroom::Failure::message(#text))
+            }
+        }
+    }
+
+    fn kind(&self) -> TokenStream {
+        let (cfgs, name) = (&self.message.cfgs, self.message.method.unraw().to_string());
+        let fields = self
+            .arguments
+            .iter()
+            .map(|(name, value)| match &*name.to_string() {
+                "key" => quote!(),
+                "timeout" | "backoff" => quote!(#name: #value,),
+                _ => quote!(#name: ::core::option::Option::Some(#value),),
+            });
+        let kind = quote!(::greenroom::durable::TaskKind);
+        quote!(#(#cfgs)* #kind { #(#fields)* ..#kind::new(#name) })
+    }
+
+    fn attempt_arm(&self, actor: &Actor, command: &Ident) -> TokenStream {
+        let Message {
+            cfgs,
+            variant,
+            method,
+            inputs,
+            ..
+        } = &self.message;
+        let [entity, task] = ["entity", "task"].map(|it| Ident::new(it, actor.span()));
+        let names = self.message.arguments().map(|it| &it.name);
+        let inputs = inputs.iter().map(|input| match input {
+            Input::Argument(argument) => &argument.name,
+            Input::Context | Input::Reply(_) => &task,
+        });
+        quote_spanned! {self.output.span().resolved_at(actor.span())=>
+            #(#cfgs)*
+            #command::#variant { #(#names),* } => ::std::boxed::Box::pin(async move {
+                let result = Self::#method(&#entity, #(#inputs),*).await;
+                let version = <Self as ::greenroom::durable::DurableEntity>::REPLY_VERSION;
+                ::greenroom::durable::TaskResult::into_result(result)
+                    .map(|value| ::greenroom::codec::encode(version, &value))
+            }),
+        }
+    }
+
+    fn start_method(&self, actor: &Actor, command: &Ident) -> TokenStream {
+        let Message {
+            docs,
+            cfgs,
+            variant,
+            method,
+            ..
+        } = &self.message;
+        let (entity, output, kind) = (&actor.self_type, &self.output, method.unraw().to_string());
+        let (names, types): (Vec<_>, Vec<_>) = self
+            .message
+            .arguments()
+            .map(|it| (&it.name, &it.ty))
+            .unzip();
+        let key = self.arguments.iter().find(|(name, _)| name == "key");
+        let key = key.map_or_else(
+            || quote!(""),
+            |(_, it)| quote!(&::std::string::ToString::to_string(&(#it))),
+        );
+        let value = quote!(<#output as ::greenroom::durable::TaskResult>::Value);
+        quote_spanned! {actor.span()=>
+            #(#docs)* #(#cfgs)*
+            fn #method(self #(, #names: #types)*)
+                -> ::greenroom::durable::Started<'a, #entity, #value>
+            {
+                ::greenroom::durable::NewTask::start(
+                    self.into(), #kind, #key, &#command::#variant { #(#names),* },
+                )
+            }
+        }
+    }
+}
+
+/// Returns the method that names `message` as a handler, and the arm that gives it its outcome.
+fn outcome_handler(
+    actor: &Actor,
+    message: &Message,
+    command: &Ident,
+) -> Option<(TokenStream, TokenStream)> {
+    let (outcome, value) = outcome_of(message)?;
+    let Message {
+        docs,
+        cfgs,
+        variant,
+        method,
+        ..
+    } = message;
+    let others = message.arguments().filter(|it| it.name != *outcome);
+    let (names, types): (Vec<_>, Vec<_>) = others.map(|it| (&it.name, &it.ty)).unzip();
+    let method = quote_spanned! {actor.span()=>
+        #(#docs)* #(#cfgs)*
+        fn #method(self #(, #names: #types)*) where __R: ::greenroom::durable::Yields<#value> {
+            let error = ::greenroom::durable::TaskError::Cancelled { may_have_run: true };
+            let placeholder = ::core::result::Result::Err(error);
+            let command = #command::#variant { #outcome: placeholder, #(#names),* };
+            ::greenroom::durable::Then::set_handler::<#value>(self.into(), &command);
+        }
+    };
+    let arm = quote_spanned! {actor.span()=>
+        #(#cfgs)* #command::#variant { #outcome: argument, .. } => *argument = outcome.decode()?,
+    };
+    Some((method, arm))
+}
+
+/// Returns the items for `DurableEntity`, and the traits that start tasks and name handlers.
+pub(crate) fn generate(
+    actor: &Actor,
+    tasks: &[Task],
+    command: &Ident,
+    visibility: Option<&Visibility>,
+) -> (TokenStream, TokenStream) {
+    let (mut items, mut traits) = generate_outcomes(actor, command, visibility);
+    if tasks.is_empty() {
+        return (items, traits);
+    }
+    let (entity, name) = (&actor.self_type, trait_name(command, "Tasks"));
+    let kinds = tasks.iter().map(Task::kind);
+    let arms = tasks.iter().map(|it| it.attempt_arm(actor, command));
+    let methods = tasks.iter().map(|it| it.start_method(actor, command));
+    items.extend(quote_spanned! {actor.span()=>
+        fn task_kinds() -> ::std::vec::Vec<::greenroom::durable::TaskKind> {
+            ::std::vec::Vec::from([#(#kinds),*])
+        }
+
+        #[allow(unused, reason = "all commands can be tasks, and none may need its `Task`")]
+        fn attempt_task(entity: Self, command: #command, task: ::greenroom::durable::Task)
+            -> ::core::option::Option<::greenroom::durable::AttemptFuture>
+        {
+            let attempt: ::greenroom::durable::AttemptFuture = match command {
+                #(#arms)*
+                _ => return ::core::option::Option::None,
+            };
+            ::core::option::Option::Some(attempt)
+        }
+    });
+    let target = quote!(::greenroom::durable::NewTask<'a, #entity>);
+    traits.extend(quote_spanned! {actor.span()=>
+        /// Methods that start a task.
+        #[allow(dead_code, missing_docs, clippy::wrong_self_convention, reason = "generated")]
+        #visibility trait #name<'a>: ::core::convert::Into<#target> { #(#methods)* }
+
+        #[automatically_derived]
+        impl<'a> #name<'a> for #target {}
+    });
+    (items, traits)
+}
+
+fn generate_outcomes(
+    actor: &Actor,
+    command: &Ident,
+    visibility: Option<&Visibility>,
+) -> (TokenStream, TokenStream) {
+    let handlers = actor
+        .messages
+        .iter()
+        .filter_map(|it| outcome_handler(actor, it, command));
+    let (methods, arms): (Vec<_>, Vec<_>) = handlers.unzip();
+    if methods.is_empty() {
+        return Default::default();
+    }
+    let (entity, name) = (&actor.self_type, trait_name(command, "Outcomes"));
+    let items = quote_spanned! {actor.span()=>
+        #[allow(unused, reason = "all commands can take an outcome")]
+        fn set_outcome(command: &mut #command, outcome: ::greenroom::durable::EncodedOutcome)
+            -> ::core::result::Result<bool, ::greenroom::codec::CodecError>
+        {
+            match command {
+                #(#arms)*
+                _ => return ::core::result::Result::Ok(false),
+            }
+            ::core::result::Result::Ok(true)
+        }
+    };
+    let target = quote!(::greenroom::durable::Then<'a, #entity, __R>);
+    let traits = quote_spanned! {actor.span()=>
+        /// Methods that name the handler of an outcome.
+        #[allow(dead_code, missing_docs, clippy::wrong_self_convention, reason = "generated")]
+        #visibility trait #name<'a, __R>: ::core::convert::Into<#target> { #(#methods)* }
+
+        #[automatically_derived]
+        impl<'a, __R> #name<'a, __R> for #target {}
+    };
+    (items, traits)
+}
+
+fn trait_name(command: &Ident, suffix: &str) -> Ident {
+    let name = command.to_string();
+    let type_name = name.strip_suffix("Command").unwrap_or_default();
+    format_ident!("{type_name}{suffix}", span = command.span())
+}

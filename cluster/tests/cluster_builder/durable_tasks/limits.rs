@@ -1,0 +1,144 @@
+//! The limits of tasks, and the turns of their keys.
+
+use futures::future::join_all;
+use greenroom::durable::CommandError;
+use greenroom::testkit::ClusterFault::Crash;
+
+use super::Action::{Cancel, Run, RunLimited};
+use super::*;
+
+impl World {
+    /// Returns the most attempts at once, of all keys and of one.
+    fn peaks(&self) -> [usize; 2] {
+        [false, true].map(|is_per_key| {
+            let running = self.spans.iter().map(|(key, now, _)| {
+                let spans = self
+                    .spans
+                    .iter()
+                    .filter(|(other, ..)| !is_per_key || other == key);
+                spans
+                    .filter(|(_, start, end)| (start..end).contains(&now))
+                    .count()
+            });
+            running.max().unwrap_or(0)
+        })
+    }
+}
+
+#[test]
+fn tasks_keep_their_limits_and_end_once_under_random_faults() {
+    run(3, 3, async |rig| {
+        let work = async |key: u32| {
+            let name = |number: u32| format!("{key}/{number:02}");
+            let action = |number| match number {
+                0..8 => RunLimited((number / 6).to_string()),
+                _ => Run("ok".into()),
+            };
+            sleep(key * SECOND / 4).await;
+            rig.act(key, (0..20).map(|it| (name(it), action(it)))).await;
+            rig.act(key, [0, 5, 8, 19].map(|it| (name(it), Cancel)))
+                .await;
+        };
+        tokio::join!(biased; rig.sim.inject_random_faults(6 * SECOND), join_all((0..16).map(work)));
+        rig.sim.settle().await;
+        for key in 0..16 {
+            let outcomes = rig.outcomes(key).await;
+            assert!(
+                outcomes
+                    .iter()
+                    .map(|it| it.0.clone())
+                    .eq((0..20).map(|it| format!("{key}/{it:02}"))),
+                "{outcomes:?}"
+            );
+            for (name, outcome) in outcomes {
+                match (outcome, rig.world.lock().attempts.get(&name)) {
+                    (Err(TaskError::Cancelled { may_have_run }), attempts) => {
+                        assert!(may_have_run || attempts.is_none())
+                    }
+                    (Ok(_), Some(attempts)) => {
+                        assert!(attempts.iter().all(|it| it.1 == attempts[0].1))
+                    }
+                    other => panic!("{name}: {other:?}"),
+                }
+            }
+        }
+        let [total, per_key] = rig.world.lock().peaks();
+        assert!(total <= 3 && per_key <= 2, "{total} {per_key}");
+        // No permit has leaked.
+        rig.world.lock().spans.clear();
+        rig.act(50, (0..12).map(|it| (it, RunLimited((it % 2).to_string()))))
+            .await;
+        rig.sim.settle().await;
+        assert_eq!(rig.world.lock().peaks(), [3, 2]);
+    });
+}
+
+#[test]
+fn quiet_key_takes_its_turn_beside_backlogs_also_after_a_takeover() {
+    run(3, 1, async |rig| {
+        for key in 0..8 {
+            rig.act(
+                key,
+                (0..200).map(|it| (it, RunLimited((key % 2).to_string()))),
+            )
+            .await;
+        }
+        for node in 0..3 {
+            rig.sim.inject(Crash(node));
+            sleep(5 * SECOND).await;
+            let name = format!("quiet {node}");
+            rig.act(0, [(&name, RunLimited("quiet".into()))]).await;
+            sleep(SECOND / 3).await;
+            assert!(rig.world.lock().attempts.contains_key(&name));
+            rig.sim.heal(&Crash(node));
+            sleep(3 * SECOND).await;
+        }
+        assert!(
+            rig.world.lock().spans.len() < 1_000,
+            "the backlog has lasted"
+        );
+        join_all((0..8).map(|key| rig.act(key, [("", Action::Delete)]))).await;
+    });
+}
+
+#[test]
+fn too_many_tasks_or_keys_are_refused_and_a_full_entity_can_be_deleted() {
+    run(1, 1, async |rig| {
+        let app = rig.sim.node(0).await;
+        rig.act(
+            0,
+            (0..1_000).map(|it| (it, RunLimited((it % 5).to_string()))),
+        )
+        .await;
+        sleep(SECOND / 20).await;
+        for (key, tenant, setting) in [(0, "0", "`max_tasks`"), (1, "5", "`max_task_keys`")] {
+            let result = app
+                .workers
+                .get(&key)
+                .act(vec![("more".into(), RunLimited(tenant.into()))])
+                .await;
+            assert!(
+                matches!(&result, Err(CommandError::Overloaded(it)) if it.contains(setting)),
+                "{result:?}"
+            );
+        }
+        rig.act(0, [("", Action::Delete)]).await;
+        rig.sim.settle().await;
+        assert_eq!(rig.outcomes(0).await.len(), 1_000);
+    });
+}
+
+#[test]
+fn key_of_a_blocked_entity_leaves_slots_for_other_keys() {
+    run(1, 1, async |rig| {
+        rig.act(0, (0..20).map(|it| (it, RunLimited("busy".into()))))
+            .await;
+        let quiet = async {
+            sleep(3 * SECOND).await;
+            rig.act(1, [("quiet", RunLimited("quiet".into()))]).await;
+            sleep(SECOND / 2).await;
+            assert_eq!(rig.outcomes(1).await.len(), 1);
+        };
+        tokio::join!(biased; rig.act(0, [("", Action::Block)]), quiet);
+    });
+}

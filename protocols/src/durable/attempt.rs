@@ -1,0 +1,219 @@
+//! What an attempt of a task gets and returns, and how a task ends.
+
+use std::fmt;
+use std::time::Duration;
+
+use greenroom::codec::CodecError;
+use greenroom::{AskError, Failure};
+use greenroom_resilience::pipeline::{CallError, Rejected};
+use greenroom_resilience::{Backoff, Jitter, Outcome};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// A [task](super#tasks), as its attempts and the handler of its outcome see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(alias = "activity")]
+pub struct Task {
+    /// The name that the entity has given it.
+    pub name: String,
+    /// 32 hexadecimal digits that are the same for all attempts, and that no other task has.
+    pub idempotency_key: String,
+    /// The number of the attempt, from 1. One that a crash or a move has interrupted is repeated
+    /// with the same number.
+    pub attempt: u32,
+}
+
+/// The reason why a task, a message or a saga has no result for the entity that has started it.
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+pub enum TaskError {
+    /// It has no effect: the task or the recipient has refused, or the saga was compensated.
+    #[error("refused: {0}")]
+    Refused(String),
+    /// All attempts of the task have failed, the last with this error. Any may have had an effect.
+    #[error("failed too often: {0}")]
+    Exhausted(String),
+    /// The entity has cancelled or replaced the task, or was deleted. For a message or a saga, an
+    /// operator has discarded the parked message.
+    #[error("cancelled{}", if *.may_have_run { ", but it may have run" } else { " before it ran" })]
+    Cancelled {
+        /// If `false`, it has had no effect.
+        may_have_run: bool,
+    },
+    /// It has taken effect, but its result is too large or cannot be encoded.
+    #[error("completed, but the result is lost: {0}")]
+    ResultLost(String),
+}
+
+/// Whether and how a task has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TaskState {
+    /// It waits or runs.
+    Pending,
+    /// An attempt has succeeded.
+    Completed,
+    /// See [`TaskError::Refused`].
+    Refused,
+    /// See [`TaskError::Exhausted`].
+    Exhausted,
+    /// See [`TaskError::Cancelled`].
+    Cancelled,
+}
+
+impl TaskState {
+    pub(super) const fn after<T>(result: &Result<T, TaskError>) -> Self {
+        match result {
+            Ok(_) | Err(TaskError::ResultLost(_)) => Self::Completed,
+            Err(TaskError::Refused(_)) => Self::Refused,
+            Err(TaskError::Exhausted(_)) => Self::Exhausted,
+            Err(TaskError::Cancelled { .. }) => Self::Cancelled,
+        }
+    }
+}
+
+/// The arguments of one `#[task]`.
+#[derive(Debug, Clone)]
+#[expect(missing_docs, reason = "the guide documents the arguments")]
+pub struct TaskKind {
+    pub name: &'static str,
+    pub timeout: Duration,
+    pub backoff: Backoff,
+    pub attempts: Option<u32>,
+    pub max_concurrent: Option<usize>,
+    pub max_per_key: Option<usize>,
+}
+
+impl TaskKind {
+    /// Returns the defaults for the method `name`.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        let delays = Duration::from_millis(200)..=Duration::from_secs(60);
+        Self {
+            name,
+            timeout: Duration::from_secs(60),
+            backoff: Backoff::exponential(delays).jitter(Jitter::Equal),
+            attempts: None,
+            max_concurrent: None,
+            max_per_key: None,
+        }
+    }
+
+    /// Returns whether its attempts need a permit from the limiter.
+    pub(super) const fn is_limited(&self) -> bool {
+        self.max_concurrent.is_some() || self.max_per_key.is_some()
+    }
+
+    pub(super) fn validate(&self) -> Result<(), String> {
+        let name = self.name;
+        for (argument, is_zero) in [
+            ("timeout", self.timeout.is_zero()),
+            ("attempts", self.attempts == Some(0)),
+            ("max_concurrent", self.max_concurrent == Some(0)),
+            ("max_per_key", self.max_per_key == Some(0)),
+        ] {
+            if is_zero {
+                return Err(format!("`{argument}` of the task `{name}` must not be 0"));
+            }
+        }
+        let backoff = self.backoff.validate();
+        backoff.map_err(|error| format!("`backoff` of the task `{name}` is invalid: {error}"))
+    }
+}
+
+/// An error from one attempt of a [task](crate::durable#tasks) or of a step of a
+/// [saga](crate::saga).
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum StepError {
+    /// The step did not take effect and never will, for example because of insufficient funds.
+    #[error("step refused: {0}")]
+    Refused(String),
+    /// The outcome is unknown, or the failure is transient. The step is retried.
+    #[error("step outcome unknown: {0}")]
+    Unknown(String),
+    /// Like [`Unknown`](Self::Unknown), but the receiver has asked for a pause, as with HTTP's
+    /// `Retry-After`. The attempt counts toward the limit of the step or the compensation.
+    #[error("step outcome unknown: {error}; retry after {delay:?}")]
+    RetryAfter {
+        /// The shortest time until the next attempt, up to a year. Jitter extends it by up to half,
+        /// and the usual backoff is added.
+        delay: Duration,
+        /// Why the attempt failed.
+        error: String,
+    },
+}
+
+impl StepError {
+    /// Returns a [`Refused`](Self::Refused) error.
+    pub fn refused(reason: impl fmt::Display) -> Self {
+        Self::Refused(format!("{reason:#}"))
+    }
+
+    /// Returns an [`Unknown`](Self::Unknown) error, as in `call.await.map_err(StepError::unknown)`.
+    pub fn unknown(error: impl fmt::Display) -> Self {
+        Self::Unknown(format!("{error:#}"))
+    }
+
+    /// Returns a [`RetryAfter`](Self::RetryAfter) error.
+    pub fn retry_after(delay: Duration, error: impl fmt::Display) -> Self {
+        let error = format!("{error:#}");
+        Self::RetryAfter { delay, error }
+    }
+
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::Refused(text) | Self::Unknown(text) | Self::RetryAfter { error: text, .. } => {
+                text
+            }
+        }
+    }
+
+    /// Returns the delay that the receiver has asked for, or zero.
+    pub(crate) const fn requested_delay(&self) -> Duration {
+        match self {
+            Self::RetryAfter { delay, .. } => *delay,
+            Self::Refused(_) | Self::Unknown(_) => Duration::ZERO,
+        }
+    }
+}
+
+/// Treats a failed `ask` as an unknown outcome, so that the step is retried.
+impl From<AskError> for StepError {
+    fn from(error: AskError) -> Self {
+        Self::Unknown(error.to_string())
+    }
+}
+
+/// Treats any failure as an unknown outcome, so that the step is retried.
+impl From<Failure> for StepError {
+    fn from(failure: Failure) -> Self {
+        Self::Unknown(format!("{failure:#}"))
+    }
+}
+
+impl From<CodecError> for StepError {
+    fn from(error: CodecError) -> Self {
+        Self::Unknown(error.to_string())
+    }
+}
+
+/// Retries a call that a policy has rejected, after the delay that it asks for.
+impl From<Rejected> for StepError {
+    fn from(rejected: Rejected) -> Self {
+        match rejected.retry_after {
+            Some(delay) => Self::retry_after(delay, rejected),
+            None => Self::unknown(rejected),
+        }
+    }
+}
+
+/// Follows the pipeline's classification: an error from a healthy service (`Success` or `Ignored`)
+/// is a refusal, and any other is retried.
+impl<E: fmt::Display> From<CallError<E>> for StepError {
+    fn from(error: CallError<E>) -> Self {
+        match error {
+            CallError::Inner(error, Outcome::Done) => Self::refused(error),
+            CallError::Inner(error, _) => Self::unknown(error),
+            CallError::Rejected(rejected, _) => rejected.into(),
+        }
+    }
+}

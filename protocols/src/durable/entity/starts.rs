@@ -1,0 +1,331 @@
+//! How a handler starts a task, a saga or a message that has an outcome, and names its handler.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use greenroom::codec::{self, CodecError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::context::{EntityContext, HostLink, MAX_NAME_LEN, Outgoing, Scope};
+use super::definition::{CommandTarget, DurableEntity};
+use super::keys::check_len;
+use crate::durable::attempt::{Task, TaskState};
+use crate::durable::sagas::{SagaName, max_callback_size};
+use crate::durable::store::records::{Destination, Position};
+use crate::durable::store::task_records::{Callback, StoredTask, TaskSummary};
+
+/// The longest `key` of a task, which has room for the name of a host.
+const MAX_KEY_LEN: usize = 256;
+
+/// A task of an entity of type `E` that lacks only its method. Call one of the entity's `#[task]`
+/// methods on it, without its [`Task`] argument.
+#[must_use = "nothing runs until the method of a task is called"]
+pub struct NewTask<'a, E> {
+    scope: &'a Scope,
+    name: String,
+    entity: PhantomData<fn(E)>,
+}
+
+/// A message from an entity of type `E` to one of type `T` that lacks only its command. Call the
+/// method of one of the recipient's handlers on it.
+#[must_use = "nothing is sent until the method of a handler is called"]
+pub struct Question<'a, E, T> {
+    scope: &'a Scope,
+    message: Outgoing<'a, T>,
+    sender: PhantomData<fn(E)>,
+}
+
+/// A task, a message or a saga in the commit of an entity of type `E`, whose result has type `R`.
+pub struct Started<'a, E, R> {
+    scope: &'a Scope,
+    /// `None` if it is invalid, which fails the command.
+    work: Option<Work>,
+    types: PhantomData<fn(E) -> R>,
+}
+
+/// The index of a task or a message in the changes of the command.
+#[derive(Clone, Copy)]
+enum Work {
+    Task(usize),
+    Message(usize),
+}
+
+/// The outcome of something [`Started`] that lacks only its handler. Call the method of a handler
+/// on it, without its argument of type `Result<R, TaskError>`.
+#[must_use = "the outcome is not delivered unless the method of a handler is called"]
+pub struct Then<'a, E, R>(Started<'a, E, R>);
+
+/// Stands for the reply `R` to a message.
+#[derive(Debug)]
+pub struct ReplyOf<R>(PhantomData<R>);
+
+/// A result that the argument `Result<T, TaskError>` of a handler can take.
+#[diagnostic::on_unimplemented(
+    message = "this handler takes the result `{T}`, but would get `{Self}`",
+    note = "give its argument `Result<_, TaskError>` that type, or name another handler"
+)]
+pub trait Yields<T> {
+    /// Whether the result is a `Result<T, _>`, whose `Err` arrives as a refusal.
+    const IS_FLATTENED: bool = false;
+}
+
+impl<T> Yields<T> for T {}
+
+impl<T> Yields<T> for ReplyOf<T> {}
+
+impl<T, E> Yields<T> for ReplyOf<Result<T, E>> {
+    const IS_FLATTENED: bool = true;
+}
+
+impl Scope {
+    fn start_task(
+        &self,
+        name: String,
+        kind: &str,
+        key: &str,
+        command: Result<Vec<u8>, CodecError>,
+    ) -> Option<Work> {
+        let payload = || {
+            check_len("name of a task", &name, MAX_NAME_LEN)?;
+            if !key.is_empty() {
+                check_len("key of a task", key, MAX_KEY_LEN)?;
+            }
+            command.map_err(|it| it.in_record("the arguments of a task"))
+        };
+        let mut changes = self.changes.lock();
+        let payload = payload().map_err(|error| changes.fail(error)).ok()?.into();
+        let tasks = changes.task_changes.get_or_insert_default();
+        let index = tasks.started.len();
+        tasks.names.insert(name.as_str().into(), Some(index));
+        let summary = TaskSummary {
+            entity: Arc::default(),
+            name,
+            kind: kind.into(),
+            key: key.into(),
+            started_at: self.now,
+            attempts: 0,
+            error: None,
+            state: TaskState::Pending,
+            position: Position::first_at(self.now),
+        };
+        tasks.started.push(StoredTask {
+            summary,
+            payload,
+            callback: None,
+            cause: None,
+            delay: None,
+        });
+        Some(Work::Task(index))
+    }
+
+    /// Returns the message that was just added, unless the command has failed.
+    fn last_message(&self) -> Option<Work> {
+        let changes = self.changes.lock();
+        changes
+            .error
+            .is_none()
+            .then(|| Work::Message(changes.messages.len() - 1))
+    }
+
+    fn set_callback(
+        &self,
+        work: Option<Work>,
+        command: Result<Vec<u8>, CodecError>,
+        is_flattened: bool,
+    ) {
+        let changes = &mut *self.changes.lock();
+        let callback = match command {
+            Ok(command) => Callback {
+                command: command.into(),
+                is_flattened,
+            },
+            Err(error) => return changes.fail(error.in_record("the handler of an outcome")),
+        };
+        match (work, &mut changes.task_changes) {
+            (Some(Work::Task(index)), Some(tasks)) => {
+                tasks.started[index].callback = Some(callback)
+            }
+            (Some(Work::Message(index)), _) => {
+                let (size, (to, body)) = (callback.command.len(), &mut changes.messages[index]);
+                body.callback = Some(Box::new(callback));
+                if let (Destination::Sagas(_), Some(HostLink { host, .. })) =
+                    (&to.destination, &self.link)
+                    && let limit = max_callback_size(host.runtime.store().max_write_size())
+                    && size > limit
+                {
+                    changes.fail(CodecError::new(format!(
+                        "the handler of a saga's outcome gets {size} bytes of other arguments, but \
+                         the limit is {limit}; keep them in the state"
+                    )));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn has_task(&self, name: &str) -> bool {
+        let changes = self.changes.lock();
+        let changed = changes
+            .task_changes
+            .as_ref()
+            .and_then(|it| it.names.get(name));
+        changed.map_or_else(|| self.pending_tasks.contains_key(name), Option::is_some)
+    }
+
+    pub(super) fn cancel_all_tasks(&mut self) {
+        let names = &mut self
+            .changes
+            .get_mut()
+            .task_changes
+            .get_or_insert_default()
+            .names;
+        names.values_mut().for_each(|index| *index = None);
+        names.extend(self.pending_tasks.keys().map(|name| (name.clone(), None)));
+    }
+}
+
+impl<E: DurableEntity> EntityContext<E> {
+    /// Adds the [task](crate::durable#tasks) `name` to the commit, and cancels an earlier one. The
+    /// name has 1 to 128 bytes. Call the method of the task on the result, and then name the
+    /// handler of its outcome: `ctx.run("invoice").charge(500).then().charged()`.
+    pub fn run(&self, name: impl fmt::Display) -> NewTask<'_, E> {
+        NewTask {
+            scope: &self.scope,
+            name: name.to_string(),
+            entity: PhantomData,
+        }
+    }
+
+    /// Cancels the task `name`, and returns whether there was one. A running attempt is dropped,
+    /// and the handler gets [`Cancelled`](crate::durable::TaskError::Cancelled) in a later command.
+    pub fn cancel_task(&mut self, name: &str) -> bool {
+        let was_pending = self.has_task(name);
+        if was_pending {
+            let tasks = self
+                .scope
+                .changes
+                .get_mut()
+                .task_changes
+                .get_or_insert_default();
+            tasks.names.insert(name.into(), None);
+        }
+        was_pending
+    }
+
+    /// Returns whether the task `name` waits or runs.
+    pub fn has_task(&self, name: &str) -> bool {
+        self.scope.has_task(name)
+    }
+
+    /// Returns the task whose outcome this command is.
+    pub fn task(&self) -> Option<&Task> {
+        self.scope.outcome.as_ref()?.task.as_ref()
+    }
+
+    /// Like [`send`](Self::send), for a message whose [outcome](crate::durable#outcomes) returns to
+    /// a handler: `ctx.ask::<Account>(&to).deposit(5).then().sent(5)`.
+    pub fn ask<T: DurableEntity>(
+        &self,
+        key: &(impl ToOwned<Owned = T::Key> + ?Sized),
+    ) -> Question<'_, E, T> {
+        Question {
+            scope: &self.scope,
+            message: self.send(key),
+            sender: PhantomData,
+        }
+    }
+
+    /// Adds the start of the saga `id` to the commit. It is delivered like a message, to the
+    /// [sagas](crate::saga::Sagas) `name`. The command fails if this node has not started them, or
+    /// if `id` or `input` exceeds the [limits](crate::saga#limitations).
+    #[expect(clippy::needless_pass_by_value, reason = "the name is a constant")]
+    pub fn start_saga<I: Serialize + DeserializeOwned, O>(
+        &self,
+        name: SagaName<I, O>,
+        id: &str,
+        input: &I,
+    ) -> Started<'_, E, O> {
+        if let Some(version) = self.scope.saga_version(name.as_str()) {
+            self.scope
+                .start_saga(name.as_str(), id, codec::encode(version, input));
+        }
+        Started::new(&self.scope, self.scope.last_message())
+    }
+}
+
+impl<'a, E: DurableEntity> NewTask<'a, E> {
+    /// It has no receiver, so that it hides no method of a task.
+    #[doc(hidden)]
+    pub fn start<R>(this: Self, kind: &str, key: &str, command: &E::Command) -> Started<'a, E, R> {
+        let command = codec::encode(E::COMMAND_VERSION, command);
+        Started::new(
+            this.scope,
+            this.scope.start_task(this.name, kind, key, command),
+        )
+    }
+}
+
+impl<'a, E, T: DurableEntity> CommandTarget<T> for Question<'a, E, T> {
+    type Call<R> = Started<'a, E, ReplyOf<R>>;
+
+    fn call_command<R>(self, command: T::Command) -> Self::Call<R> {
+        self.message.call_command::<R>(command);
+        Started::new(self.scope, self.scope.last_message())
+    }
+}
+
+impl<'a, E, R> Started<'a, E, R> {
+    const fn new(scope: &'a Scope, work: Option<Work>) -> Self {
+        Self {
+            scope,
+            work,
+            types: PhantomData,
+        }
+    }
+
+    /// Has the [outcome](crate::durable#outcomes) delivered, exactly once. Call the method of its
+    /// handler on the result.
+    pub const fn then(self) -> Then<'a, E, R> {
+        Then(self)
+    }
+}
+
+impl<E: DurableEntity, R> Then<'_, E, R> {
+    /// It has no receiver, so that it hides no method of a handler.
+    #[doc(hidden)]
+    pub fn set_handler<T>(Self(started): Self, command: &E::Command)
+    where
+        R: Yields<T>,
+    {
+        let command = codec::encode(E::COMMAND_VERSION, command);
+        started
+            .scope
+            .set_callback(started.work, command, R::IS_FLATTENED);
+    }
+}
+
+impl<E> fmt::Debug for NewTask<'_, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("NewTask").field(&self.name).finish()
+    }
+}
+
+impl<E, T> fmt::Debug for Question<'_, E, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Question").finish_non_exhaustive()
+    }
+}
+
+impl<E, R> fmt::Debug for Started<'_, E, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Started").finish_non_exhaustive()
+    }
+}
+
+impl<E, R> fmt::Debug for Then<'_, E, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Then").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,192 @@
+//! The stored format of tasks, and of the outcomes that entities wait for.
+//!
+//! | Key | Value |
+//! | --- | --- |
+//! | `TASKS`, kind, key, [`Position`] | [`StoredTask`] |
+//! | `ENTITIES`, entity, `TIMER`, 0xff, name, [`Position`] | [`TaskSummary`] |
+//! | `FAILING`, [`Position`] | [`TaskSummary`], if an attempt has failed |
+//! | `ENTITIES`, entity, `ENDED`, [`Position`] of the end, inverted | [`TaskSummary`] |
+//!
+//! A task keeps the ID of its position, whose due time is that of the next attempt.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use greenroom::codec::CodecError;
+use greenroom::trace::TraceParent;
+use serde::{Deserialize, Serialize};
+
+use super::records::{Body, END, FAILING, Position, TASKS, corrupt, decode_text, digest, encode};
+use crate::durable::attempt::{Task, TaskError, TaskState};
+
+/// The most bytes of a task's error that are stored.
+pub(in crate::durable) const MAX_ERROR_LEN: usize = 500;
+
+/// The handler that gets an outcome.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Callback {
+    /// Its command, with a placeholder for the outcome. So the usual migration applies.
+    pub(in crate::durable) command: Bytes,
+    /// Whether the value is a `Result`, of which the handler wants only what is in the `Ok`.
+    pub(in crate::durable) is_flattened: bool,
+}
+
+/// What replaces the placeholder in the command of a [`Callback`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::durable) struct StoredOutcome {
+    /// The value is a record of the codec, or a [`StepReply`](super::records::StepReply).
+    pub(in crate::durable) result: Result<Bytes, TaskError>,
+    pub(in crate::durable) is_flattened: bool,
+    pub(in crate::durable) task: Option<Task>,
+}
+
+impl Callback {
+    /// Returns the message that passes `result` to the handler.
+    pub(crate) fn body(
+        &self,
+        result: Result<Bytes, TaskError>,
+        task: Option<Task>,
+        cause: Option<TraceParent>,
+    ) -> Body {
+        let is_flattened = self.is_flattened;
+        Body {
+            outcome: Some(Box::new(StoredOutcome {
+                result,
+                is_flattened,
+                task,
+            })),
+            cause: cause.map(Box::new),
+            ..Body::message(self.command.clone())
+        }
+    }
+}
+
+/// What an operator sees of a task. Times are in milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::durable) struct TaskSummary {
+    pub(in crate::durable) entity: Arc<str>,
+    pub(in crate::durable) name: String,
+    pub(in crate::durable) kind: Arc<str>,
+    /// What it shares a limit and its turns by. It can be empty.
+    pub(in crate::durable) key: Arc<str>,
+    pub(in crate::durable) started_at: u64,
+    /// The number of attempts that have ended.
+    pub(in crate::durable) attempts: u32,
+    pub(in crate::durable) error: Option<String>,
+    pub(in crate::durable) state: TaskState,
+    /// Once the task has ended, the due time is that of its end.
+    pub(in crate::durable) position: Position,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::durable) struct StoredTask {
+    pub(in crate::durable) summary: TaskSummary,
+    /// The arguments, as a command.
+    pub(in crate::durable) payload: Bytes,
+    pub(in crate::durable) callback: Option<Callback>,
+    /// The span that has started it.
+    pub(in crate::durable) cause: Option<TraceParent>,
+    /// The delay before the next attempt. It is `None` until one has failed or was interrupted.
+    pub(in crate::durable) delay: Option<Duration>,
+}
+
+impl StoredTask {
+    /// Returns the message that passes `result` to the task's handler, if it has one.
+    pub(in crate::durable) fn outcome(
+        &self,
+        entity_type: &str,
+        result: Result<Bytes, TaskError>,
+    ) -> Option<Body> {
+        let callback = self.callback.as_ref()?;
+        Some(callback.body(
+            result,
+            Some(self.summary.next_attempt(entity_type)),
+            self.cause,
+        ))
+    }
+}
+
+impl TaskSummary {
+    pub(in crate::durable) fn idempotency_key(&self, entity_type: &str) -> String {
+        let identity = (entity_type, &self.entity, self.position.id, self.started_at);
+        let [high, low] = digest(&encode(&identity));
+        format!("{high:016x}{low:016x}")
+    }
+
+    pub(in crate::durable) fn next_attempt(&self, entity_type: &str) -> Task {
+        Task {
+            name: self.name.clone(),
+            idempotency_key: self.idempotency_key(entity_type),
+            attempt: self.attempts.saturating_add(1),
+        }
+    }
+
+    pub(in crate::durable) fn set_error(&mut self, error: &str) {
+        self.error = Some(error[..error.floor_char_boundary(MAX_ERROR_LEN)].to_owned());
+    }
+
+    pub(in crate::durable) fn queue_key(&self) -> TaskKey<'_> {
+        TaskKey {
+            kind: &self.kind,
+            key: &self.key,
+            position: self.position,
+        }
+    }
+
+    pub(in crate::durable) fn failing_key(&self) -> Option<Vec<u8>> {
+        self.error.as_ref().map(|_| self.position.after(&[FAILING]))
+    }
+}
+
+/// The key of a [`StoredTask`].
+#[derive(Clone, Copy)]
+pub(in crate::durable) struct TaskKey<'a> {
+    pub(in crate::durable) kind: &'a str,
+    pub(in crate::durable) key: &'a str,
+    pub(in crate::durable) position: Position,
+}
+
+impl<'a> TaskKey<'a> {
+    pub(in crate::durable) fn all() -> Range<Vec<u8>> {
+        vec![TASKS]..vec![TASKS + 1]
+    }
+
+    pub(in crate::durable) fn failing() -> Range<Vec<u8>> {
+        vec![FAILING]..vec![FAILING + 1]
+    }
+
+    fn prefix(self) -> Vec<u8> {
+        [
+            &[TASKS],
+            self.kind.as_bytes(),
+            &[END],
+            self.key.as_bytes(),
+            &[END],
+        ]
+        .concat()
+    }
+
+    pub(in crate::durable) fn encode(self) -> Vec<u8> {
+        self.position.after(&self.prefix())
+    }
+
+    /// Returns the keys of this task and the later ones with its kind and key.
+    pub(in crate::durable) fn and_later(self) -> Range<Vec<u8>> {
+        self.encode()..[&self.prefix()[..], &[END]].concat()
+    }
+
+    pub(in crate::durable) fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
+        let Some(([TASKS, texts @ ..], position)) = Position::split_off(bytes) else {
+            return Err(corrupt(bytes));
+        };
+        let mut texts = texts.split(|byte| *byte == END);
+        let mut next = || decode_text(bytes, texts.next().ok_or_else(|| corrupt(bytes))?);
+        Ok(Self {
+            kind: next()?,
+            key: next()?,
+            position,
+        })
+    }
+}

@@ -1,0 +1,572 @@
+//! [`TaskTable`]: decides which tasks to read and to attempt next. It does no I/O.
+//!
+//! # Design
+//!
+//! A *lane* has the tasks of one kind and key in one shard, in the order of their due times. Only
+//! the position of its first task is in memory. The keys of a kind take turns. A turn takes a slot
+//! for the key's oldest lane, and only then is the task read. A new task that finds a free slot
+//! needs no read.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use futures::future::{AbortHandle, AbortRegistration};
+
+use crate::durable::attempt::TaskKind;
+use crate::durable::shard::state::Ownership;
+use crate::durable::store::records::Position;
+use crate::durable::store::task_records::{StoredTask, TaskKey};
+use crate::durable::wire::{Demand, Permit};
+
+/// The most tasks that one read of a lane starts.
+const MAX_READ_LEN: usize = 64;
+
+/// Times are in milliseconds since the Unix epoch.
+pub(in crate::durable) struct TaskTable {
+    kinds: BTreeMap<&'static str, KindQueue>,
+    shards: BTreeMap<u32, ShardTasks>,
+    jobs: Vec<Job>,
+    /// The most slots of each kind.
+    max_running: usize,
+    next_read: u64,
+}
+
+pub(super) enum Job {
+    /// Finds the lanes of a shard that has been opened.
+    Discover(Ownership),
+    Read(LaneRead),
+    /// It has a slot.
+    Attempt(Ownership, Arc<StoredTask>, AbortRegistration),
+}
+
+/// A lane that is out of the table while it is read.
+pub(super) struct LaneRead {
+    pub(super) ownership: Ownership,
+    kind: &'static str,
+    key: Arc<str>,
+    first: Position,
+    pub(super) slots: usize,
+    number: u64,
+}
+
+impl LaneRead {
+    pub(super) fn first(&self) -> TaskKey<'_> {
+        TaskKey {
+            kind: self.kind,
+            key: &self.key,
+            position: self.first,
+        }
+    }
+}
+
+struct ShardTasks {
+    ownership: Ownership,
+    is_discovered: bool,
+    /// The stored tasks that must not be started, each with its attempt if it has had one.
+    taken: BTreeMap<Position, Option<AbortHandle>>,
+    /// The numbers of the running reads.
+    reads: BTreeSet<u64>,
+    /// The deleted tasks that the reads below a number can still return, and that stay taken.
+    deleted: VecDeque<(u64, Position)>,
+    /// The kinds of stored tasks that this release lacks.
+    unknown_kinds: BTreeSet<String>,
+}
+
+impl ShardTasks {
+    fn forget_deleted(&mut self) {
+        let oldest = self.reads.first();
+        while let Some((_, position)) = self
+            .deleted
+            .pop_front_if(|(end, _)| oldest.is_none_or(|it| it >= end))
+        {
+            self.taken.remove(&position);
+        }
+    }
+
+    fn start(&mut self, task: Arc<StoredTask>) -> Job {
+        let (abort, registration) = AbortHandle::new_pair();
+        self.taken.insert(task.summary.position, Some(abort));
+        Job::Attempt(self.ownership, task, registration)
+    }
+
+    fn interrupt(&self) {
+        self.taken.values().flatten().for_each(AbortHandle::abort);
+    }
+}
+
+pub(in crate::durable) struct KindQueue {
+    pub(in crate::durable) kind: TaskKind,
+    keys: BTreeMap<Arc<str>, KeyQueue>,
+    turns: BTreeMap<KeyTurn, Arc<str>>,
+    next_turn: u64,
+    /// A slot is taken from the read of a task until the end of its attempt is durable.
+    pub(in crate::durable) slots: usize,
+    /// The limiter's permits, by key. One is returned as soon as its attempt ends.
+    permits: BTreeMap<Arc<str>, usize>,
+    /// The slots whose attempts have ended, by key, if keys have a limit.
+    ending: BTreeMap<Arc<str>, usize>,
+    pub(in crate::durable) counters: TaskCounters,
+}
+
+#[derive(Default)]
+pub(in crate::durable) struct TaskCounters {
+    pub(in crate::durable) attempts: u64,
+    pub(in crate::durable) failures: u64,
+    pub(in crate::durable) completed: u64,
+    pub(in crate::durable) unsuccessful: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct KeyTurn {
+    at: u64,
+    number: u64,
+}
+
+#[derive(Default)]
+struct KeyQueue {
+    lanes: Vec<TaskLane>,
+    turn: Option<KeyTurn>,
+}
+
+struct TaskLane {
+    shard: u32,
+    /// No earlier task waits.
+    first: Position,
+    /// An estimate of the tasks that are due with it and have no slot.
+    waiting: u8,
+    /// The slots that it has taken for its next read.
+    slots: u8,
+}
+
+fn subtract(counts: &mut BTreeMap<Arc<str>, usize>, key: &str, amount: usize) {
+    if let Some(count) = counts.get_mut(key) {
+        *count -= amount;
+        if *count == 0 {
+            counts.remove(key);
+        }
+    }
+}
+
+impl KindQueue {
+    /// Returns the number of keys that have waiting tasks.
+    pub(in crate::durable) fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Returns the earliest due time of a waiting task. It takes linear time.
+    pub(in crate::durable) fn first_due(&self) -> Option<u64> {
+        self.keys
+            .values()
+            .flat_map(|it| &it.lanes)
+            .map(|it| it.first.due)
+            .min()
+    }
+
+    fn ready_keys(&self, now: u64) -> impl Iterator<Item = &Arc<str>> {
+        self.turns
+            .iter()
+            .take_while(move |(turn, _)| turn.at <= now)
+            .map(|(_, key)| key)
+    }
+
+    fn add_waiting(&mut self, shard: u32, task: TaskKey<'_>, count: usize, now: u64) {
+        let known = self.keys.get_key_value(task.key);
+        let key = known.map_or_else(|| task.key.into(), |(key, _)| Arc::clone(key));
+        let lanes = &mut self.keys.entry(Arc::clone(&key)).or_default().lanes;
+        let index = lanes
+            .binary_search_by_key(&shard, |it| it.shard)
+            .unwrap_or_else(|index| {
+                lanes.reserve_exact(1);
+                lanes.insert(
+                    index,
+                    TaskLane {
+                        shard,
+                        first: task.position,
+                        waiting: 0,
+                        slots: 0,
+                    },
+                );
+                index
+            });
+        let lane = &mut lanes[index];
+        lane.first = lane.first.min(task.position);
+        lane.waiting = (usize::from(lane.waiting) + count).clamp(1, MAX_READ_LEN) as u8;
+        self.schedule(&key, now);
+    }
+
+    /// Gives `key` the turn that its lanes call for. One that is due keeps its place.
+    fn schedule(&mut self, key: &Arc<str>, now: u64) {
+        let Some(queue) = self.keys.get_mut(key) else {
+            return;
+        };
+        let waiting = queue.lanes.iter().filter(|it| it.waiting > 0);
+        let at = waiting.map(|it| it.first.due.max(now)).min();
+        if at != queue.turn.map(|it| it.at.max(now)) {
+            self.next_turn += 1;
+            let turn = at.map(|at| KeyTurn {
+                at,
+                number: self.next_turn,
+            });
+            if let Some(previous) = std::mem::replace(&mut queue.turn, turn) {
+                self.turns.remove(&previous);
+            }
+            self.turns.extend(turn.map(|it| (it, Arc::clone(key))));
+        }
+        if queue.lanes.is_empty() {
+            self.keys.remove(key);
+        }
+    }
+
+    /// Gives a slot to the oldest due lane of `key`, which then goes behind the other keys.
+    fn take_turn(&mut self, key: &Arc<str>, now: u64) {
+        let Some(queue) = self.keys.get_mut(key) else {
+            return;
+        };
+        let due = queue
+            .lanes
+            .iter_mut()
+            .filter(|it| it.waiting > 0 && it.first.due <= now);
+        if let Some(lane) = due.min_by_key(|it| it.first) {
+            lane.waiting -= 1;
+            lane.slots += 1;
+            self.slots += 1;
+            if self.kind.is_limited() {
+                *self.permits.entry(Arc::clone(key)).or_default() += 1;
+            }
+        }
+        if let Some(turn) = queue.turn.take() {
+            self.turns.remove(&turn);
+        }
+        self.schedule(key, now);
+    }
+
+    /// Returns the permit of an attempt, which keeps its slot until its end is stored.
+    pub(super) fn end_attempt(&mut self, key: &Arc<str>) {
+        subtract(&mut self.permits, key, 1);
+        if self.kind.max_per_key.is_some() {
+            *self.ending.entry(Arc::clone(key)).or_default() += 1;
+        }
+    }
+
+    pub(super) fn free_slot(&mut self, key: &str) {
+        subtract(&mut self.ending, key, 1);
+        self.slots -= 1;
+    }
+
+    fn demand(&self, now: u64, max_keys: usize, max_running: usize) -> Demand {
+        let TaskKind {
+            max_concurrent,
+            max_per_key,
+            ..
+        } = self.kind;
+        // A key whose entities are slow to take their outcomes must not fill all slots.
+        let keeps_up = |key: &&Arc<str>| self.ending.get(*key).copied() <= max_per_key;
+        let keys = self.ready_keys(now).filter(keeps_up);
+        let wanted = keys.take(max_keys).map(|key| {
+            let due = self.keys[key].lanes.iter().filter(|it| it.first.due <= now);
+            let waiting = due.map(|it| usize::from(it.waiting)).sum::<usize>();
+            // So that a growing backlog does not change the report.
+            let limit = max_per_key.or(max_concurrent).unwrap_or(max_running);
+            (Arc::clone(key), waiting.min(limit))
+        });
+        Demand {
+            max_concurrent,
+            max_per_key,
+            room: max_running - self.slots,
+            held: self.permits.clone(),
+            wanted: wanted.collect(),
+        }
+    }
+}
+
+// The shards and their stored tasks.
+impl TaskTable {
+    pub(in crate::durable) fn new(kinds: &[TaskKind], max_running: usize) -> Self {
+        let queue = |kind: &TaskKind| KindQueue {
+            kind: kind.clone(),
+            keys: BTreeMap::new(),
+            turns: BTreeMap::new(),
+            next_turn: 0,
+            slots: 0,
+            permits: BTreeMap::new(),
+            ending: BTreeMap::new(),
+            counters: TaskCounters::default(),
+        };
+        Self {
+            kinds: kinds.iter().map(|it| (it.name, queue(it))).collect(),
+            shards: BTreeMap::new(),
+            jobs: Vec::new(),
+            max_running,
+            next_read: 0,
+        }
+    }
+
+    pub(in crate::durable) fn kinds(&self) -> impl Iterator<Item = &KindQueue> {
+        self.kinds.values()
+    }
+
+    pub(super) fn kind(&mut self, name: &str) -> Option<&mut KindQueue> {
+        self.kinds.get_mut(name)
+    }
+
+    pub(in crate::durable) fn open_shard(&mut self, ownership: Ownership) {
+        if self.kinds.is_empty() {
+            return;
+        }
+        let shard = ShardTasks {
+            ownership,
+            is_discovered: false,
+            taken: BTreeMap::new(),
+            reads: BTreeSet::new(),
+            deleted: VecDeque::new(),
+            unknown_kinds: BTreeSet::new(),
+        };
+        self.shards.insert(ownership.shard, shard);
+        self.jobs.push(Job::Discover(ownership));
+    }
+
+    pub(in crate::durable) fn remove_shards(&mut self, is_lost: impl Fn(u32) -> bool) {
+        let lost = self.shards.extract_if(.., |shard, _| is_lost(*shard));
+        lost.for_each(|(_, shard)| shard.interrupt());
+        for KindQueue { keys, turns, .. } in self.kinds.values_mut() {
+            keys.retain(|_, queue| {
+                queue.lanes.retain(|it| !is_lost(it.shard));
+                !queue.lanes.is_empty()
+            });
+            turns.retain(|_, key| keys.contains_key(key));
+        }
+    }
+
+    fn shard(&mut self, ownership: Ownership) -> Option<&mut ShardTasks> {
+        self.shards
+            .get_mut(&ownership.shard)
+            .filter(|it| it.ownership == ownership)
+    }
+
+    pub(super) fn is_open(&mut self, ownership: Ownership) -> bool {
+        self.shard(ownership).is_some()
+    }
+
+    pub(super) fn end_discovery(&mut self, ownership: Ownership) {
+        if let Some(shard) = self.shard(ownership) {
+            shard.is_discovered = true;
+        }
+    }
+
+    pub(in crate::durable) fn is_discovering(&self) -> bool {
+        self.shards.values().any(|it| !it.is_discovered)
+    }
+
+    pub(in crate::durable) fn unknown_kinds(&self) -> BTreeSet<&str> {
+        self.shards
+            .values()
+            .flat_map(|it| &it.unknown_kinds)
+            .map(String::as_str)
+            .collect()
+    }
+
+    /// Notes that `task` may be stored. One of an unknown kind waits for another release.
+    pub(super) fn add_stored(&mut self, ownership: Ownership, task: TaskKey<'_>, now: u64) {
+        let shard = self
+            .shards
+            .get_mut(&ownership.shard)
+            .filter(|it| it.ownership == ownership);
+        match (shard, self.kinds.get_mut(task.kind)) {
+            (Some(_), Some(queue)) => queue.add_waiting(ownership.shard, task, 1, now),
+            (Some(shard), None) => _ = shard.unknown_kinds.insert(task.kind.to_owned()),
+            (None, _) => {}
+        }
+    }
+
+    /// Returns whether the kind of `task` has room for its key.
+    pub(in crate::durable) fn has_room(&self, task: TaskKey<'_>, max_keys: usize) -> bool {
+        self.kinds
+            .get(task.kind)
+            .is_none_or(|it| it.keys.len() < max_keys || it.keys.contains_key(task.key))
+    }
+
+    /// Notes a task that has become durable.
+    pub(super) fn on_stored(&mut self, shard: u32, task: Arc<StoredTask>, now: u64) {
+        let key = task.summary.queue_key();
+        let (Some(tasks), Some(queue)) =
+            (self.shards.get_mut(&shard), self.kinds.get_mut(key.kind))
+        else {
+            return;
+        };
+        if tasks.taken.contains_key(&key.position) {
+            return;
+        }
+        let is_due = key.position.due <= now;
+        let is_next = queue.slots < self.max_running && queue.ready_keys(now).next().is_none();
+        if is_due && is_next && !queue.kind.is_limited() {
+            queue.slots += 1;
+            self.jobs.push(tasks.start(task));
+        } else {
+            queue.add_waiting(shard, key, usize::from(is_due), now);
+        }
+    }
+
+    /// Notes that the deletion of a task is durable.
+    pub(super) fn on_deleted(&mut self, shard: u32, position: Position) {
+        if let Some(shard) = self.shards.get_mut(&shard) {
+            shard.deleted.push_back((self.next_read, position));
+            shard.forget_deleted();
+        }
+    }
+
+    /// Keeps a task from being attempted further, and returns whether an attempt had begun.
+    pub(super) fn stop(&mut self, ownership: Ownership, position: Position) -> bool {
+        let attempt = self
+            .shard(ownership)
+            .and_then(|it| it.taken.entry(position).or_default().as_ref());
+        attempt.inspect(|it| it.abort()).is_some()
+    }
+
+    /// Drops the attempts in the shards that no longer have one of these leased `epochs`.
+    pub(super) fn interrupt_unleased(&self, epochs: &[Option<u64>]) {
+        for (number, shard) in &self.shards {
+            if epochs[*number as usize] != Some(shard.ownership.owner.epoch) {
+                shard.interrupt();
+            }
+        }
+    }
+}
+
+// Slots, permits and reads.
+impl TaskTable {
+    /// Fills the free slots of the kinds that need no permits.
+    pub(super) fn fill_slots(&mut self, now: u64) {
+        let mut served = BTreeSet::new();
+        for (name, queue) in self
+            .kinds
+            .iter_mut()
+            .filter(|(_, it)| !it.kind.is_limited())
+        {
+            while queue.slots < self.max_running {
+                let Some(key) = queue.ready_keys(now).next().cloned() else {
+                    break;
+                };
+                queue.take_turn(&key, now);
+                served.insert((*name, key));
+            }
+        }
+        for (kind, key) in served {
+            self.read_lanes(kind, &key, now);
+        }
+    }
+
+    /// Fills a slot for each of `permits` that is still needed.
+    pub(super) fn use_permits(&mut self, permits: &[Permit], now: u64) {
+        for Permit { kind, key } in permits {
+            if let Some(queue) = self
+                .kinds
+                .get_mut(&**kind)
+                .filter(|it| it.slots < self.max_running)
+            {
+                queue.take_turn(key, now);
+            }
+        }
+        for Permit { kind, key } in permits {
+            self.read_lanes(kind, key, now);
+        }
+    }
+
+    fn read_lanes(&mut self, kind: &str, key: &Arc<str>, now: u64) {
+        let Some(queue) = self.kinds.get_mut(kind) else {
+            return;
+        };
+        let lanes = queue.keys.get_mut(key).into_iter();
+        for lane in lanes.flat_map(|it| it.lanes.extract_if(.., |it| it.slots > 0)) {
+            let shard = self
+                .shards
+                .get_mut(&lane.shard)
+                .expect("a lost shard has no lanes");
+            shard.reads.insert(self.next_read);
+            self.jobs.push(Job::Read(LaneRead {
+                ownership: shard.ownership,
+                kind: queue.kind.name,
+                key: Arc::clone(key),
+                first: lane.first,
+                slots: lane.slots.into(),
+                number: self.next_read,
+            }));
+            self.next_read += 1;
+        }
+        queue.schedule(key, now);
+    }
+
+    /// Starts the `tasks` that `read` has slots for. The lane continues at `rest` after them.
+    pub(super) fn end_read(
+        &mut self,
+        read: &LaneRead,
+        mut tasks: VecDeque<StoredTask>,
+        rest: Option<Position>,
+        now: u64,
+    ) {
+        let queue = self
+            .kinds
+            .get_mut(read.kind)
+            .expect("the kinds do not change");
+        let mut unused = read.slots;
+        let shard = self.shards.get_mut(&read.ownership.shard);
+        if let Some(shard) = shard.filter(|it| it.ownership == read.ownership) {
+            let is_due = |task: &StoredTask| task.summary.position.due <= now;
+            tasks.retain(|it| !shard.taken.contains_key(&it.summary.position));
+            while let Some(task) = tasks.pop_front_if(|it| unused > 0 && is_due(it)) {
+                self.jobs.push(shard.start(Arc::new(task)));
+                unused -= 1;
+            }
+            if let Some(position) = tasks.front().map(|it| it.summary.position).or(rest) {
+                let due = tasks.iter().filter(|it| is_due(it)).count();
+                // A full page suggests more, so the next read can be longer.
+                let count = due << u8::from(rest.is_some());
+                queue.add_waiting(
+                    read.ownership.shard,
+                    TaskKey {
+                        position,
+                        ..read.first()
+                    },
+                    count,
+                    now,
+                );
+            }
+            shard.reads.remove(&read.number);
+            shard.forget_deleted();
+        }
+        queue.slots -= unused;
+        subtract(&mut queue.permits, &read.key, unused);
+    }
+
+    pub(super) fn take_jobs(&mut self) -> Vec<Job> {
+        std::mem::take(&mut self.jobs)
+    }
+
+    /// Returns when the next key becomes ready.
+    pub(super) fn next_due(&self, now: u64) -> Option<u64> {
+        let later = KeyTurn {
+            at: now + 1,
+            number: 0,
+        };
+        self.kinds()
+            .filter_map(|it| Some(it.turns.range(later..).next()?.0.at))
+            .min()
+    }
+
+    /// Returns what each limited kind holds, and what the first `max_keys` of its keys want.
+    pub(super) fn demand(&mut self, now: u64, max_keys: usize) -> BTreeMap<Arc<str>, Demand> {
+        let mut demands = BTreeMap::new();
+        for (name, queue) in self.kinds.iter_mut().filter(|(_, it)| it.kind.is_limited()) {
+            let demand = loop {
+                let demand = queue.demand(now, max_keys, self.max_running);
+                // The due lanes of these keys were lost with their shards.
+                let idle = demand.wanted.iter().filter(|(_, count)| **count == 0);
+                if idle.clone().next().is_none() {
+                    break demand;
+                }
+                idle.for_each(|(key, _)| queue.schedule(key, now));
+            };
+            demands.insert((*name).into(), demand);
+        }
+        demands
+    }
+}
