@@ -121,6 +121,9 @@ function addressLink(address) {
 }
 
 const LISTS = {
+  tasks: items => table('tasks', ['Entity', 'Task', 'Next attempt', 'Attempts', 'Error'], items.map(it => [
+    addressLink(it.entity), it.name, clock(it.due_at_ms), it.attempts, bad(it.error),
+  ])),
   parked: items => table('parked', ['From', 'To', 'Parked at', 'Error'], items.map(it => [
     addressLink(it.from), it.timer === null ? addressLink(it.to) : `timer ${it.timer}`, clock(it.parked_at_ms),
     bad(`after ${it.attempts} attempts: ${it.error}`),
@@ -162,13 +165,16 @@ async function refreshEntity() {
   const selected = selectedEntity;
   const history = await load(`v1/history?${new URLSearchParams(selected)}`).catch(error => ({ error }));
   if (selected !== selectedEntity) return;
-  const { error, last, events = [] } = history, first = events[0]?.number, end = events.at(-1)?.number;
+  const { error, last, events = [], tasks = [] } = history, first = events[0]?.number, end = events.at(-1)?.number;
   const page = (text, after) => link(text, 'find-entity', [selected.type, selected.key, after]);
   show('entity-state', ...error ? [bad(error.message)] : !events.length ? ['it has no stored events'] : [
     `events ${first} to ${end} of ${last} `,
     first > 1 ? page('earlier', Math.max(0, first - 1 - HISTORY_PAGE)) : '', ' ', end < last ? page('later', end) : '',
   ]);
   table('history', ['Time', 'Number', 'Event'], events.map(it => [clock(it.time_ms), it.number, JSON.stringify(it.event.value)]));
+  table('entity-tasks', ['Started', 'Task', 'State', 'Attempts', 'Last error'], tasks.map(it => [
+    clock(it.started_at_ms), it.name, it.state, it.attempts, it.error ?? '',
+  ]));
 }
 
 /** Keeps the digits of an integer that a number of JavaScript would round. */

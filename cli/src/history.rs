@@ -7,6 +7,7 @@ use reqwest::Method;
 
 use crate::client::Connection;
 use crate::output::{Output, table, timestamp};
+use crate::tasks::task_table;
 
 #[derive(Args)]
 pub(crate) struct History {
@@ -28,8 +29,12 @@ impl History {
         let client = connection.client()?;
         let history: EntityHistory = client.call(Method::GET, &["history"], &query).await?;
         output.print(&history, || {
+            let tasks = match &history.tasks[..] {
+                [] => String::new(),
+                tasks => format!("\n\n{}", task_table(tasks)),
+            };
             if history.last == 0 {
-                return "the entity has no stored events".to_owned();
+                return format!("the entity has no stored events{tasks}");
             }
             let rows = history.events.iter().map(|it| {
                 [
@@ -39,7 +44,10 @@ impl History {
                 ]
             });
             let events = table(["NUMBER", "TIME", "EVENT"], rows);
-            format!("{events}\n\nthe last event has the number {}", history.last)
+            format!(
+                "{events}\n\nthe last event has the number {}{tasks}",
+                history.last
+            )
         })
     }
 }

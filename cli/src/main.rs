@@ -16,6 +16,7 @@ mod projections;
 mod sagas;
 mod shards;
 mod status;
+mod tasks;
 mod transactions;
 mod verify;
 
@@ -63,6 +64,8 @@ enum Command {
     /// List, retry or discard the parked messages of durable entities
     #[command(subcommand)]
     Parked(parked::Parked),
+    /// List the tasks of durable entities whose last attempt has failed
+    Tasks,
     /// List, pause, resume, rebuild or remove the projections of durable entities
     #[command(subcommand)]
     Projections(projections::Projections),
@@ -104,6 +107,7 @@ async fn main() -> ExitCode {
         Command::TransferLeader(command) => command.run(connection, &output).await,
         Command::Voter(command) => command.run(connection, &output).await,
         Command::History(command) => command.run(connection, &output).await,
+        Command::Tasks => tasks::run(connection, &output).await,
         Command::Parked(command) => command.run(connection, &output).await,
         Command::Projections(command) => command.run(connection, &output).await,
         Command::Sagas(command) => command.run(connection, &output).await,

@@ -28,6 +28,7 @@ mod rig;
 mod sagas;
 mod shards;
 mod tables;
+mod tasks;
 mod testbed;
 mod timers;
 mod transactions;

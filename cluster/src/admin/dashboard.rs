@@ -20,7 +20,7 @@ impl Cluster {
     ///
     /// After the token from `admin.token_file` or `admin.token` has been entered, it also shows the
     /// keys of entities, and for the whole cluster: the unfinished sagas and their timelines, the
-    /// history of an entity, parked messages and the errors of projections. That needs no
+    /// history of an entity, tasks, parked messages and the errors of projections. That needs no
     /// `admin.listen`. Use HTTPS unless the network is trusted.
     ///
     /// ```

@@ -1,15 +1,15 @@
-//! Reads the history of a durable entity. Every node can read the store, so the endpoint need not
-//! host the entity or know its type.
+//! Reads the history of a durable entity, and the failing tasks. Every node can read the store, so
+//! the endpoint need not host the entity or know its type.
 
 use axum::Json;
 use axum::extract::{Query, State};
-use greenroom_protocols::durable::CommandError;
+use greenroom_protocols::durable::{CommandError, TaskInfo};
 use serde::Deserialize;
 
 use super::cbor::record_to_json;
 use super::error::{ApiError, ApiResult};
 use super::parked::runtime;
-use super::responses::{EntityEvent, EntityHistory, unix_millis};
+use super::responses::{EntityEvent, EntityHistory, Listing, MAX_LISTED, unix_millis};
 use crate::cluster::Cluster;
 
 /// The most events in one response, each of which can have the size of a commit.
@@ -52,5 +52,26 @@ pub(super) async fn history(
             event: record_to_json(&it.event),
         });
     let events = events.collect();
-    Ok(Json(EntityHistory { last, events }))
+    let tasks = runtime
+        .tasks_of(&entity_type, &key, PAGE_LEN)
+        .await
+        .map_err(failed)?;
+    Ok(Json(EntityHistory {
+        last,
+        events,
+        tasks,
+    }))
+}
+
+pub(super) async fn failing_tasks(State(cluster): State<Cluster>) -> ApiResult<Listing<TaskInfo>> {
+    // The extra one shows whether the listing is complete.
+    let items = runtime(&cluster).await?.failing_tasks(MAX_LISTED + 1).await;
+    let mut items = items.map_err(ApiError::unavailable)?;
+    let warning = (items.len() > MAX_LISTED)
+        .then(|| format!("listing only {MAX_LISTED} of the failing tasks"));
+    items.truncate(MAX_LISTED);
+    Ok(Json(Listing {
+        items,
+        warnings: Vec::from_iter(warning),
+    }))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::SystemTime;
 
+use greenroom_protocols::durable::TaskInfo;
 use greenroom_protocols::saga::{FailedStep, WaitingStep};
 use greenroom_protocols::two_phase::Decision;
 use serde::{Deserialize, Serialize};
@@ -160,6 +161,8 @@ pub struct EntityHistory {
     pub last: u64,
     /// The events, oldest first.
     pub events: Vec<EntityEvent>,
+    /// Up to 50 of its tasks: the pending ones, and then those that have ended last.
+    pub tasks: Vec<TaskInfo>,
 }
 
 /// An event in an [`EntityHistory`].

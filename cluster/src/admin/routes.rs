@@ -15,6 +15,7 @@ use crate::cluster::Cluster;
 pub(super) fn queries() -> Router<Cluster> {
     Router::new()
         .route("/history", get(entities::history))
+        .route("/tasks", get(entities::failing_tasks))
         .route("/parked", get(parked::list))
         .route("/projections", get(projections::list))
         .route("/sagas", get(sagas::list))
