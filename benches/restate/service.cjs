@@ -16,10 +16,17 @@ async function run(ctx) {
   for (const step of 'abcd') await ctx.run(step, () => {});
 }
 
+async function loop(ctx) {
+  let count = 0;
+  while (count < 10) count = await ctx.run('step', () => count + 1);
+  return count;
+}
+
 serve({
   port: Number(process.argv[2]),
   services: [
     object({ name: 'counter', handlers: { append, entries } }),
     workflow({ name: 'saga', handlers: { run } }),
+    workflow({ name: 'loop', handlers: { run: loop } }),
   ],
 });

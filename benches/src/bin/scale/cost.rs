@@ -132,6 +132,12 @@ fn with_ratios(mut rows: Vec<Row>, column: &str) -> Vec<Row> {
     rows
 }
 
+/// Compares a task, including the command that starts it and its outcome, with a command.
+pub fn tasks(options: &Options) -> Result<Vec<Row>, BoxError> {
+    let meter = Meter::start(Layout::new(1, 0), &[APPEND, Kind::Task])?;
+    meter.compare(options, &[("command", APPEND), ("task", Kind::Task)])
+}
+
 /// Compares the database's work for a command with that for a prepared `INSERT` of pgbench.
 pub fn sql(options: &Options) -> Result<Vec<Row>, BoxError> {
     let meter = Meter::start(

@@ -18,6 +18,7 @@ mod restate;
 mod sagas;
 mod scale_out;
 mod storage;
+mod tasks;
 mod testbed;
 mod usage;
 mod workload;
@@ -51,7 +52,11 @@ enum Command {
     CatchUp(catch_up::Options),
     /// CPU time per saga, and the memory of a node with many waiting ones.
     Sagas(sagas::Options),
-    /// The throughput of a counter and of a saga over HTTP, against Restate.
+    /// CPU time per task, against a command.
+    Tasks(cost::Options),
+    /// The start delay of a task while many of another tenant wait, and their memory.
+    Backlog(tasks::Options),
+    /// The throughput of a counter, a saga and a loop over HTTP, against Restate.
     Restate(restate::Options),
     /// PostgreSQL's CPU time and WAL per command, against an `INSERT` of pgbench.
     Sql(cost::Options),
@@ -87,6 +92,8 @@ fn main() -> Result<(), BoxError> {
         Command::Projection(options) => ("projection", projection::run(&options)?),
         Command::CatchUp(options) => ("catch-up", catch_up::run(&options)?),
         Command::Sagas(options) => ("sagas", sagas::run(&options)?),
+        Command::Tasks(options) => ("tasks", cost::tasks(&options)?),
+        Command::Backlog(options) => ("backlog", tasks::run(&options)?),
         Command::Restate(options) => ("restate", restate::run(&options)?),
         Command::Sql(options) => ("sql", cost::sql(&options)?),
         Command::Commands(options) => ("commands", cost::commands(&options)?),

@@ -17,6 +17,7 @@ use crate::load::{self, Load, Running};
 use crate::projection::Observer;
 use crate::restate;
 use crate::sagas::{Work, Workload};
+use crate::tasks::{self, Webhook};
 use crate::usage::{self, Usage};
 use crate::workload::{Run, Workloads};
 
@@ -46,7 +47,11 @@ pub enum Request {
     },
     /// Works on the sagas with these numbers with this many callers. Returns how many then wait.
     Sagas(Work, Range<u64>, usize),
-    /// Serves the ledgers and the sagas of four steps over HTTP, and returns the port.
+    /// Starts this many tasks that have to wait for each other.
+    QueueTasks(u64),
+    /// Starts tasks of another tenant, and returns the p99 of their delay in milliseconds.
+    ProbeTasks(Range<u32>),
+    /// Serves the ledgers, the sagas of four steps and the loops over HTTP, and returns the port.
     ServeHttp,
     StartWorkloads {
         has_many_types: bool,
@@ -60,6 +65,7 @@ struct Node {
     load: Option<Running>,
     observer: Observer,
     sagas: Option<Workload>,
+    webhooks: Option<DurableEntities<Webhook>>,
     workloads: Option<Arc<Workloads>>,
 }
 
@@ -76,6 +82,7 @@ pub fn serve(config: String) -> Result<(), BoxError> {
             cluster,
             load: None,
             sagas: None,
+            webhooks: None,
             workloads: None,
             observer: Observer::default(),
         })
@@ -91,6 +98,15 @@ pub fn serve(config: String) -> Result<(), BoxError> {
 }
 
 impl Node {
+    async fn webhooks(&mut self) -> Result<DurableEntities<Webhook>, BoxError> {
+        Ok(match &mut self.webhooks {
+            Some(webhooks) => webhooks.clone(),
+            empty => empty
+                .insert(self.cluster.durable(|_| Webhook).await?)
+                .clone(),
+        })
+    }
+
     async fn answer(&mut self, request: Request) -> Result<Value, BoxError> {
         let (cluster, ledgers) = (&self.cluster, &self.ledgers);
         Ok(match request {
@@ -126,9 +142,11 @@ impl Node {
                 };
                 json!(sagas.run(cluster, (work, numbers, callers)).await?)
             }
+            Request::QueueTasks(count) => json!(tasks::queue(self.webhooks().await?, count).await?),
+            Request::ProbeTasks(range) => json!(tasks::probe(self.webhooks().await?, range).await?),
             Request::ServeHttp => {
                 let [four_steps, _] = Workload::start(cluster).await?.0;
-                json!(restate::serve(ledgers, four_steps).await?)
+                json!(restate::serve(cluster, ledgers, four_steps).await?)
             }
             Request::StartWorkloads { has_many_types } => {
                 self.workloads =

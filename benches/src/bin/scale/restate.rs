@@ -1,4 +1,5 @@
-//! A durable counter and a saga of four steps over HTTP, on one node of Greenroom and of Restate.
+//! A durable counter, a saga and a loop of steps over HTTP, on one node of Greenroom and of
+//! Restate.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,6 +13,7 @@ use axum::extract::Path as Key;
 use axum::response::ErrorResponse;
 use axum::routing::post;
 use bytes::Bytes;
+use greenroom::durable::{StepError, TaskError, Update};
 use greenroom::prelude::*;
 use greenroom::saga::Sagas;
 use greenroom_benches::{BoxError, clock};
@@ -25,6 +27,7 @@ use crate::testbed::{Layout, Testbed, pause};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/restate");
 const CALLERS: u64 = 64;
+const LOOP_STEPS: u64 = 10;
 
 /// More sagas than a run can start, so that no ID is repeated.
 const IDS_PER_RUN: u64 = 1 << 30;
@@ -49,8 +52,13 @@ pub fn run(options: &Options) -> Result<Vec<Row>, BoxError> {
     let mut rows = report::rounds(options.rounds, &["greenroom", "restate"], measure)?;
     let peer = rows[1].clone();
     for row in &mut rows {
-        let ratios = ["counter_per_s", "saga_per_s"].map(|it| number(row, it) / number(&peer, it));
-        row.extend(row! { "counter_ratio": ratios[0], "saga_ratio": ratios[1], });
+        let ratios = ["counter_per_s", "saga_per_s", "loop_per_s"]
+            .map(|it| number(row, it) / number(&peer, it));
+        row.extend(row! {
+            "counter_ratio": ratios[0],
+            "saga_ratio": ratios[1],
+            "loop_ratio": ratios[2],
+        });
     }
     Ok(rows)
 }
@@ -81,13 +89,19 @@ fn measure(system: &str, port: u16, options: &Options) -> Result<Row, BoxError> 
     }
     load("/saga/%d/run", 0, IDS_PER_RUN)?;
     let saga = load("/saga/%d/run", IDS_PER_RUN, IDS_PER_RUN)?;
+    load("/loop/%d/run", 0, IDS_PER_RUN)?;
+    let steps = load("/loop/%d/run", IDS_PER_RUN, IDS_PER_RUN)?;
+    let sum: u64 = call(port, &format!("/loop/{}/run", 2 * IDS_PER_RUN), "null")?.parse()?;
+    greenroom_benches::check_eq("steps of a loop", sum, LOOP_STEPS)?;
     Ok(row! {
         "system": system,
         "counter_per_s": counter.per_second,
         "counter_p99_ms": counter.p99_ms,
         "saga_per_s": saga.per_second,
         "saga_p99_ms": saga.p99_ms,
-        "failed": counter.failed + saga.failed,
+        "loop_per_s": steps.per_second,
+        "loop_p99_ms": steps.p99_ms,
+        "failed": counter.failed + saga.failed + steps.failed,
     })
 }
 
@@ -148,8 +162,35 @@ fn call(port: u16, path: &str, json: &str) -> Result<String, BoxError> {
     }
 }
 
+/// Each step adds one to the result of the one before. The state is that of the last.
+struct Steps;
+
+#[entity(name = "loops", state = Option<u64>)]
+impl Steps {
+    #[message]
+    fn begin(&self, ctx: &mut EntityContext<Self>) {
+        if ctx.state().is_none() && !ctx.has_task("step") {
+            ctx.run("step").step(0).then().stepped();
+        }
+    }
+
+    #[task]
+    async fn step(&self, count: u64) -> Result<u64, StepError> {
+        Ok(count + 1)
+    }
+
+    #[message]
+    fn stepped(&self, count: Result<u64, TaskError>, ctx: &mut EntityContext<Self>) {
+        match count {
+            Ok(count @ ..LOOP_STEPS) => ctx.run("step").step(count).then().stepped(),
+            last => *ctx.state_mut() = Some(last.unwrap_or_default()),
+        }
+    }
+}
+
 /// Serves the routes of the service in `restate/` on a free port, and returns that.
 pub async fn serve(
+    cluster: &Cluster,
     ledgers: &DurableEntities<Ledger>,
     sagas: Sagas<String>,
 ) -> Result<u16, BoxError> {
@@ -171,7 +212,19 @@ pub async fn serve(
             .map(|()| String::new())
             .map_err(|_| axum::http::StatusCode::CONFLICT)?)
     };
+    let loops = cluster.durable(|_| Steps).await?;
+    let run_loop = async move |Key(id): Key<String>, _: Bytes| -> Response {
+        let steps = loops.get(&id);
+        steps.begin().await?;
+        let mut updates = steps.subscribe();
+        loop {
+            if let Update::State(Some(count)) = updates.next().await? {
+                return Ok(count.to_string());
+            }
+        }
+    };
     let routes = Router::new()
+        .route("/loop/{id}/run", post(run_loop))
         .route("/counter/{key}/append", post(append))
         .route("/counter/{key}/entries", post(entries))
         .route("/saga/{id}/run", post(run));

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::Failure;
-use greenroom::durable::{Call, CommandTarget, DurableEntity, Output, Projection, Schedule};
+use greenroom::durable::{
+    Call, CommandTarget, DurableEntity, Output, Projection, Schedule, StepError, TaskError,
+};
 use greenroom::prelude::*;
 use greenroom::replicated_log::{KeyValue, KvCommand, ReplicatedLog};
 use greenroom_benches::BoxError;
@@ -35,6 +37,8 @@ pub enum Kind {
     Projected,
     /// Starts this many ticks of a timer, one after the other. Each also cancels another timer.
     Ticks(u64),
+    /// Starts a task that returns at once. The handler of its outcome appends the event.
+    Task,
 }
 
 /// A closed loop of requests of one kind.
@@ -107,13 +111,43 @@ impl Ticker {
     }
 }
 
+struct Worker {
+    handled: Arc<AtomicU64>,
+}
+
+#[entity(name = "workers", key = u64, state = u64, event = Bytes)]
+impl Worker {
+    fn apply(entries: &mut u64, _: &Bytes) {
+        *entries += 1;
+    }
+
+    #[message]
+    fn begin(&self, number: u64, ctx: &mut EntityContext<Self>) {
+        ctx.run(number).fetch(number).then().fetched();
+    }
+
+    #[task]
+    async fn fetch(&self, number: u64) -> Result<Bytes, StepError> {
+        Ok(ledger::event(number))
+    }
+
+    #[message]
+    fn fetched(&self, event: Result<Bytes, TaskError>, ctx: &mut EntityContext<Self>) {
+        if let Ok(event) = event {
+            ctx.persist(event);
+            self.handled.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 pub struct Workloads {
+    workers: DurableEntities<Worker>,
     ledgers: DurableEntities<Ledger>,
     log: ReplicatedLog<KeyValue>,
     tickers: DurableEntities<Ticker>,
     projected: Append,
     types: Vec<Append>,
-    /// The ticks and the projected events that this node has handled.
+    /// The ticks, the outcomes and the projected events that this node has handled.
     handled: Arc<AtomicU64>,
 }
 
@@ -139,7 +173,12 @@ impl Workloads {
         let ticker = move |_: &u64| Ticker {
             handled: Arc::clone(&ticks),
         };
+        let outcomes = Arc::clone(&handled);
+        let worker = move |_: &u64| Worker {
+            handled: Arc::clone(&outcomes),
+        };
         Ok(Arc::new(Self {
+            workers: cluster.durable(worker).await?,
             ledgers,
             log: cluster.log("plain").await?,
             tickers: cluster.durable(ticker).await?,
@@ -152,7 +191,7 @@ impl Workloads {
         }))
     }
 
-    /// Makes the requests of `run`, and waits for their ticks or their projection.
+    /// Makes the requests of `run`, and waits for their ticks, their outcomes or their projection.
     pub async fn run(self: &Arc<Self>, run: Run) -> Result<(), BoxError> {
         let Run {
             kind,
@@ -160,7 +199,7 @@ impl Workloads {
             callers,
         } = run;
         let effects = match kind {
-            Kind::Projected => 1,
+            Kind::Projected | Kind::Task => 1,
             Kind::Ticks(ticks) => ticks + 1,
             _ => 0,
         };
@@ -203,6 +242,7 @@ impl Workloads {
                 return Ok(());
             }
             Kind::Ticks(ticks) => return Ok(self.tickers.get(&key).tick(ticks).await?),
+            Kind::Task => return Ok(self.workers.get(&key).begin(number).await?),
             Kind::Append(entities) => ledger(number % entities).append(event),
             Kind::RandomAppend(entities) => ledger(random % entities).append(event),
             Kind::WithRequestId => {
