@@ -11,19 +11,26 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 struct Subscription(Provider);
 
-/// The state is the number of paid invoices.
-#[entity(name = "subscriptions", state = u32)]
+/// The state has whether each invoice is paid.
+#[entity(name = "subscriptions", state = Vec<bool>)]
 impl Subscription {
     #[message]
     fn open(&self, ctx: &mut EntityContext<Self>) {
         let monthly = Schedule::after(30 * DAY).every(30 * DAY);
-        ctx.set_timer("bill", monthly).collect(1);
+        ctx.set_timer("bill", monthly).bill();
     }
 
     #[message]
-    fn collect(&self, round: u32, ctx: &mut EntityContext<Self>) {
-        let customer = ctx.key().clone();
-        ctx.run("charge").charge(customer).then().charged(round);
+    fn bill(&self, ctx: &mut EntityContext<Self>) {
+        self.collect(ctx.state().len(), 1, ctx);
+        ctx.state_mut().push(false);
+    }
+
+    #[message]
+    fn collect(&self, invoice: usize, round: u32, ctx: &mut EntityContext<Self>) {
+        // With one name for all, this would cancel an earlier charge that is still retried.
+        let charge = ctx.run(invoice).charge(ctx.key().clone());
+        charge.then().charged(invoice, round);
     }
 
     #[task]
@@ -32,16 +39,23 @@ impl Subscription {
     }
 
     #[message]
-    fn charged(&self, round: u32, outcome: Result<(), TaskError>, ctx: &mut EntityContext<Self>) {
+    fn charged(
+        &self,
+        invoice: usize,
+        round: u32,
+        outcome: Result<(), TaskError>,
+        ctx: &mut EntityContext<Self>,
+    ) {
         if outcome.is_ok() {
-            *ctx.state_mut() += 1;
-        } else if ctx.has_timer("bill") {
-            ctx.run(format!("email {round}")).email(ctx.key().clone());
-            let later = Schedule::after(3 * DAY);
-            match round {
-                ..3 => ctx.set_timer("dunning", later).collect(round + 1),
-                _ => self.cancel(ctx),
-            }
+            ctx.state_mut()[invoice] = true;
+            return;
+        }
+        let name = format!("reminder {round} of invoice {invoice}");
+        ctx.run(&name).email(ctx.key().clone());
+        let later = Schedule::after(3 * DAY);
+        match round {
+            ..3 => ctx.set_timer(&name, later).collect(invoice, round + 1),
+            _ => self.cancel(ctx),
         }
     }
 
@@ -50,15 +64,15 @@ impl Subscription {
         self.0.call("email", customer, task.idempotency_key).await
     }
 
+    /// Invoices that have been issued are still collected.
     #[message]
     fn cancel(&self, ctx: &mut EntityContext<Self>) {
         ctx.cancel_timer("bill");
-        ctx.cancel_timer("dunning");
     }
 
     #[message]
-    fn plan(&self, ctx: &mut EntityContext<Self>) -> (bool, u32) {
-        (ctx.has_timer("bill"), *ctx.state())
+    fn plan(&self, ctx: &mut EntityContext<Self>) -> (bool, Vec<bool>) {
+        (ctx.has_timer("bill"), ctx.state().clone())
     }
 }
 
@@ -101,7 +115,10 @@ fn billing_charges_each_invoice_once_under_random_faults() {
                 sim.inject_random_faults(Duration::from_secs(2)).await;
                 sim.settle().await;
             }
-            for (customer, expected) in [("ann", (true, 2)), ("bob", (false, 0))] {
+            for (customer, expected) in [
+                ("ann", (true, vec![true; 2])),
+                ("bob", (false, vec![false])),
+            ] {
                 assert_eq!(
                     sim.retry(async |it| it.get(customer).plan().await).await,
                     expected
@@ -114,4 +131,13 @@ fn billing_charges_each_invoice_once_under_random_faults() {
                 [2, 3, 3]
             );
         });
+}
+
+#[test]
+fn next_invoice_does_not_cancel_a_pending_charge() {
+    let subscription = Subscription(Provider(ExternalService::new("unused")));
+    let ctx = &mut EntityContext::<Subscription>::for_test("ann");
+    subscription.bill(ctx);
+    subscription.bill(ctx);
+    assert_eq!(ctx.take_tasks().len(), 2);
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Lines {
+    is_placed: bool,
     open: usize,
     reservations: Vec<String>,
     is_refused: bool,
@@ -21,6 +22,9 @@ struct Order(Supplier);
 impl Order {
     #[message]
     fn place(&self, quantities: Vec<u32>, ctx: &mut EntityContext<Self>) {
+        if std::mem::replace(&mut ctx.state_mut().is_placed, true) {
+            return;
+        }
         ctx.state_mut().open = quantities.len();
         for (line, quantity) in quantities.into_iter().enumerate() {
             ctx.run(line).reserve(quantity).then().reserved();
@@ -98,13 +102,10 @@ fn order_releases_exactly_its_reserved_lines_under_random_faults() {
                     // One line of each odd order is out of stock.
                     let mut lines = vec![1; order + 1];
                     lines[order / 2] += 9 * (order as u32 % 2);
-                    sim.retry(async |it| {
-                        it.get(&order)
-                            .place(lines.clone())
-                            .request_id("place")
-                            .await
-                    })
-                    .await;
+                    for _repeat in 0..2 {
+                        sim.retry(async |it| it.get(&order).place(lines.clone()).await)
+                            .await;
+                    }
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             };
