@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::output::Output;
 
 /// The manifest has another name in the template, or Cargo would not package that directory.
-const FILES: [(&str, &str); 13] = [
+const FILES: [(&str, &str); 14] = [
     ("Cargo.toml", include_str!("../template/Cargo.toml.in")),
     ("README.md", include_str!("../template/README.md.in")),
     (".gitignore", include_str!("../template/gitignore")),
@@ -34,6 +34,10 @@ const FILES: [(&str, &str); 13] = [
     ),
     ("src/shop.rs", include_str!("../template/src/shop.rs")),
     ("src/tests.rs", include_str!("../template/src/tests.rs")),
+    (
+        "src/warehouse.rs",
+        include_str!("../template/src/warehouse.rs"),
+    ),
 ];
 
 /// The name is also that of the cluster, which is part of the name of a PostgreSQL schema.

@@ -2,11 +2,15 @@
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::Result;
+use axum::response::sse::{self, KeepAlive, Sse};
+use axum::response::{IntoResponse, Result};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use greenroom::saga::SagaState;
+use futures::{StreamExt, stream};
+use greenroom::durable::Update;
+use greenroom::saga::{ActiveSaga, SagaState};
 use serde::Deserialize;
+use tokio::sync::watch;
 
 use crate::cart::{Answer, CartCalls, Summary};
 use crate::order::PAID;
@@ -17,9 +21,12 @@ use crate::shop::Shop;
 /// cannot handle would hold up those behind it.
 const MAX_NAME_LEN: usize = 64;
 
-pub fn routes(shop: Shop) -> Router {
+/// Event streams end when the sender of `closing` is dropped, or they would hold up a shutdown.
+pub fn routes(shop: Shop, closing: watch::Receiver<()>) -> Router {
+    let events = move |shop, cart, headers| events(shop, cart, headers, closing);
     Router::new()
         .route("/carts/{cart}", get(summary))
+        .route("/carts/{cart}/events", get(events))
         .route("/carts/{cart}/items", post(add))
         .route("/carts/{cart}/checkout", post(checkout))
         .route("/orders/{order}", get(status))
@@ -65,29 +72,51 @@ async fn summary(State(shop): State<Shop>, Path(cart): Path<String>) -> Result<J
     Ok(Json(shop.carts.get(&cart).summary().await?))
 }
 
-async fn status(State(shop): State<Shop>, Path(order): Path<String>) -> Result<Json<SagaState>> {
-    match shop.orders.status(&order).await? {
-        Some(state) => Ok(Json(state)),
-        None => missing(&shop, &order).await,
+/// Streams the cart and then its events. A client that reconnects continues where it has left off.
+async fn events(
+    State(shop): State<Shop>,
+    Path(cart): Path<String>,
+    headers: HeaderMap,
+    mut closing: watch::Receiver<()>,
+) -> impl IntoResponse {
+    let mut updates = shop.carts.get(&cart).subscribe();
+    let last = headers.get("last-event-id");
+    if let Some(revision) = last.and_then(|id| id.to_str().ok()?.parse().ok()) {
+        updates.resume_after(revision);
     }
+    let events = stream::unfold(updates, |mut updates| async {
+        let log = |error| tracing::warn!(%error, "closing the event stream of a cart");
+        let update = updates.next().await.map_err(log).ok()?;
+        let message = sse::Event::default().id(updates.revision()?.to_string());
+        let message = match update {
+            Update::State(cart) => message.event("state").json_data(cart),
+            Update::Event(event) => message.event("change").json_data(event),
+        };
+        Some((message, updates))
+    });
+    let events = events.take_until(async move { closing.changed().await });
+    Sse::new(events).keep_alive(KeepAlive::default())
+}
+
+async fn status(State(shop): State<Shop>, Path(id): Path<String>) -> Result<Json<SagaState>> {
+    if let Some(state) = shop.orders.status(&id).await? {
+        return Ok(Json(state));
+    }
+    // The cart knows of an order whose start is still on its way, or whose saga has expired.
+    let cart = shop.carts.get(&id).summary().await?;
+    Ok(Json(match cart.order {
+        Some(outcome) => SagaState::Finished(outcome),
+        None if cart.checked_out => SagaState::Active(ActiveSaga {
+            id,
+            ..ActiveSaga::default()
+        }),
+        None => return Err((StatusCode::NOT_FOUND, "there is no such order").into()),
+    }))
 }
 
 /// The payment provider's webhook. Verify its signature here before you take real payments.
 async fn paid(State(shop): State<Shop>, Path(order): Path<String>, payment: String) -> Result<()> {
     Ok(shop.orders.signal(&order, PAID, payment).await?)
-}
-
-/// An order starts a moment after its checkout, or seconds later if a node fails. A client must
-/// repeat its request meanwhile, so it gets 503.
-async fn missing<T>(shop: &Shop, order: &str) -> Result<T> {
-    Err(match shop.carts.get(order).summary().await?.checked_out {
-        true => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "the order is starting, or has expired",
-        )
-            .into(),
-        false => (StatusCode::NOT_FOUND, "there is no such order").into(),
-    })
 }
 
 async fn popularity(State(shop): State<Shop>, Path(item): Path<String>) -> Result<Json<u64>> {

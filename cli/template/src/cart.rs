@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use greenroom::durable::Schedule;
+use greenroom::durable::{Schedule, TaskError};
 use greenroom::prelude::*;
-use greenroom::saga::SagaName;
+use greenroom::saga::{SagaName, SagaOutcome};
 use serde::{Deserialize, Serialize};
 
 pub const ORDERS: SagaName<Items> = SagaName::new("orders");
@@ -20,6 +20,7 @@ pub struct Summary {
     pub items: Items,
     pub checked_out: bool,
     pub abandoned: bool,
+    pub order: Option<SagaOutcome>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -27,6 +28,7 @@ pub enum Event {
     Added { item: String, quantity: u32 },
     CheckedOut,
     Abandoned,
+    OrderFinished(SagaOutcome),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -50,6 +52,7 @@ impl Cart {
             }
             Event::CheckedOut => cart.checked_out = true,
             Event::Abandoned => cart.abandoned = true,
+            Event::OrderFinished(outcome) => cart.order = Some(*outcome),
         }
     }
 
@@ -72,9 +75,17 @@ impl Cart {
         if !ctx.state().checked_out {
             ctx.persist(Event::CheckedOut);
             ctx.cancel_timer("abandon");
-            ctx.start_saga(ORDERS, ctx.key(), &ctx.state().items);
+            let order = ctx.start_saga(ORDERS, ctx.key(), &ctx.state().items);
+            order.then().order_finished();
         }
         Ok(ctx.state().clone())
+    }
+
+    /// Keeps the outcome, because a finished saga is forgotten after 24 hours.
+    #[message]
+    fn order_finished(&self, result: Result<(), TaskError>, ctx: &mut EntityContext<Self>) {
+        let outcome = result.map_or(SagaOutcome::Compensated, |()| SagaOutcome::Completed);
+        ctx.persist(Event::OrderFinished(outcome));
     }
 
     #[message]

@@ -8,6 +8,7 @@ mod prometheus;
 mod shop;
 #[cfg(test)]
 mod tests;
+mod warehouse;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,9 +17,10 @@ use anyhow::{Context as _, Result};
 use clap::Parser;
 use greenroom::ShutdownPhase;
 use greenroom::prelude::*;
-use greenroom::saga::StepError;
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
+
+use crate::warehouse::HttpWarehouse;
 
 /// How long running requests may take to finish during a shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -35,17 +37,9 @@ struct Args {
     /// The address of the dashboard, the metrics and the health probes
     #[arg(long, env = "SERVICE_MONITOR", default_value = "127.0.0.1:9080")]
     monitor: String,
-}
-
-/// Replace this with a client of your warehouse.
-#[derive(Clone)]
-struct LoggingWarehouse;
-
-impl order::Warehouse for LoggingWarehouse {
-    async fn call(self, action: &str, order: order::Step) -> Result<(), StepError> {
-        tracing::info!(action, order = order.id(), items = ?order.input(), "warehouse");
-        Ok(())
-    }
+    /// The URL of the warehouse [default: a stand-in that this process serves]
+    #[arg(long, env = "SERVICE_WAREHOUSE")]
+    warehouse: Option<reqwest::Url>,
 }
 
 #[tokio::main]
@@ -81,11 +75,15 @@ async fn start(system: &System, args: Args) -> Result<()> {
     println!("dashboard: http://{}/dashboard", monitor.local_addr()?);
     tokio::spawn(axum::serve(monitor, routes).into_future());
 
-    let shop = shop::start(cluster, LoggingWarehouse).await?;
+    let warehouse = match args.warehouse {
+        Some(url) => url,
+        None => warehouse::serve_stand_in().await?,
+    };
+    let shop = shop::start(cluster, HttpWarehouse::new(&warehouse)?).await?;
     println!("API: http://{}", http.local_addr()?);
-    let (close, closing) = oneshot::channel::<()>();
-    let server = axum::serve(http, api::routes(shop));
-    let server = server.with_graceful_shutdown(async { _ = closing.await });
+    let (close, mut closing) = watch::channel(());
+    let server = axum::serve(http, api::routes(shop, closing.clone()));
+    let server = server.with_graceful_shutdown(async move { _ = closing.changed().await });
     let server = tokio::spawn(server.into_future());
     // Running requests finish before the actors stop.
     system.on_shutdown(ShutdownPhase::Drain, "http", DRAIN_TIMEOUT, || async {

@@ -3,16 +3,25 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::Duration;
 
+use axum::http::{HeaderMap, StatusCode, Uri};
 use greenroom_support::ports;
 use greenroom_support::postgres::Server;
 use greenroom_support::programs::example;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
+use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 use crate::rig::{Cli, assert_contains, eventually, send};
+
+/// Shorter than the time for which a shutdown of the service waits for requests.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[tokio::test]
 async fn new_refuses_bad_names_and_overwrites_nothing() {
@@ -38,6 +47,13 @@ async fn new_refuses_bad_names_and_overwrites_nothing() {
     cli.fails(&new("one"), &["cannot create", "exists"]).await;
     cli.ok(&new("two")).await;
     assert!(token("one") == first && token("two") != first);
+}
+
+async fn generate(parent: &Path, name: &str) -> PathBuf {
+    let project = parent.join(name);
+    let command = format!("new {}", project.display());
+    Cli::default().ok(&command).await;
+    project
 }
 
 struct Node {
@@ -71,6 +87,19 @@ impl Node {
             admin,
             process: process.expect("start the shop"),
         }
+    }
+
+    fn get(&self, path: &str) -> reqwest::RequestBuilder {
+        let client = reqwest::Client::builder().no_proxy().timeout(TIMEOUT);
+        let client = client.build().expect("a client");
+        client.get(format!("http://{}{path}", self.http))
+    }
+
+    async fn check_out_tea(&self, cart: &str) {
+        let add = format!(r#"POST /carts/{cart}/items {{"item":"tea","quantity":2}}"#);
+        self.expect(&add, 200, "").await;
+        let checkout = format!("POST /carts/{cart}/checkout");
+        self.expect(&checkout, 200, "").await;
     }
 
     /// Repeats a request, such as `POST /path BODY`, until the node responds as expected.
@@ -135,25 +164,18 @@ async fn order_across_a_crash(project: &Path, mut first: Node, next: impl FnOnce
 #[ignore = "requires PostgreSQL"]
 async fn service_runs_on_one_node_on_postgres_and_on_three_nodes() {
     let dir = tempfile::tempdir().unwrap();
-    let generate = async |name| {
-        let project = dir.path().join(name);
-        Cli::default()
-            .ok(&format!("new {}", project.display()))
-            .await;
-        project
-    };
     let server = Server::start_with_options("-c fsync=off").expect("PostgreSQL is installed");
     let url = server.connection_string();
     for (name, settings) in [
         ("alone", &[][..]),
         ("on-postgres", &[("POSTGRES__URL", &*url)]),
     ] {
-        let project = generate(name).await;
+        let project = generate(dir.path(), name).await;
         let start = || Node::start(&project, "", settings);
         order_across_a_crash(&project, start(), start).await;
     }
 
-    let (project, names) = (generate("three").await, ["n1", "n2", "n3"]);
+    let (project, names) = (generate(dir.path(), "three").await, ["n1", "n2", "n3"]);
     let voters = names
         .map(|name| format!("{name}={}", ports::reserve()))
         .join(",");
@@ -167,4 +189,106 @@ async fn service_runs_on_one_node_on_postgres_and_on_three_nodes() {
     });
     second.expect("GET /carts/ann", 200, "").await;
     order_across_a_crash(&project, first, || second).await;
+}
+
+#[tokio::test]
+async fn order_keeps_its_key_through_a_warehouse_outage_and_ends_on_a_refusal() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), ports::reserve());
+    let project = generate(dir.path(), "shop").await;
+    let node = Node::start(&project, &format!("--warehouse http://{address}/v1"), &[]);
+    node.check_out_tea("ann").await;
+    node.expect("GET /orders/ann", 200, "error sending").await;
+
+    let (sender, mut calls) = mpsc::channel(1);
+    let forward = async move |path: Uri, headers: HeaderMap, body: String| {
+        let (reply, status) = oneshot::channel::<StatusCode>();
+        let key = headers["idempotency-key"].clone();
+        sender.send((path, key, body, reply)).await.unwrap();
+        (status.await.unwrap(), [("location", "/login")])
+    };
+    let listener = TcpListener::bind(address).await.unwrap();
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(forward)).into_future());
+    let mut answer = async |expected: &str, status| {
+        let (path, key, body, reply) = timeout(TIMEOUT, calls.recv()).await.unwrap().unwrap();
+        assert_eq!(path, expected);
+        assert_contains(&body, &[r#""items":{"tea":2}"#]);
+        reply.send(StatusCode::from_u16(status).unwrap()).unwrap();
+        key
+    };
+    let key = answer("/v1/reserve", 503).await;
+    assert_eq!(answer("/v1/reserve", 302).await, key);
+    assert_eq!(answer("/v1/reserve", 200).await, key);
+    node.expect("POST /orders/ann/paid 1", 200, "").await;
+    assert_ne!(answer("/v1/ship", 200).await, key);
+    node.expect("GET /carts/ann", 200, "Completed").await;
+
+    node.check_out_tea("bob").await;
+    assert_ne!(answer("/v1/reserve", 422).await, key);
+    node.expect("GET /carts/bob", 200, "Compensated").await;
+}
+
+#[tokio::test]
+async fn order_is_active_right_after_its_checkout() {
+    let dir = tempfile::tempdir().unwrap();
+    let project = generate(dir.path(), "shop").await;
+    let node = Node::start(&project, "", &[]);
+    node.expect("GET /orders/ann", 404, "no such order").await;
+    for cart in ["ann", "bob", "cy", "di", "ed"] {
+        let request = node.get(&format!("/orders/{cart}"));
+        // Polls without a pause, because the saga starts within milliseconds.
+        let first_status = async {
+            loop {
+                match send(request.try_clone().unwrap()).await {
+                    (404, _) => {}
+                    (_, body) => break body,
+                }
+            }
+        };
+        let first_status = timeout(TIMEOUT, first_status);
+        let ((), body) = tokio::join!(node.check_out_tea(cart), first_status);
+        assert_contains(&body.unwrap(), &["Active", cart]);
+    }
+}
+
+/// Reads one server-sent event for each of `starts`, and checks that it begins with that text.
+async fn expect_events(stream: &mut reqwest::Response, starts: &[&str]) {
+    let mut text = String::new();
+    while text.matches("\n\n").count() < starts.len() {
+        let chunk = stream.chunk().await.expect("an event in time");
+        text += &String::from_utf8_lossy(&chunk.expect("the stream is open"));
+    }
+    for (event, start) in text.split("\n\n").zip(starts) {
+        assert!(event.starts_with(start), "expected {start:?} in {text:?}");
+    }
+}
+
+#[tokio::test]
+async fn event_stream_ends_at_a_shutdown_and_resumes_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let project = generate(dir.path(), "shop").await;
+    let changes = [
+        "id: 1\nevent: change\ndata: {\"Added\"",
+        "id: 2\nevent: change\ndata: \"CheckedOut\"",
+        "id: 3\nevent: change\ndata: {\"OrderFinished\"",
+    ];
+    let mut node = Node::start(&project, "", &[]);
+    node.expect("GET /carts/ann", 200, "").await;
+    let mut stream = node.get("/carts/ann/events").send().await.unwrap();
+    expect_events(&mut stream, &["id: 0\nevent: state"]).await;
+    node.check_out_tea("ann").await;
+    expect_events(&mut stream, &changes[..2]).await;
+
+    let pid = Pid::from_raw(node.process.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::TERM).unwrap();
+    assert_eq!(stream.chunk().await.unwrap(), None);
+    assert!(node.process.wait().await.unwrap().success());
+
+    let node = Node::start(&project, "", &[]);
+    node.expect("POST /orders/ann/paid 1", 200, "").await;
+    node.expect("GET /carts/ann", 200, "Completed").await;
+    let state = ["id: 3\nevent: state"];
+    for (last, expected) in [("1", &changes[1..]), ("99", &state), ("x", &state)] {
+        let request = node.get("/carts/ann/events").header("last-event-id", last);
+        expect_events(&mut request.send().await.unwrap(), expected).await;
+    }
 }

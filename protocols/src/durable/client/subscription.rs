@@ -52,6 +52,21 @@ impl<E: DurableEntity> EntityRef<E> {
 }
 
 impl<E: DurableEntity> Subscription<E> {
+    /// Continues after the [`revision`](Self::revision) of an earlier subscription to the same
+    /// entity, from any node. If the events that follow it have been deleted, or the entity has not
+    /// reached it, the next update is the whole state.
+    pub fn resume_after(&mut self, revision: u64) {
+        self.revision = Some(revision);
+        self.events.clear();
+    }
+
+    /// Returns the position in the entity's changes up to which updates have been returned, or
+    /// `None` while the subscription waits for the whole state. It is `Some` after each update.
+    #[must_use]
+    pub fn revision(&self) -> Option<u64> {
+        self.revision.map(|last| last - self.events.len() as u64)
+    }
+
     /// Waits for the next update.
     ///
     /// # Errors

@@ -1,0 +1,82 @@
+//! The HTTP client of the warehouse, and a stand-in for that service.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::Uri;
+use greenroom::resilience::{CircuitBreakerConfig, Classification, Pipeline};
+use greenroom::saga::StepError;
+use reqwest::redirect::Policy;
+use reqwest::{Client, Response, StatusCode, Url};
+use serde::Serialize;
+use tokio::net::TcpListener;
+
+use crate::cart::Items;
+use crate::order::{Step, Warehouse};
+
+#[derive(Clone)]
+pub struct HttpWarehouse {
+    url: String,
+    client: Client,
+    pipeline: Pipeline,
+}
+
+impl HttpWarehouse {
+    pub fn new(url: &Url) -> anyhow::Result<Self> {
+        // It needs no retries, because the saga repeats a step that fails.
+        let pipeline = Pipeline::builder("warehouse")
+            .timeout(Duration::from_secs(2))
+            .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+            .build()?;
+        // After a redirect, the 200 of a login page would count as a reservation.
+        let client = Client::builder().redirect(Policy::none());
+        Ok(Self {
+            url: url.as_str().trim_end_matches('/').to_owned(),
+            client: client.no_proxy().build()?,
+            pipeline,
+        })
+    }
+}
+
+#[derive(Serialize)]
+struct Body<'a> {
+    order: &'a str,
+    items: &'a Items,
+}
+
+impl Warehouse for HttpWarehouse {
+    async fn call(self, action: &str, step: Step) -> Result<(), StepError> {
+        let (order, items) = (step.id(), step.input());
+        // A release has the key of the reservation that it undoes.
+        let key = step.idempotency_key().to_string();
+        let post = || async {
+            let request = self.client.post(format!("{}/{action}", self.url));
+            let request = request.header("idempotency-key", &key);
+            let response = request.json(&Body { order, items }).send().await?;
+            response.error_for_status()
+        };
+        let pipeline = self.pipeline.call_builder().classify(classify);
+        match pipeline.call(post).await?.status() {
+            status if status.is_success() => Ok(()),
+            status => Err(StepError::unknown(status)),
+        }
+    }
+}
+
+/// 422 is the final answer of a healthy warehouse, such as "out of stock", so the step is refused.
+/// Any other error, even a 401, leaves open whether an earlier attempt has taken effect.
+fn classify(result: &reqwest::Result<Response>) -> Classification {
+    match result.as_ref().map_err(reqwest::Error::status) {
+        Ok(_) | Err(Some(StatusCode::UNPROCESSABLE_ENTITY)) => Classification::Success,
+        Err(_) => Classification::Unknown,
+    }
+}
+
+/// Serves a warehouse that logs and accepts every request, and returns its URL.
+pub async fn serve_stand_in() -> anyhow::Result<Url> {
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("http://{}", listener.local_addr()?).parse()?;
+    let log = async |path: Uri, body: String| tracing::info!(%path, %body, "stand-in warehouse");
+    tokio::spawn(axum::serve(listener, Router::new().fallback(log)).into_future());
+    Ok(url)
+}
